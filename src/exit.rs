@@ -1,7 +1,7 @@
 //! The exit codes, one for each outcome that a script or a service manager may need to distinguish,
 //! and the error types that carry them: `Fatal` exits the process, and `Halt` stops a stream.
 
-use crate::etcd::commands::Connections;
+use crate::etcd::command_hints::Connections;
 use crate::text::{Message, ToMessage};
 
 /// The reason why the process exits.

@@ -45,7 +45,7 @@
 //! # Invariants
 //!
 //! 1. The standby is the learner's disk. The learner keeps no state of its own that matters.
-//! 2. Nothing above the durable index is acknowledged ([`learner::AckGate`], and once more in
+//! 2. Nothing above the durable index is acknowledged ([`source::raft::learner::AckGate`], and once more in
 //!    [`peer::filter`]), unless the primary has made a voter of the learner.
 //! 3. Every write to the standby is fenced by the checkpoint, and written with it. A lost answer is
 //!    settled by reading the checkpoint.
@@ -72,23 +72,21 @@
     )
 )]
 
-pub mod attach;
 pub mod cli;
 pub mod client;
+pub mod command;
 pub mod config;
 pub mod daemon;
 pub mod etcd;
 pub mod exit;
-pub mod learner;
 pub mod ledger;
 pub mod peer;
 pub mod pipeline;
-pub mod replay;
 pub mod replica;
 pub mod snapshot;
+pub mod source;
+pub mod standby;
 pub mod status;
-pub mod switchover;
 pub mod text;
 pub mod tls;
-pub mod watch;
 pub mod zookeeper;

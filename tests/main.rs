@@ -23,10 +23,10 @@ mod fast {
     pub(crate) mod sources;
 
     pub(crate) mod peer {
-        mod client;
+        mod fake_member;
         pub(crate) mod harness;
-        mod member;
-        pub(crate) mod running;
+        pub(crate) mod learner_task;
+        mod raw_client;
     }
 
     pub(crate) mod snapshot {

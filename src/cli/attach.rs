@@ -2,13 +2,13 @@
 
 use std::io::{self, Write};
 
-use super::ask::{confirm, is_confirmed};
-use super::report::{print_json, say};
-use super::text::Screen;
-use crate::attach::{
+use super::confirm::{confirm, is_confirmed};
+use super::output::{print_json, say};
+use super::terminal::Screen;
+use crate::client::aloud;
+use crate::command::attach::{
     Added, Attaching, Check, CheckOutcome, Detaching, Leftover, Preflight, look_for_watch,
 };
-use crate::client::aloud;
 use crate::config::{
     self, Client, Config, PrimaryArgs, RunArgs, SourceConfig, TlsArgs, advertised_url,
 };

@@ -4,16 +4,16 @@ use std::io::{self, Write};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::report;
+use super::output;
 use crate::client::aloud;
+use crate::command::check::members::{self, Verdict};
+use crate::command::check::{CheckOptions, CheckReport, Differences, Kind};
 use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::commands::{Connections, Reached};
+use crate::etcd::command_hints::{Connections, Reached};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::switchover::check::{CheckOptions, CheckReport, Differences, Kind};
-use crate::switchover::members::{self, Verdict};
+use crate::source::zookeeper::control::Request;
 use crate::text::{Command, Escape as _, Side, ToMessage as _, message};
-use crate::zookeeper::request::Request;
 
 /// Options of `check`.
 #[derive(Debug, clap::Args)]
@@ -74,7 +74,7 @@ fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
     let ensemble = args.zookeeper.check(args.standby.min_version())?;
     let scope = args.zookeeper.scope(&ensemble.chroot)?;
     let (standby, runtime) = (args.standby.check()?, super::runtime()?);
-    super::process::warn_of_retired();
+    super::signals_and_logging::warn_of_retired();
     let requests = [
         args.repair.then_some(Request::Compare),
         args.take.then_some(Request::Take),
@@ -107,7 +107,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     if args.members {
         let report = runtime.block_on(aloud("comparing the members", members::compare(&primary)));
         let report = report.map_err(|fatal| fatal.completed(&primary.primary_connections()))?;
-        report::print(&report, args.json, |report, out| {
+        output::print(&report, args.json, |report, out| {
             print_members(report, &primary.reached, out)
         })?;
         return Ok(match report.verdict {
@@ -149,7 +149,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     for problem in &mut report.ledger {
         *problem = connections.complete(problem);
     }
-    report::print(&report, args.json, |report, out| {
+    output::print(&report, args.json, |report, out| {
         print(report, &connections, out)
     })?;
     Ok(match (report.is_equal(), &report.not_compared) {

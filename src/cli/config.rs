@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
+use super::output;
 use super::parse::Sources;
-use super::report;
 use crate::config::{self, HookArgs, OptionOrigin, RunArgs, Setting};
 use crate::exit::{Exit, Fatal};
 
@@ -38,9 +38,9 @@ pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
         ignored_variables: config::unknown_variables(&program),
     };
     if args.json {
-        report::print_json(&report)?;
+        output::print_json(&report)?;
     } else {
-        report::unless_closed(print(&report, &mut io::stdout()))?;
+        output::unless_closed(print(&report, &mut io::stdout()))?;
     }
     checked?;
     Ok(Exit::Ok)

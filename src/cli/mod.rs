@@ -2,29 +2,29 @@
 //! this module. There is one submodule for each subcommand or pair of subcommands, plus shared
 //! helpers for parsing, help, prompts, logging and terminal output.
 
-mod ask;
 mod attach;
 mod check;
 mod config;
+mod confirm;
 #[cfg(test)]
 mod documents_tests;
 mod dump;
 mod help;
 #[cfg(test)]
 mod options_tests;
+mod output;
 mod parse;
-mod process;
-mod progress;
 #[cfg(test)]
 mod released_tests;
 mod replay;
-mod report;
 mod resync;
 mod run;
 mod seed;
+mod signals_and_logging;
+mod snapshot_progress;
 mod status;
 mod switchover;
-mod text;
+mod terminal;
 mod version;
 mod zookeeper;
 
@@ -108,7 +108,7 @@ pub fn main() -> Result<Exit, Fatal> {
     let Some(given) = parse::parse::<Cli>(command())? else {
         return Ok(Exit::Ok);
     };
-    process::note_retired(given.retired);
+    signals_and_logging::note_retired(given.retired);
     execute(given.options.command, &given.sources).map_err(|mut fatal| {
         if fatal.exit == Exit::Usage {
             let place = given.sources.file.locate(&fatal.message);
@@ -143,7 +143,7 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
 
 /// Creates the async runtime for a subcommand, and sets up minimal logging if there is none yet.
 fn runtime() -> Result<tokio::runtime::Runtime, Fatal> {
-    process::say_what_takes_long();
+    signals_and_logging::say_what_takes_long();
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -8,7 +8,7 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgMatches, Command, Parser};
 
-use super::{help, report};
+use super::{help, output};
 use crate::config::{self, File, Retired, is_left_out};
 use crate::exit::{Exit, Fatal};
 
@@ -35,7 +35,7 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>,
     let mut matches = match read(command.clone()) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() => return Err(wrong(&error)),
-        Err(help) => return report::unless_closed(help.print()).map(|()| None),
+        Err(help) => return output::unless_closed(help.print()).map(|()| None),
     };
     config::check_variables(&command, &matches)?;
     let mut file = File::default();

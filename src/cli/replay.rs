@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::report;
+use super::output;
 use crate::config::{LogFormat, StandbyArgs, StreamArgs};
 
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
-use crate::replay::{self, ReplayFrom, ReplayReport, Tail};
 use crate::replica::{FILES_REPLAY_LIMIT, ReplayLimit};
+use crate::source::files::{self, ReplayFrom, ReplayReport, Tail};
 use crate::status::Events;
 
 /// Options of `replay`.
@@ -81,7 +81,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         replica.exact_replay_max = FILES_REPLAY_LIMIT;
     }
     let connections = standby.connections(None, &replica.stream);
-    let options = replay::ReplayOptions {
+    let options = files::ReplayOptions {
         from,
         primary_version: args.primary_version,
         primary_cluster: args.primary_cluster_id,
@@ -91,14 +91,14 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         replica,
         dump_state: args.dump_state,
     };
-    super::process::start_log(LogFormat::Text, tracing::Level::INFO, Events::default());
+    super::signals_and_logging::start_log(LogFormat::Text, tracing::Level::INFO, Events::default());
     let done = super::runtime()?.block_on(async {
-        let stop = super::process::stop_on_signals(std::future::ready(()))?;
-        let replayed = Box::pin(replay::run(standby.open(), options, stop)).await;
+        let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
+        let replayed = Box::pin(files::run(standby.open(), options, stop)).await;
         replayed.map_err(|fatal| fatal.completed(&connections))
     })?;
     // Converting to a `Value` prints the fields in alphabetical order.
-    report::print(&json!(done), args.json, |_, out| print(&done, out))?;
+    output::print(&json!(done), args.json, |_, out| print(&done, out))?;
     Ok(Exit::Ok)
 }
 

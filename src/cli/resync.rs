@@ -1,13 +1,13 @@
 //! The arguments and output of `etcd-syncer resync`, which makes a stream start again from a
 //! snapshot.
 
-use super::report::say;
+use super::output::say;
 use crate::client::aloud;
 use crate::config::{StandbyArgs, StreamName};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 use crate::replica::resync::{self, ResyncError};
-use crate::replica::standby::Failure;
+use crate::standby::Failure;
 
 /// Options of `resync`.
 #[derive(Debug, clap::Args)]

@@ -15,7 +15,7 @@ const FILES_PATIENCE: Duration = Duration::from_secs(1);
 pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> {
     let config = args.check()?;
     let events = Events::default();
-    super::process::start_log(config.log_format, config.log_level, events.clone());
+    super::signals_and_logging::start_log(config.log_format, config.log_level, events.clone());
     let runtime = super::runtime()?;
     let ended = runtime.block_on(async {
         let scope = config.replica.scope.prefixes().to_string();
@@ -28,13 +28,13 @@ pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> 
         board.connections = config.connections();
         board.connections.config = file;
         let board = Arc::new(board);
-        super::progress::watch(Arc::clone(&board));
+        super::snapshot_progress::watch(Arc::clone(&board));
         let ending = Arc::clone(&board);
         let may_end = async move {
             crate::daemon::until_written(&ending).await;
             crate::daemon::until_spared(ending).await;
         };
-        let stop = super::process::stop_on_signals(may_end)?;
+        let stop = super::signals_and_logging::stop_on_signals(may_end)?;
         Box::pin(crate::daemon::run(config, board, stop)).await
     });
     runtime.shutdown_timeout(FILES_PATIENCE);

@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use itertools::Itertools as _;
 
+use super::output;
 use super::replay::cluster;
-use super::report;
 use crate::client::aloud;
+use crate::command::seed::{From, SeedOptions, SeedReport};
 use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
-use crate::etcd::commands::{Connections, Reached};
+use crate::etcd::command_hints::{Connections, Reached};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::switchover::seed::{From, SeedOptions, SeedReport};
 use crate::text::Command;
 use crate::tls::Target;
 
@@ -96,7 +96,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         &args.initial_cluster,
         connections.primary,
     );
-    report::print(&next, args.json, print)?;
+    output::print(&next, args.json, print)?;
     Ok(Exit::Ok)
 }
 

@@ -2,25 +2,25 @@
 //! submodules handle `switch --back` and format the reports.
 
 mod back;
-mod text;
+mod report_text;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::text::{describe, describe_missing, print, print_old_primary};
-use super::ask::confirm;
-use super::report::{self, unwritten};
+use self::report_text::{describe, describe_missing, print, print_old_primary};
+use super::confirm::confirm;
+use super::output::{self, unwritten};
 use crate::client::aloud;
-use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::commands::Reached;
-use crate::etcd::plural::counted;
-use crate::exit::{Exit, Fatal};
-use crate::switchover::drill::DrillSite;
-use crate::switchover::steps::Done;
-use crate::switchover::{
+use crate::command::switchover::drill::DrillSite;
+use crate::command::switchover::steps::Done;
+use crate::command::switchover::{
     self, Assessment, Caveat, Clusters, Course, Forecast, Handover, Presence, Remains,
 };
+use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
+use crate::etcd::command_hints::Reached;
+use crate::etcd::plural::counted;
+use crate::exit::{Exit, Fatal};
 use crate::text::{Escape as _, printable};
 
 /// What both need to know.
@@ -123,13 +123,13 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
     };
     let drilling = aloud("rehearsing", switchover::drill(&options, &place, show));
     let report = super::runtime()?.block_on(async {
-        let stop = super::process::stop_on_signals(std::future::ready(()))?;
+        let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
         let drilled = stop.run_until_cancelled(Box::pin(drilling)).await;
         let interrupted = "interrupted: the copy is gone, and nothing changed";
         drilled.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
     });
     let report = report.map_err(|fatal| fatal.completed(&options.connections()))?;
-    report::print(&report, args.json, |report, out| {
+    output::print(&report, args.json, |report, out| {
         writeln!(
             out,
             "\nThe rest describes the copy, as a promotion would report it."
@@ -262,9 +262,9 @@ fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result
         writeln!(err, "on-open  {command}").map_err(unwritten)?;
     }
     if args.dry_run {
-        crate::replay::check_data_dirs(&options.remains.data_dirs)?;
+        crate::source::files::check_data_dirs(&options.remains.data_dirs)?;
         if args.json {
-            report::print_json(&forecast)?;
+            output::print_json(&forecast)?;
         }
         let verdict = match forecast.is_primary_checked || known.promotion.is_some() {
             true => "nothing was changed, and nothing is in the way",
@@ -283,7 +283,7 @@ fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result
             return moving.await;
         }
         // The hook runs in its own process group, which a signal to this command does not reach.
-        let stop = super::process::stop_on_signals(std::future::ready(()))?;
+        let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
         let interrupted = "interrupted, and --on-open was killed if it ran: run this again";
         let moved = stop.run_until_cancelled(moving).await;
         moved.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
@@ -304,7 +304,7 @@ async fn execute(
             Box::pin(switchover::switch(options, known, course, show)).await?
         }
     };
-    report::print(&report, args.json, |report, out| {
+    output::print(&report, args.json, |report, out| {
         print(report, &options.standby.reached, out)?;
         print_old_primary(report, out)
     })?;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap_complete::Shell;
 
-use super::report;
+use super::output;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
 
@@ -63,7 +63,7 @@ fn known() -> Known {
 }
 
 pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
-    report::print(&known(), args.json, |known, out| {
+    output::print(&known(), args.json, |known, out| {
         writeln!(
             out,
             "etcd-syncer {} (commit {})\nknows etcd up to {}",
@@ -76,7 +76,7 @@ pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
 }
 
 pub(super) fn completions(args: &Completions) -> Result<Exit, Fatal> {
-    report::unless_closed(io::stdout().write_all(completion_script(args.shell).as_bytes()))?;
+    output::unless_closed(io::stdout().write_all(completion_script(args.shell).as_bytes()))?;
     Ok(Exit::Ok)
 }
 

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
 
-use super::{ask, report};
+use super::{confirm, output};
 use crate::client::{Cluster, Role, aloud};
 use crate::config::{Client, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
+use crate::source::zookeeper::check::{Finding, compare};
+use crate::source::zookeeper::control::{Request, scope_of};
 use crate::text::Escape as _;
-use crate::zookeeper::check::{Finding, compare};
-use crate::zookeeper::client::Ensemble;
-use crate::zookeeper::request::{Request, scope_of};
+use crate::zookeeper::Ensemble;
 
 /// The lag that still counts as in sync.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -44,10 +44,10 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
     if !args.yes {
         let state = runtime.block_on(describe(&standby, stream))?;
         let question = format!("{state}.\nDelete every key whose node is missing?");
-        ask::confirm(&question, &format!("nothing was changed; {state}"))?;
+        confirm::confirm(&question, &format!("nothing was changed; {state}"))?;
     }
-    report::say(&runtime.block_on(async {
-        let stop = super::process::stop_on_signals(async {})?;
+    output::say(&runtime.block_on(async {
+        let stop = super::signals_and_logging::stop_on_signals(async {})?;
         Box::pin(Request::AllowDeletions.send(&standby, stream, &stop)).await
     })?)?;
     Ok(Exit::Ok)
@@ -154,7 +154,7 @@ pub(super) async fn check(
                 .unwrap_or_else(|it| it.to_string()),
         );
     }
-    report::print(&report, as_json, print)?;
+    output::print(&report, as_json, print)?;
     Ok(report.verdict().0)
 }
 

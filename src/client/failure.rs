@@ -12,7 +12,7 @@ use std::error::Error as _;
 
 use tonic::Code;
 
-use crate::etcd::session;
+use crate::etcd::auth_session;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Message, Side, ToMessage, message};
 
@@ -126,7 +126,7 @@ impl Failure {
     /// True if the cluster requires a login or a new token.
     #[must_use]
     pub fn wants_login(&self) -> bool {
-        session::LOGIN_TEXTS
+        auth_session::LOGIN_TEXTS
             .iter()
             .any(|text| self.reason().contains(text))
     }

@@ -17,14 +17,14 @@
 //! and later propose it to the raft log, and members of 3.4.0 to 3.4.30 crash when they apply it.
 //! [`Cluster::auth_status`] therefore sends it only if all members run 3.5 or later.
 
+mod cluster_version;
 mod failure;
-mod keys;
+mod kv;
 mod leases;
 mod maintenance;
-mod members;
-mod release;
-mod snapshot;
-mod wait;
+mod per_member;
+mod retry;
+mod snapshot_download;
 mod watch;
 
 use std::future::Future;
@@ -33,18 +33,18 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 
-pub use crate::etcd::session::ANSWER_BYTES_MAX;
+pub use crate::etcd::auth_session::ANSWER_BYTES_MAX;
 pub use failure::Failure;
-pub use keys::{About, Stored};
+pub use kv::{About, Stored};
 pub use leases::{Granted, Remaining};
 pub use maintenance::alarm_of;
-pub use members::{Figures, Members, Reading};
-pub use snapshot::{SnapshotError, Stalled};
-pub use wait::{Wait, aloud};
+pub use per_member::{Figures, Members, Reading};
+pub use retry::{Wait, aloud};
+pub use snapshot_download::{SnapshotError, Stalled};
 pub use watch::{Watch, Watched, record};
 
-use crate::etcd::channel::ChannelTimeouts;
-use crate::etcd::session::{self, AuthSession, Connection, LoginOutcome};
+use crate::etcd::auth_session::{self, AuthSession, Connection, LoginOutcome};
+use crate::etcd::grpc_channel::ChannelTimeouts;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Escape as _, Side, message};
 
@@ -296,9 +296,9 @@ impl Cluster {
             let etcd_client::Error::GRpcStatus(status) = &error else {
                 return Failure::of(&error).from_endpoint(self.endpoint());
             };
-            if session::wants_login(status) {
+            if auth_session::wants_login(status) {
                 self.session.note_refused();
-                if self.session.credentials().is_none() && !session::is_overtaken(status) {
+                if self.session.credentials().is_none() && !auth_session::is_overtaken(status) {
                     return Failure::Refused(self.no_login(status.message()).into());
                 }
             }

@@ -8,18 +8,18 @@ use std::time::Duration;
 use super::ConfigError;
 use super::file::absolute;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
-use super::protection::Protection;
 use super::standby_peers::StandbyPeerArgs;
+use super::tls_options::Protection;
 use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, min_version, required_list};
 use crate::client::{Cluster, ClusterOptions, Role};
-use crate::etcd::commands::{Connections, Reached};
+use crate::etcd::auth_session::AuthSession;
+use crate::etcd::command_hints::{Connections, Reached};
 use crate::etcd::secret::Credentials;
-use crate::etcd::session::AuthSession;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::Access;
-use crate::replica::standby::{Etcd, PeerPort};
+use crate::standby::{Etcd, PeerPort};
 use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 
 /// The standby, as every subcommand that writes to it is told of it.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
 use super::{Client, ConfigError, Peers};
+use crate::source::zookeeper;
 use crate::tls::Tls;
-use crate::zookeeper;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use super::ConfigError;
 use super::file::absolute;
-use super::protection::Protection;
+use super::tls_options::Protection;
 use super::url::{self, Urls};
-use crate::replica::standby::PeerPort;
+use crate::standby::PeerPort;
 use crate::tls::{Link, MinVersion, TlsSettings};
 
 #[derive(Clone, Debug, clap::Args)]

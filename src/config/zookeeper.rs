@@ -9,13 +9,14 @@ use bytes::Bytes;
 
 use super::ConfigError;
 use super::login::{self, ZOOKEEPER_PASSWORD};
-use super::protection::Protection;
+use super::tls_options::Protection;
 use super::units::period;
 use crate::etcd::secret::Credentials;
 use crate::pipeline::scope::{Mode, Prefixes, Scope};
+use crate::source::zookeeper::ZooKeeperSettings;
 use crate::tls::{self, Link, MinVersion, Target};
-use crate::zookeeper::client::Ensemble;
-use crate::zookeeper::{ZooKeeperSettings, path};
+use crate::zookeeper::Ensemble;
+use crate::zookeeper::path;
 
 const PORT: u16 = 2181;
 /// The frame size limit for `check`, which has no `--receive-bytes-max`.

@@ -8,9 +8,9 @@ use crate::etcd::ids::ClusterId;
 use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::Rules;
-use crate::replica::standby::Etcd;
-use crate::replica::standby::shared::Copies;
 use crate::replica::{Claimable, Replica, resync};
+use crate::standby::Etcd;
+use crate::standby::shared::Copies;
 
 /// How long client URLs may take to name their cluster when a stream begins.
 const FIRST_PATIENCE: Duration = Duration::from_secs(2);

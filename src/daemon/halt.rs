@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::promoted::check_as_promoted_user;
+use super::promotion_watch::check_as_promoted_user;
 use super::turn::Turn;
 use crate::exit::{Exit, Fatal, Halt};
-use crate::replica::standby::Etcd;
-use crate::replica::{ContactError, Replica, resync, state_file};
+use crate::replica::{ContactError, Replica, dump_state, resync};
+use crate::standby::Etcd;
 use crate::status::Phase;
 use crate::text::Command;
 
@@ -22,7 +22,7 @@ impl Turn {
         let Some(path) = &self.config.dump_state else {
             return Ok(());
         };
-        state_file::write(path, replica.state())
+        dump_state::write(path, replica.state())
             .inspect_err(|error| tracing::error!(%error, "cannot dump the state"))
     }
 

@@ -12,20 +12,20 @@
 //! (`raft`); a source that is only a client of its primary runs in `portless`. After a promotion,
 //! `guard` keeps the old primary from misleading clients.
 
-mod busy;
+mod busy_signal;
 mod claim;
-mod contact;
 mod data_dir;
-mod ending;
 mod guard;
 mod halt;
+mod leader_contact_signal;
 mod outage;
 mod portless;
+mod presence;
 mod process;
-mod promoted;
+mod promotion_watch;
 mod raft;
+mod shutdown;
 mod turn;
-mod waiting;
 mod watch;
 mod zookeeper;
 
@@ -36,8 +36,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use self::ending::until_written;
 pub use self::raft::until_spared;
+pub use self::shutdown::until_written;
 use crate::client::Role;
 use crate::config::{Config, SourceConfig};
 use crate::exit::{Exit, Fatal};

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
+use super::presence::Presence;
 use super::process::{Over, Process, finish};
 use super::turn::Turn;
-use super::waiting::Presence;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 use crate::pipeline::reserved;
 use crate::replica::lock::{Lock, Lost, Shortcut};
-use crate::replica::standby::{Etcd, Standby as _};
+use crate::standby::{Etcd, Standby as _};
 use crate::status::Phase;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);

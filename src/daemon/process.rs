@@ -8,14 +8,14 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
+use super::presence::Presence;
 use super::turn::Turn;
-use super::waiting::Presence;
-use super::{panicked, promoted};
+use super::{panicked, promotion_watch};
 use crate::config::Config;
 use crate::exit::{Exit, Fatal};
 use crate::replica::Metrics;
 use crate::replica::lock::{Lock, Shortcut, WaitsFor, Wanted};
-use crate::replica::standby::Etcd;
+use crate::standby::Etcd;
 use crate::status::{Board, Phase};
 
 /// How long the lock is free for others, if we cannot make use of it.
@@ -96,7 +96,7 @@ impl Process {
         let mut living = tokio::spawn(stream);
         tokio::select! {
             ended = &mut living => ended.map_err(|_| panicked())?,
-            why = Box::pin(promoted::wait(&self.config, &self.board)) => {
+            why = Box::pin(promotion_watch::wait(&self.config, &self.board)) => {
                 quit.cancel();
                 living.await.map_err(|_| panicked())?.and(Err(why))
             }

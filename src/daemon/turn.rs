@@ -9,7 +9,7 @@ use crate::client::Members;
 use crate::config::{Client, Config};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
-use crate::replica::standby::Etcd;
+use crate::standby::Etcd;
 use crate::status::{Board, Phase};
 
 pub(super) struct Turn {

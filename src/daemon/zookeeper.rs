@@ -11,9 +11,9 @@ use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::scope::Mode;
-use crate::replica::standby::shared::Sample;
+use crate::source::zookeeper::{self, ZooKeeperSettings, ZooKeeperView, check};
+use crate::standby::shared::Sample;
 use crate::status::{Phase, SourceView};
-use crate::zookeeper::{self, ZooKeeperSettings, ZooKeeperView, check};
 
 pub(super) async fn live(turn: Turn, settings: ZooKeeperSettings) -> Result<Exit, Fatal> {
     let claimed = turn.claim(|| async {

@@ -2,12 +2,13 @@
 //! and paging, protobuf messages and their validation, WAL files, gRPC channels and auth tokens.
 //! Also small helpers for backoff, base64, secrets and the commands that messages suggest.
 
+pub mod auth_session;
 pub mod backoff;
 pub mod base64;
-pub mod channel;
-mod codec;
-pub mod commands;
+pub mod command_hints;
 pub mod fingerprint;
+pub mod grpc_channel;
+mod grpc_codec;
 pub mod ids;
 pub mod member;
 pub mod pager;
@@ -17,7 +18,6 @@ pub mod range;
 pub mod range_set;
 pub mod schema;
 pub mod secret;
-pub mod session;
 pub mod url;
 pub mod version;
 pub mod wal;

@@ -12,8 +12,8 @@
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use super::part;
-use super::record::RecordError;
+use super::change_codec;
+use super::envelope::RecordError;
 use crate::etcd::wire::{Wire, WireFields};
 use crate::pipeline::resolve::{Change, DigestKey};
 
@@ -39,7 +39,7 @@ impl Group {
         let (mut body, mut count) = (Vec::new(), 0);
         // A stored auth change has digests in place of passwords, so it must not be merged again.
         for change in changes.take_while(|it| it.auth.is_none() && it.alarms.is_none()) {
-            let encoded = part::encode(change, None, digest_key);
+            let encoded = change_codec::encode(change, None, digest_key);
             if body.len() + encoded.len() > BYTES_MAX {
                 break;
             }
@@ -67,7 +67,7 @@ pub(super) fn merged(body: &[u8], count: u32) -> Result<Change, RecordError> {
         let Ok(Some((1, Wire::Delimited(encoded)))) = fields.next() else {
             return Err(RecordError::Malformed("too few changes"));
         };
-        merged.merge(&part::decode(encoded)?.0);
+        merged.merge(&change_codec::decode(encoded)?.0);
     }
     Ok(merged)
 }

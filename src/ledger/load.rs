@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 
-use super::record::{self, Kind, RecordError};
-use super::roll::Ledger;
-use super::{group, part};
+use super::envelope::{self, Kind, RecordError};
+use super::manifest::Ledger;
+use super::{change_codec, group};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::LedgerExtent;
@@ -30,8 +30,8 @@ pub struct Loaded {
 
 /// Returns the key ranges that a journal deletes.
 pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRange>, Damaged> {
-    let body = record::open(Kind::Journal { number }, record);
-    let part = body.and_then(|body| part::decode(&body));
+    let body = envelope::open(Kind::Journal { number }, record);
+    let part = body.and_then(|body| change_codec::decode(&body));
     let (change, _) = part.map_err(|error| Damaged::Record(key.clone(), error))?;
     Ok(change.deletes.iter().cloned().collect())
 }
@@ -132,12 +132,12 @@ impl Loader {
             Kind::Journal { number }
         } else {
             let number = place.next_journal;
-            let body = record::open(Kind::Group { number }, record)?;
+            let body = envelope::open(Kind::Group { number }, record)?;
             self.ledger.grouped = group::merged(&body, place.grouped)?;
             self.needs_group = false;
             return Ok(self.ledger.grouped.clone());
         };
-        let (change, not_carried) = part::decode(&record::open(kind, record)?)?;
+        let (change, not_carried) = change_codec::decode(&envelope::open(kind, record)?)?;
         if let Some(users) = not_carried {
             self.ledger.not_carried = users;
         }

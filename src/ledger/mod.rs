@@ -21,16 +21,16 @@
 //! record is detected. A ledger is trusted entirely or not at all. It contains digests of values
 //! and of password hashes, but never a value or anything derived from a plaintext password.
 
+mod base_writer;
+mod change_codec;
 pub mod checkpoint;
-mod count;
+mod decode_limits;
+mod envelope;
 mod group;
-mod keys;
+mod initial;
+mod key_columns;
 mod load;
-mod part;
-mod rebase;
-mod record;
-mod roll;
-mod whole;
+mod manifest;
 
 #[cfg(test)]
 mod tests;
@@ -38,8 +38,8 @@ mod tests;
 #[cfg(doc)]
 use crate::pipeline::resolve::Change;
 
+pub use envelope::RecordError;
 pub use group::Group;
+pub use initial::whole;
 pub use load::{Damaged, Loaded, Loader, deletes_of};
-pub use record::RecordError;
-pub use roll::{Ledger, Record, Sizes};
-pub use whole::whole;
+pub use manifest::{Ledger, Record, Sizes};

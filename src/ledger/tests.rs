@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::record::{self, Kind};
+use super::envelope::{self, Kind};
 use super::*;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
@@ -352,9 +352,9 @@ proptest! {
     #[test]
     fn arbitrary_body_does_not_panic(body in prop::collection::vec(any::<u8>(), 0..300)) {
         let kind = Kind::Journal { number: 3 };
-        let opened = record::open(kind, &record::seal(kind, &body));
+        let opened = envelope::open(kind, &envelope::seal(kind, &body));
         prop_assert_eq!(opened.as_ref(), Ok(&body));
-        let _decoded = part::decode(&body);
+        let _decoded = change_codec::decode(&body);
     }
 
     /// Valid bodies in which a few bytes are then changed.
@@ -371,15 +371,15 @@ proptest! {
         world.queue.iter().for_each(|(_, delta)| journal.merge(delta));
         let delta = journal;
         let users = Some(BTreeSet::from(["u1".to_owned(), "u2".to_owned()]));
-        let mut body = part::encode(&delta, users.as_ref(), world.state.digest_key());
-        prop_assert_eq!(part::decode(&body), Ok((delta, users)));
+        let mut body = change_codec::encode(&delta, users.as_ref(), world.state.digest_key());
+        prop_assert_eq!(change_codec::decode(&body), Ok((delta, users)));
         if !body.is_empty() {
             for (at, byte) in flips {
                 let at = at.index(body.len());
                 body[at] = byte;
             }
         }
-        if let Ok((delta, _)) = part::decode(&body) {
+        if let Ok((delta, _)) = change_codec::decode(&body) {
             world.state.apply(&delta);
         }
     }
@@ -440,7 +440,7 @@ fn a_hash_or_password_is_not_in_the_ledger() {
         auth: Some(auth),
         ..Change::default()
     };
-    let body = part::encode(&delta, None, &settings().digest_key);
+    let body = change_codec::encode(&delta, None, &settings().digest_key);
     for shown in ["hashhash", "hunter2"] {
         assert!(
             !body
@@ -448,7 +448,7 @@ fn a_hash_or_password_is_not_in_the_ledger() {
                 .any(|window| window == shown.as_bytes())
         );
     }
-    let auth = part::decode(&body).unwrap().0.auth.unwrap();
+    let auth = change_codec::decode(&body).unwrap().0.auth.unwrap();
     let is_digest = |user: &Option<User>| {
         let password = user.as_ref().map(|user| &user.password);
         matches!(password, Some(Password::Digest(_)))

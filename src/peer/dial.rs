@@ -24,12 +24,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::codec::{self, Frame, StreamDecoder};
 use super::handshake::{self, DialAnswer, Identity};
 use super::inbound::Inbound;
-use super::link::{MemberLink, StreamKind};
-use super::shared::Shared;
+use super::member_link::{MemberLink, StreamKind};
+use super::state::Shared;
 use super::stats::Channel;
 use super::version::Version;
 use crate::exit::with_causes;
-use crate::tls::http::Exchange;
+use crate::tls::http_client::Exchange;
 
 /// Minimum interval between dials of one stream: ten per second, as in etcd.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);

@@ -47,7 +47,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::kind::MessageKind;
+use super::message_kind::MessageKind;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb::Message;
 

@@ -13,10 +13,10 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 
-use super::link::StreamKind;
+use super::member_link::StreamKind;
 use super::version::{self, Version};
 use crate::etcd::ids::{ClusterId, MemberId};
-use crate::tls::http::HttpCall;
+use crate::tls::http_client::HttpCall;
 
 /// Size limit on the response to a POST or to a refused stream dial.
 pub(super) const REFUSAL_BYTES_MAX: usize = 4 << 10;

@@ -11,8 +11,8 @@ use hyper::StatusCode;
 use tokio::sync::mpsc;
 
 use super::handshake::{self, REFUSAL_BYTES_MAX};
-use super::link::MemberLink;
-use super::shared::Shared;
+use super::member_link::MemberLink;
+use super::state::Shared;
 use crate::exit::with_causes;
 
 pub(super) async fn run(

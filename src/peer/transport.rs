@@ -15,13 +15,13 @@ use super::config::TransportConfig;
 use super::filter::Refused;
 use super::handshake::Identity;
 use super::inbound::Inbound;
-use super::link::{MemberLink, StreamKind};
-use super::members::fetch_version;
-use super::shared::Shared;
+use super::member_link::{MemberLink, StreamKind};
+use super::member_queries::fetch_version;
 use super::snapshot::{TransferProgress, spool};
+use super::state::Shared;
 use super::stats::Stats;
 use super::version::{Version, Versions};
-use super::{dial, poll, post, server};
+use super::{dial, member_poll, post, server};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
@@ -69,7 +69,7 @@ impl Transport {
         let shared = Arc::clone(&self.shared);
         let service = service_fn(move |request| server::respond(Arc::clone(&shared), request));
         tasks.spawn(port.serve(service, tasks.clone(), ended.clone()));
-        let polling = poll::run(Arc::clone(&self.shared));
+        let polling = member_poll::run(Arc::clone(&self.shared));
         tasks.spawn(ended.clone().run_until_cancelled_owned(polling));
         ended.run_until_cancelled(self.start_links(&tasks)).await;
         for link in self.shared.links() {

@@ -8,19 +8,19 @@
 //! The primary state is ahead of the standby by the updates that are buffered here and the batch in
 //! flight. It covers every key of the primary, in scope or not.
 
-mod aligned;
+mod alignment;
 pub mod entry;
 mod error;
 pub mod freeze;
 mod input;
-mod inquiry;
+pub mod liveness_probe;
 pub mod plan;
-pub mod question;
-mod releases;
+mod primary_lookup;
 pub mod reserved;
 pub mod resolve;
 mod resolver;
 pub mod scope;
+mod version_tracking;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,11 +33,11 @@ use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
 use resolve::{Change, PrimaryState};
 use scope::Scope;
 
-pub use aligned::Alignment;
+pub use alignment::Alignment;
 pub use error::PipelineError;
 pub use input::Feed;
-pub use releases::{Judge, ReleaseAnswer, Seen, Span, Started};
 pub use resolver::{CommittedEntry, Resolver, Tally};
+pub use version_tracking::{Judge, ReleaseAnswer, Seen, Span, Started};
 
 /// Whether a batch may skip the intermediate states of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use raft::eraftpb::ConfState;
 
 use super::entry::{self, Committed, Entry, Op};
-use super::inquiry::Inquiry;
 use super::plan::{Update, UpdateOrigin};
-use super::releases::Releases;
+use super::primary_lookup::Inquiry;
 use super::resolve::{
     self, Disagreement, EntryOutcome, PrimaryState, Resolution, Resolved, ShownKey, Values,
 };
 use super::scope::Scope;
-use super::{PipelineError, question};
+use super::version_tracking::Releases;
+use super::{PipelineError, liveness_probe};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex};
 
@@ -95,7 +95,7 @@ impl Resolver {
         }
         match self.resolve(state, &entry)? {
             Some(Resolution::Done(resolved)) => {
-                self.questions.extend(question::of(&entry.op));
+                self.questions.extend(liveness_probe::of(&entry.op));
                 return Ok(self.finish(state, resolved, frozen));
             }
             Some(Resolution::NeedsValues(wanted)) => self.wanted = self.names(&entry, &wanted)?,

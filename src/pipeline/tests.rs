@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 
-use super::aligned::{FROZEN_TIME, MERGING_TIME, RIDING_MAX, RIDING_USERS_TIME};
+use super::alignment::{FROZEN_TIME, MERGING_TIME, RIDING_MAX, RIDING_USERS_TIME};
 use super::*;
 use crate::etcd::ids::{ClusterId, RaftIndex, Term};
 use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
@@ -570,7 +570,7 @@ fn failing_entry_is_left_for_the_next_poll() {
 fn liveness_probe_is_recognized_by_its_member_id() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
     pipeline.align(Some(Alignment::Next(Revision(2))));
-    let question = question::member(7);
+    let question = liveness_probe::member(7);
     let get = |member| alarm(0, member, 0);
     pipeline.push([committed(1, get(question)), committed(2, get(MemberId(7)))]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Hold(None))));

@@ -4,10 +4,10 @@
 use std::time::Instant;
 
 use super::install::content_of;
-use super::standby::{Auth, Leases, Standby};
 use super::{BatchView, CommitError, Replica, WriteError};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::plan::{Update, UpdateOrigin};
+use crate::standby::{Auth, Leases, Standby};
 
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// Lets a source change its fields of the checkpoint. The next transaction stores the change.

@@ -4,8 +4,7 @@
 
 use std::time::SystemTime;
 
-use super::events::is_exact;
-use super::standby::{Failure, Leases, Link, Standby};
+use super::align::exactness::is_exact;
 use super::writer::Written;
 use super::{Replica, WriteError};
 use crate::etcd::ids::RaftIndex;
@@ -15,6 +14,7 @@ use crate::ledger::{Group, Ledger, Record};
 use crate::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
+use crate::standby::{Failure, Leases, Link, Standby};
 use crate::text::{Message, ToMessage};
 
 #[derive(Debug, thiserror::Error)]

@@ -17,18 +17,18 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::backlog::UNAPPLIED_CHECK_EVERY;
-use super::chain::Chain;
-use super::merging::Decision;
-use super::proof::RevisionHistory;
-use super::standby::{Auth, Leases, Standby};
-use super::view::BatchView;
+use super::align::backlog::UNAPPLIED_CHECK_EVERY;
+use super::align::chain::Chain;
+use super::align::merge_policy::Decision;
+use super::revision_history::RevisionHistory;
+use super::status::BatchView;
 use super::{CommitError, End, Replica, writer};
 use crate::client::Members;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::plan::{Batch, Update};
 use crate::pipeline::resolve::UnknownVersion;
 use crate::pipeline::{self, Alignment, CommittedEntry, Feed, Judge, Polled};
+use crate::standby::{Auth, Leases, Standby};
 
 #[derive(Debug)]
 pub struct Input<T = CommittedEntry> {

@@ -1,6 +1,6 @@
 //! Prometheus histograms of batch duration and size, updated after each write.
 
-use super::view::BatchView;
+use super::status::BatchView;
 
 #[derive(Clone, Debug)]
 pub struct Metrics {

@@ -21,47 +21,30 @@
 //! first write (`claim`), snapshot installation, revision alignment, the audit and repair of the
 //! standby's keys, lookups on the primary, promotion, and upgrades from older releases.
 
-mod ahead;
 mod align;
 mod apply;
-mod auth;
-mod backlog;
-mod chain;
-mod check;
+pub mod audit;
+mod auth_reconciler;
+mod bulk_delete;
 mod claim;
 mod commit;
-pub mod compare;
-mod deletion;
-mod detach;
-mod end;
-mod events;
-mod evidence;
+pub mod dump_state;
 mod follow;
-mod former;
-mod hold;
+mod follow_end;
 pub mod install;
-mod kept;
-mod leased;
+mod lease_attach;
+mod legacy;
 pub mod lock;
-mod merging;
+mod lookup;
 mod metrics;
-mod moved;
-mod pace;
-mod padding;
 mod promotion;
-mod proof;
-mod record;
-mod recorded;
-mod rejoin;
+mod publish_status;
 pub mod resync;
-mod sharing;
-mod show;
+mod revision_history;
+mod shared_keys;
 mod signal;
-pub mod standby;
-pub mod state_file;
+mod status;
 mod stray;
-mod ttls;
-mod view;
 mod writer;
 
 use std::path::PathBuf;
@@ -76,36 +59,36 @@ use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Milestones, Write};
 use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::pipeline::{HistoryPolicy, Pipeline};
-use standby::Standby;
+use crate::standby::Standby;
 
-pub use ahead::{leases_of, shortfall};
 pub use align::Revisions;
-pub use auth::{AuthView, Reconciler};
-pub use backlog::{FILES_REPLAY_LIMIT, HURRIED_REPLAY_MAX};
-pub use check::Checked;
+pub use align::backlog::{FILES_REPLAY_LIMIT, HURRIED_REPLAY_MAX};
+pub use align::merge_policy::ReplayLimit;
+pub use audit::Checked;
+pub use auth_reconciler::{AuthView, Reconciler};
+pub use claim::read_checkpoint::{following, read_guard_policy, read_record};
+pub use claim::read_ledger::{RecordedState, known, state_at};
 pub use claim::{
     Claim, Claimable, Contact, ContactError, Wanted, check_no_overlap, check_not_promoted,
     first_contact, if_unreadable,
 };
 pub use commit::CommitError;
 pub(crate) use commit::unix_now;
-pub use end::End;
 pub use follow::Input;
-pub use kept::Kept;
-pub use merging::ReplayLimit;
+pub use follow_end::End;
 pub use metrics::Metrics;
+pub use promotion::lease_keeper::Kept;
+pub use promotion::precheck::{leases_of, shortfall};
+pub use promotion::rejoin::Rejoining;
 pub use promotion::{
     Attached, Promoting, RAISED_MAX, is_replaceable, promoted_user, take_user_back,
 };
-pub use proof::{Agreement, Difference, Proof, RevisionHistory};
-pub use record::{following, read_guard_policy, read_record};
-pub use recorded::{RecordedState, known, state_at};
-pub use rejoin::Rejoining;
+pub use revision_history::{Agreement, Difference, Proof, RevisionHistory};
 pub use signal::Signal;
+pub use status::{BatchView, ReplicaView, Shown};
 pub use stray::{
     Reading, StrayView, Watermark, stray_file_in, temporary_stray_file, unverified_keys,
 };
-pub use view::{BatchView, ReplicaView, Shown};
 pub use writer::{StreamWriter, WriteError, Written};
 
 #[derive(Clone, Debug)]
@@ -146,16 +129,16 @@ pub struct Replica<S> {
     others: i64,
     /// The known number of leased keys whose create revision differs from the primary's.
     strayed: usize,
-    backlog: backlog::Backlog,
-    padding: padding::Padding,
+    backlog: align::backlog::Backlog,
+    padding: align::padding::Padding,
     ledger: Ledger,
     /// Owns the primary state, which is ahead of the checkpoint by the unwritten updates.
     pipeline: Pipeline,
     auth: Reconciler,
     milestones: Milestones,
-    checks: check::Checks,
+    checks: audit::Checks,
     tending: Box<stray::Tending>,
-    doubts: ttls::Doubts,
+    doubts: lookup::lease_ttl::Doubts,
     /// Leases that an older release of etcd-syncer may have left in the standby.
     former: Vec<LeaseId>,
     /// The primary's last compact revision that was replicated to the standby.
@@ -218,7 +201,7 @@ impl<S: Standby> Replica<S> {
     /// Not cancel safe.
     pub async fn restart(&mut self) -> Result<(), CommitError>
     where
-        S: standby::Leases,
+        S: crate::standby::Leases,
     {
         self.withdraw_all().await?;
         let settings = ResolverSettings {
@@ -253,7 +236,7 @@ impl<S: Standby> Replica<S> {
     /// guard, so the checkpoint is verified immediately before them.
     async fn reconcile(&mut self) -> Result<(), WriteError>
     where
-        S: standby::Auth,
+        S: crate::standby::Auth,
     {
         // The users of a shared standby also belong to its other writers.
         if self.options.scope.is_shared() {

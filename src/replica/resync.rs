@@ -8,7 +8,7 @@ use crate::ledger::checkpoint::{self, Checkpoint, Holder};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
 use crate::replica::if_unreadable;
-use crate::replica::standby::{Etcd, Failure, Guard, Standby, Transaction, TxnAnswer};
+use crate::standby::{Etcd, Failure, Guard, Standby, Transaction, TxnAnswer};
 use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]

@@ -4,8 +4,8 @@
 //! sender dies. Correctness never depends on a signal.
 
 use super::lock::lease_of;
-use super::standby::{Failure, Leases};
 use crate::etcd::ids::LeaseId;
+use crate::standby::{Failure, Leases};
 
 /// A signal's TTL in seconds.
 const TTL: i64 = 5;

@@ -20,9 +20,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::standby::{
-    Failure, Guard, KeyValue, Leases, Link, Pages, Standby, Stored, Transaction, TxnAnswer, request,
-};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
@@ -30,6 +27,9 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
+use crate::standby::{
+    Failure, Guard, KeyValue, Leases, Link, Pages, Standby, Stored, Transaction, TxnAnswer, request,
+};
 use crate::text::{Escape as _, Message, ToMessage};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,27 +19,27 @@
 //! etcd `server/storage/schema/`, `server/storage/mvcc/kvstore.go`, 3.4 to 3.7, and bbolt.
 
 pub mod bbolt;
-mod compose;
 mod contents;
+mod db_file;
 mod error;
-mod file;
+mod from_client_api;
+mod hash_trailer;
 mod history;
 mod keys;
+mod primary_state;
 mod read;
-mod saved;
 mod seed;
-mod state;
 mod store;
 mod values;
 
-pub use compose::compose;
 pub use contents::{ClusterInfo, Compaction, Contents, Raft};
+pub use db_file::{DbFile, FileError};
 pub use error::DatabaseError;
-pub use file::{DbFile, FileError};
+pub use from_client_api::compose;
+pub use hash_trailer::{FileForm, check_hash, hash};
 pub use history::{KeyVersion, Made, revisions};
 pub use keys::{LiveKey, LiveKeys, Reputs, ValueAt};
 pub use read::{auth, cluster, position, read};
-pub use saved::{FileForm, check_hash, hash};
 pub use seed::{SeedError, write_seed};
 pub use store::{ConfState, Downgrade, Flaw, LeaseRecord};
 pub use values::{ValueReader, digests, value};

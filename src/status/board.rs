@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use super::events::Events;
-use super::keys::KeysPage;
-use super::pace::{Pace, Sample};
+use super::key_counts::KeysPage;
+use super::learner::LearnerView;
 use super::promotion::PromotionPage;
 use super::source::{RAFT, SourceView};
-use crate::etcd::commands::Connections;
+use super::write_rate::{Pace, Sample};
+use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Halt;
-use crate::learner;
 use crate::peer::Transport;
 use crate::peer::stats::Channel;
-use crate::replica::standby::PeerPort;
 use crate::replica::{self, Proof};
+use crate::standby::PeerPort;
 use crate::text::Message;
 use crate::tls::Tls;
 
@@ -77,7 +77,7 @@ pub struct Board {
     pub source_name: &'static str,
     /// The status of a source other than raft.
     pub source: watch::Sender<SourceView>,
-    pub learner: watch::Sender<learner::LearnerView>,
+    pub learner: watch::Sender<LearnerView>,
     pub replica: replica::Shown,
     /// The comparison of the primary's revisions with the replicated ones. `None` if the primary's
     /// client URLs are unknown, or its status is denied.
@@ -163,7 +163,7 @@ impl Board {
         self.joined.send_replace(None);
         self.standby.send_replace(None);
         self.source.send_replace(SourceView::default());
-        self.learner.send_replace(learner::LearnerView::default());
+        self.learner.send_replace(LearnerView::default());
         self.proof
             .send_modify(|proof| *proof = proof.take().map(|_| Proof::default()));
         self.replica.clear();

@@ -12,48 +12,46 @@
 //! | `/readyz` | 200 while the instance replicates, could take over, or is promoted; else 503 |
 //! | `/insync` | 200 while the standby is verified to be in sync; else 503 with the reason |
 
-mod announced;
 mod board;
+mod build;
 mod certificates;
+mod chart_history;
+#[cfg(test)]
+mod compatibility_tests;
 mod events;
-mod families;
-mod family;
-mod history;
-mod keys;
-mod leases;
-mod log_kept;
-mod look;
+mod health;
+mod key_counts;
+mod learner;
+mod legacy_leases;
+mod log_retention;
+mod loss;
 mod members;
 mod metrics;
-mod older;
-mod pace;
 mod page;
 mod promotion;
-#[cfg(test)]
-mod released_tests;
-mod risk;
-mod routes;
+mod server;
 mod snapshot;
 mod source;
-mod source_families;
-mod stored;
-mod sync;
+mod streams;
+mod sync_log;
 mod users;
 mod web;
+mod write_rate;
 mod zookeeper;
 
 pub use board::{Board, Joined, Phase};
 pub use events::{EventPage, Events};
-pub use keys::{KeysPage, count_keys};
-pub use log_kept::watch_log_kept;
+pub use health::TOLD_AFTER;
+pub use key_counts::{KeysPage, count_keys};
+pub use learner::{DiscardCounts, LearnerView};
+pub use log_retention::watch_log_kept;
 pub use members::MemberPage;
 pub use page::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
 pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
-pub use routes::serve;
+pub use server::serve;
 pub use snapshot::SnapshotPage;
 pub use source::{SourcePage, SourceRow, SourceView};
-pub use stored::{StoredState, StoredStream, stored_streams, waiting_lease};
-pub use sync::TOLD_AFTER;
+pub use streams::{StoredState, StoredStream, stored_streams, waiting_lease};
 
 #[cfg(test)]
-pub(crate) use released_tests::released;
+pub(crate) use compatibility_tests::released;

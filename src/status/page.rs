@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates::CertificatesPage;
 use super::events::EventPage;
-use super::keys::KeysPage;
-use super::leases::LeasesPage;
+use super::key_counts::KeysPage;
+use super::legacy_leases::LeasesPage;
 use super::members::MemberPage;
 use super::promotion::PromotionPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::pipeline::Tally;
-use crate::replica::standby::OrderedStatus;
+use crate::standby::OrderedStatus;
 use crate::text::Message;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

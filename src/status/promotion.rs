@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::family::Samples::{Computed, Path};
-use super::family::{Family, metric};
+use super::metrics::row::Samples::{Computed, Path};
+use super::metrics::row::{Family, metric};
 use super::page::{LossPage, Page};
 use crate::etcd::plural::counted;
 

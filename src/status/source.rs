@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::health::LAG_MAX;
 use super::page::{LossPage, Page};
-use super::sync::LAG_MAX;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::text::{Message, message};

@@ -1,15 +1,15 @@
 //! The status rows and metrics of the ZooKeeper source, and of any stream that shares its keys with
 //! other writers. Pure.
 
-use super::family::Samples::Computed;
-use super::family::{Family, metric};
+use super::metrics::row::Samples::Computed;
+use super::metrics::row::{Family, metric};
 use super::page::Page;
 use super::source::{SourcePage, SourceRow, SourceView};
 use crate::etcd::plural::counted;
-use crate::replica::standby::shared::Counts;
+use crate::source::zookeeper::ZooKeeperView;
+use crate::standby::shared::Counts;
 use crate::text::{Escape as _, message};
-use crate::zookeeper::ZooKeeperView;
-use crate::zookeeper::client::Watches;
+use crate::zookeeper::Watches;
 
 fn row(label: &str, text: String, is_warning: bool) -> SourceRow {
     SourceRow {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustls::AlertDescription;
 
-use super::fault::Fault;
+use super::certificate_error::Fault;
 use crate::text::Escape as _;
 
 /// `who` is the remote end, as host and port or as an IP address.

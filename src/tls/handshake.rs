@@ -8,10 +8,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::certificate::TlsRole;
-use super::config::{client, server};
-use super::ends::Ends;
+use super::diagnose::Ends;
 use super::error::ConnectionError;
-use super::store::Tls;
+use super::reload::Tls;
+use super::rustls_config::{client, server};
 use super::verifier::Verifier;
 
 impl Tls {

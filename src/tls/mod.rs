@@ -11,34 +11,34 @@
 //! Session resumption and the system's CA store are deliberately not used: trust is always
 //! explicit.
 
-mod address;
 mod certificate;
-mod config;
-mod ends;
+mod certificate_error;
+mod client_address;
+mod diagnose;
 mod error;
-mod fault;
-mod files;
 mod handshake;
-pub mod http;
-mod key;
-mod link;
-mod ours;
-mod port;
-mod probe;
-mod store;
+pub mod http_client;
+mod http_server;
+mod pem_files;
+mod private_key;
+mod protocol_probe;
+mod reload;
+mod rustls_config;
+mod self_check;
+mod server_url;
+mod settings;
 mod stream;
-mod target;
 mod trust;
 mod verifier;
 mod x509;
 
 pub use error::ConnectionError;
-pub use files::{FilesError, shown as shown_path};
-pub use link::{Link, MinVersion, Pair, TlsSettings};
-pub use port::Port;
-pub use store::{Alarm, Tls, TlsView};
+pub use http_server::Port;
+pub use pem_files::{FilesError, shown as shown_path};
+pub use reload::{Alarm, Tls, TlsView};
+pub use server_url::{Target, UrlError};
+pub use settings::{Link, MinVersion, Pair, TlsSettings};
 pub use stream::{Refusal, Stream};
-pub use target::{Target, UrlError};
 
 use std::sync::Arc;
 

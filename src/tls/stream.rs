@@ -15,11 +15,11 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
 use super::certificate::Certificate;
-use super::ends::Ends;
+use super::diagnose::Ends;
 use super::error::ConnectionError;
-use super::probe::{ALERT, HANDSHAKE};
-use super::store::Tls;
-use super::target::Target;
+use super::protocol_probe::{ALERT, HANDSHAKE};
+use super::reload::Tls;
+use super::server_url::Target;
 
 /// The write timeout that etcd members use on peer connections.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use rustls::pki_types::{CertificateDer, ServerName};
 
 use super::certificate::{Certificate, TlsRole};
-use super::fault::Fault;
+use super::certificate_error::Fault;
 use super::x509::{self, ChainRules, Parsed};
 use crate::text::Escape as _;
 
@@ -115,7 +115,7 @@ impl Trust {
         let is_for = |host: &String| certificate.is_for(host);
         if !self.allowed_hosts.is_empty() && !self.allowed_hosts.iter().any(is_for) {
             let option = "--peer-cert-allowed-hostname";
-            let found = super::fault::list(&certificate.hosts);
+            let found = super::certificate_error::list(&certificate.hosts);
             return Err(refusal(option, &self.allowed_hosts, found));
         }
         Ok(())

@@ -12,8 +12,8 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, ProtocolVersion, SignatureScheme,
 };
 
-use super::fault::Fault;
-use super::files::Material;
+use super::certificate_error::Fault;
+use super::pem_files::Material;
 use super::trust::{Presenter, Trust};
 use super::x509::signature::{schemes, verify_handshake};
 

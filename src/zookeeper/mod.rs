@@ -1,48 +1,171 @@
-//! The ZooKeeper source: replicates each node of a tree as a key without a lease.
+//! A read-only ZooKeeper client with multiple servers, TLS, `digest` login and chroot. This file
+//! manages sessions; `connection` owns the socket, and `codec` is the wire format. IO.
 //!
-//! ```text
-//!  client    sessions, watches, reads                          IO, with a pure codec
-//!    |
-//!  mirror    which nodes to read, which keys to write          pure
-//!    |       checks: is it the same tree? are too many nodes gone?
-//!    |
-//!  follow    one step at a time into `Replica::apply`          IO
-//! ```
-//!
-//! The keys are always shared with other writers ([`crate::replica::standby::shared`]). [`check`]
-//! compares both sides from a separate process, and [`request`] passes an operator's request to the
-//! running instance.
+//! Existing crates hide two things that replication depends on: the zxid of each reply, and the
+//! loss of a connection, after which no watch reports the missed changes. Sessions are never
+//! resumed, because this client owns no ephemeral nodes.
 
-pub mod check;
-pub mod client;
-mod follow;
-mod hold;
-mod identity;
-mod mirror;
+pub mod codec;
+mod connection;
 pub mod path;
-pub mod request;
-#[cfg(test)]
-mod tests;
-mod view;
-mod walk;
-mod write;
 
 use std::time::Duration;
 
-pub use follow::follow;
-pub use view::{HeldDeletions, ZooKeeperView};
+use bytes::Bytes;
+use tokio::time::timeout;
 
-use crate::etcd::ids::ClusterId;
+pub use connection::{Connection, Disconnect};
 
-/// The cluster id used in checkpoints, as ZooKeeper has none: "zk" in ASCII.
-pub const CLUSTER: ClusterId = ClusterId(0x7a6b);
+use crate::etcd::secret::Credentials;
+use crate::tls::{Target, Tls};
+use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
+/// Maximum reads per `multiRead` request. The server keeps several copies of a reply in memory
+/// while building it.
+const MULTI_READ_MAX: usize = 8;
+/// Servers before 3.4.6 never respond to an unknown request type.
+const ADD_WATCH_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The connection settings for an ensemble.
 #[derive(Clone, Debug)]
-pub struct ZooKeeperSettings {
-    pub ensemble: client::Ensemble,
-    /// How long mass deletions are held back; zero disables the hold.
-    pub hold_deletions: Duration,
-    /// The interval between full comparisons within one session; zero disables them.
-    pub compare_every: Duration,
-    pub logs_events: bool,
+pub struct Ensemble {
+    pub servers: Vec<Target>,
+    /// The node that is treated as `/`; empty without a chroot.
+    pub chroot: Bytes,
+    pub tls: Option<Tls>,
+    pub login: Option<Credentials>,
+    /// A larger response closes the connection before it is read.
+    pub frame_bytes_max: usize,
+}
+
+/// How a server reports changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Watches {
+    /// 3.6 and later: one watch for a whole tree. These servers also have `multiRead`.
+    #[default]
+    Recursive,
+    /// 3.4, 3.5, and servers with `WatchManagerOptimized`: each read sets a watch that fires once.
+    OneShot,
+}
+
+/// A session that watches a set of subtrees. Its paths are relative to the chroot.
+pub struct ZooKeeperSession {
+    connection: Connection,
+    chroot: Bytes,
+    /// The server's address, followed by the chroot.
+    pub server: String,
+    pub watches: Watches,
+    /// The highest zxid seen in a reply.
+    pub zxid: i64,
+}
+
+impl Ensemble {
+    /// Tries each server once, in random order. The error lists every server's failure.
+    pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<ZooKeeperSession, String> {
+        let mut servers: Vec<&Target> = self.servers.iter().collect();
+        fastrand::shuffle(&mut servers);
+        let mut reasons = Vec::new();
+        for server in servers {
+            match self.watch(server, roots, zxid).await {
+                Ok(session) => return Ok(session),
+                Err(reason) => reasons.push(format!("{}: {reason}", server.authority())),
+            }
+        }
+        reasons.sort();
+        Err(format!(
+            "cannot connect to ZooKeeper: {}",
+            reasons.join("; ")
+        ))
+    }
+
+    async fn log_in(&self, server: &Target, zxid: i64) -> Result<Connection, Disconnect> {
+        let mut connection =
+            Connection::open(server, self.tls.as_ref(), zxid, self.frame_bytes_max).await?;
+        if let Some(user) = &self.login {
+            connection.call(Request::login(user)).await?.success()?;
+        }
+        Ok(connection)
+    }
+
+    async fn watch(
+        &self,
+        server: &Target,
+        roots: &[Bytes],
+        zxid: i64,
+    ) -> Result<ZooKeeperSession, Disconnect> {
+        let mut session = ZooKeeperSession {
+            connection: self.log_in(server, zxid).await?,
+            chroot: self.chroot.clone(),
+            server: server.authority().to_owned() + &String::from_utf8_lossy(&self.chroot),
+            watches: Watches::Recursive,
+            zxid: 0,
+        };
+        for root in roots {
+            let request = Request::add_watch(&path::absolute(&self.chroot, root));
+            let reply = timeout(ADD_WATCH_TIMEOUT, session.connection.call(request)).await;
+            let reply = reply.ok().transpose()?;
+            let Some(reply) =
+                reply.filter(|it| ![UNIMPLEMENTED, MARSHALLING_ERROR].contains(&it.code))
+            else {
+                // A server may close the connection after an unknown request type.
+                session.connection = self.log_in(server, zxid).await?;
+                session.watches = Watches::OneShot;
+                break;
+            };
+            reply.success()?;
+        }
+        session.sync().await?;
+        Ok(session)
+    }
+}
+
+impl ZooKeeperSession {
+    /// Waits until the server has caught up with its leader, and has sent all events up to that
+    /// point.
+    pub async fn sync(&mut self) -> Result<(), Disconnect> {
+        let reply = self.connection.call(Request::sync()).await?.success()?;
+        self.zxid = self.zxid.max(reply.zxid);
+        Ok(())
+    }
+
+    /// Returns one outcome for each read, in order.
+    pub async fn read(&mut self, reads: &[Read]) -> Result<Vec<ReadOutcome>, Disconnect> {
+        if reads.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_one_shot = self.watches == Watches::OneShot;
+        let request = |(aspect, path): &Read| {
+            Request::read(*aspect, &path::absolute(&self.chroot, path), is_one_shot)
+        };
+        let parts = reads.chunks(if is_one_shot { 1 } else { MULTI_READ_MAX });
+        let requests = parts.clone().map(|part| match part {
+            [read] if is_one_shot => request(read),
+            _ => Request::multi_read(part.iter().map(request)),
+        });
+        let replies = self
+            .connection
+            .call_all(&requests.collect::<Vec<_>>())
+            .await?;
+        let mut outcomes = Vec::with_capacity(reads.len());
+        for (reply, part) in replies.into_iter().zip(parts) {
+            self.zxid = self.zxid.max(reply.zxid);
+            match part {
+                [(aspect, _)] if is_one_shot => outcomes.push(reply.outcome(*aspect)?),
+                _ => outcomes.extend(reply.outcomes(part)?),
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Drains the collected events, as the reads that they require.
+    pub fn take_events(&mut self) -> Vec<Read> {
+        let events = self.connection.take_events().into_iter();
+        let relative = |(aspect, path)| Some((aspect, path::relative(&self.chroot, &path)?));
+        events.filter_map(relative).collect()
+    }
+
+    /// Waits until there is an event. Cancel safe.
+    pub async fn changed(&mut self) -> Result<(), Disconnect> {
+        self.connection.changed().await
+    }
 }

@@ -34,7 +34,7 @@ pub fn is_within(root: &[u8], path: &[u8]) -> bool {
 }
 
 /// Converts a path that is relative to the chroot into the server's path.
-pub(super) fn absolute(chroot: &Bytes, path: &Bytes) -> Bytes {
+pub(crate) fn absolute(chroot: &Bytes, path: &Bytes) -> Bytes {
     match (chroot.as_ref(), path.as_ref()) {
         (b"", _) => path.clone(),
         (_, b"/") => chroot.clone(),
@@ -42,7 +42,7 @@ pub(super) fn absolute(chroot: &Bytes, path: &Bytes) -> Bytes {
     }
 }
 
-pub(super) fn relative(chroot: &Bytes, path: &Bytes) -> Option<Bytes> {
+pub(crate) fn relative(chroot: &Bytes, path: &Bytes) -> Option<Bytes> {
     if path == chroot {
         return Some(Bytes::from_static(b"/"));
     }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::figures::Copy;
 use crate::harness::Cluster;
 use crate::load::{self, Until};
+use crate::results::Copy;
 use crate::setup::{Log, Setup};
 use crate::tool::{Kind, Tool};
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use crate::figures::Follow;
 use crate::load::{self, Until};
 use crate::markers::Markers;
+use crate::results::Follow;
 use crate::setup::{Log, Setup};
 use crate::tool::{Kind, Tool};
 

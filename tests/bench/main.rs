@@ -16,12 +16,12 @@ mod harness;
 
 mod args;
 mod copy;
-mod figures;
 mod follow;
 mod load;
 mod markers;
 mod recover;
 mod report;
+mod results;
 mod setup;
 mod tool;
 
@@ -31,7 +31,7 @@ use anyhow::{Context, Result};
 use clap::Parser;
 
 use args::{Args, Part};
-use figures::Figures;
+use results::Figures;
 use setup::Setup;
 
 fn main() -> ExitCode {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::figures::Recover;
 use crate::follow::RATE;
 use crate::harness::{Cluster, Syncer, attach_within, report, wait_in_sync};
 use crate::load::{self, Until};
+use crate::results::Recover;
 use crate::setup::{Log, Setup};
 use crate::tool::{self, Kind};
 

@@ -1,7 +1,7 @@
 //! Formats the benchmark's results as Markdown tables.
 
-use crate::figures::{Conditions, Copy, Figures, Follow, Recover};
 use crate::follow::{Load, RATE};
+use crate::results::{Conditions, Copy, Figures, Follow, Recover};
 use crate::tool::Kind;
 
 pub(crate) fn tables(figures: &Figures) -> String {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::args::Args;
-use crate::figures::Conditions;
 use crate::harness::{Binaries, Cluster, ClusterBuilder, Login, Version, seed};
 use crate::load::{self, Until, Written};
+use crate::results::Conditions;
 use crate::tool::Kind;
 
 /// More entries than any part writes.

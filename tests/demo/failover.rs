@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 
 use crate::harness::{Cluster, STREAM, command};
-use crate::show::{Screen, seconds};
+use crate::screen::{Screen, seconds};
 
 const KEY: &str = "services/web/1";
 const BEFORE: &str = "data centre A";

@@ -13,8 +13,8 @@ mod harness;
 
 mod clients;
 mod failover;
-mod live;
-mod show;
+mod live_status;
+mod screen;
 mod steps;
 
 use std::process::ExitCode;

@@ -8,8 +8,8 @@ use crate::Args;
 use crate::clients::{CLIENTS, MIXED, STEADY, Working};
 use crate::failover::{Service, promote};
 use crate::harness::{Cluster, STREAM, Syncer, SyncerBuilder, Version, key_differences, read_keys};
-use crate::live::{PERIOD, Watcher};
-use crate::show::{Screen, seconds, thousands};
+use crate::live_status::{PERIOD, Watcher};
+use crate::screen::{Screen, seconds, thousands};
 
 const JOINED_WITHIN: Duration = Duration::from_secs(20);
 const STREAMING_WITHIN: Duration = Duration::from_secs(30);

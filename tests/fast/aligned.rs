@@ -10,9 +10,9 @@ use etcd_syncer::pipeline::reserved;
 use etcd_syncer::replica::{End, ReplayLimit, Revisions, resync};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::crash::connection::{Counted, Event, Way};
+use super::crash::instance::{Process, STREAM, Setup};
 use super::crash::primary::Primary;
-use super::crash::process::{Process, STREAM, Setup};
-use super::crash::way::{Counted, Event, Way};
 use super::fake_standby::FakeStandby;
 use super::requests::{delete, grant, log, put, put_all};
 

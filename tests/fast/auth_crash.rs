@@ -17,12 +17,12 @@ use etcd_syncer::pipeline::entry;
 use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::{DigestKey, Password, Permission, Position, PrimaryState};
 use etcd_syncer::replica::Revisions;
-use etcd_syncer::replica::standby::{
+use etcd_syncer::standby::{
     About, Auth, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer,
 };
 
 use crate::fast::auth_model::Word;
-use crate::fast::crash::process::{self, Process, Setup, settings};
+use crate::fast::crash::instance::{self, Process, Setup, settings};
 use crate::fast::fake_auth::FakeAuth;
 use crate::fast::fake_standby::FakeStandby;
 use crate::fast::requests::{
@@ -308,7 +308,7 @@ async fn listed(
 ) -> usize {
     let mut reader = standby.clone();
     reader.crash = None;
-    let mut next = process::take(reader).await.unwrap();
+    let mut next = instance::take(reader).await.unwrap();
     let listed = next.ledger().not_carried().clone();
     assert_eq!(&listed, process.replica.auth().not_carried(), "{what}");
     let mut model = standby.users.state().model.clone();

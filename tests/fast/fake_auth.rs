@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::Permission;
-use etcd_syncer::replica::standby::{Auth, Failure};
+use etcd_syncer::standby::{Auth, Failure};
 
 use crate::fast::auth_model::Model;
 

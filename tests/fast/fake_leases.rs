@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 
 use etcd_syncer::etcd::ids::{LeaseId, MemberId};
-use etcd_syncer::replica::standby::{Failure, Granted, Leases};
+use etcd_syncer::standby::{Failure, Granted, Leases};
 
 use super::fake_standby::FakeStandby;
 

@@ -14,7 +14,7 @@ use etcd_syncer::pipeline::plan::{Nested, Put, Write};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::Scope;
-use etcd_syncer::replica::standby::{
+use etcd_syncer::standby::{
     About, Failure, Guard, KeyValue, Standby, Stored, Transaction, TxnAnswer,
 };
 

@@ -5,8 +5,8 @@ use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::scope::{Prefixes, Rewrite, Scope, parse};
-use etcd_syncer::replica::standby::Guard;
 use etcd_syncer::replica::{Claim, Contact, ContactError, first_contact};
+use etcd_syncer::standby::Guard;
 
 use crate::fast::fake_standby::FakeStandby;
 

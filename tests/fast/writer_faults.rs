@@ -13,10 +13,10 @@ use etcd_syncer::pipeline::plan::{Nested, Put, Write, nest};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::{Prefixes, Scope};
-use etcd_syncer::replica::standby::{Failure, Guard, Standby};
 use etcd_syncer::replica::{
     Claim, Contact, ContactError, StreamWriter, WriteError as Error, first_contact,
 };
+use etcd_syncer::standby::{Failure, Guard, Standby};
 use tokio::sync::watch;
 
 use crate::fast::fake_standby::{CLUSTER, FakeStandby, Fault, THEIRS};

@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use etcd_client::{Client, ConnectOptions, Error};
 use etcd_syncer::client::{ClusterOptions, Role};
-use etcd_syncer::etcd::session::AuthSession;
-use etcd_syncer::replica::standby::Etcd;
+use etcd_syncer::etcd::auth_session::AuthSession;
+use etcd_syncer::standby::Etcd;
 use tonic::Code;
 
-use super::security::Access;
+use super::secured_cluster::Access;
 
 /// The request timeout of clients from [`connect`].
 pub const REQUEST_WITHIN: Duration = Duration::from_secs(5);

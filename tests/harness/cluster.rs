@@ -11,11 +11,11 @@ use etcd_client::{Client, StatusResponse};
 use super::binaries::{Binaries, Version};
 use super::certificates::Authority;
 use super::client::{connect, remember_access};
-use super::folder::Folder;
 use super::member::{Flags, Member, READY_WITHIN};
 use super::poll::eventually;
 use super::process::Process;
-use super::security::{Login, Security};
+use super::secured_cluster::{Login, Security};
+use super::test_dir::Folder;
 
 const START_ATTEMPTS: usize = 3;
 const LEADER_WITHIN: Duration = Duration::from_secs(20);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, LeaseTimeToLiveOptions};
-use etcd_syncer::pipeline::question;
+use etcd_syncer::pipeline::liveness_probe;
 use etcd_syncer::replica::Signal;
 use etcd_syncer::replica::lock::lease_of;
 
@@ -116,7 +116,7 @@ pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     let mut leases = read_leases(client).await?;
     leases.remove(&lease_of("test").0);
     leases.remove(&Signal::LeaderContact.lease("test").0);
-    let first_answer = question::answer(question::member(0)).0;
+    let first_answer = liveness_probe::answer(liveness_probe::member(0)).0;
     leases.retain(|id, _| id >> 32 != first_answer >> 32);
     Ok(leases)
 }

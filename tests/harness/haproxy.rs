@@ -11,11 +11,11 @@ use rustix::process::Signal;
 
 use super::client::{connect, remember_access};
 use super::cluster::Cluster;
-use super::command::STREAM;
-use super::folder::Folder;
 use super::poll::eventually;
 use super::ports::free_port;
 use super::process::{Process, read_log};
+use super::subcommand::STREAM;
+use super::test_dir::Folder;
 
 const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/haproxy");
 const USER: &str = "haproxy";

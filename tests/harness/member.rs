@@ -15,7 +15,7 @@ use super::http;
 use super::poll::{Fatal, eventually};
 use super::ports::free_port;
 use super::process::{Process, read_log};
-use super::security::Security;
+use super::secured_cluster::Security;
 
 /// How long a started member may take to become ready.
 pub const READY_WITHIN: Duration = Duration::from_secs(30);

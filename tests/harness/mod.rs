@@ -24,48 +24,44 @@
 )]
 
 mod aligned;
-mod attach;
+mod auth_load;
 mod binaries;
 mod certificates;
 mod client;
 mod cluster;
-mod command;
 mod compare;
-mod folder;
 mod haproxy;
 mod http;
 mod interrupt;
 mod ledger;
-mod load;
 mod member;
 mod membership;
-mod moment;
 mod observer;
 mod poll;
 mod ports;
+mod prefix_check;
 mod process;
 mod proxies;
 mod restore;
 mod scene;
-mod security;
+mod secured_cluster;
 mod sites;
 mod source;
-pub mod state;
+mod start_replication;
+pub mod state_dump;
+mod subcommand;
 mod syncer;
 mod terminal;
+mod test_dir;
 mod workload;
 pub mod zookeeper;
 
 pub use aligned::{assert_aligned, at_one_revision, merged};
-pub use attach::{
-    attach, attach_both, attach_pair, attach_seeded, attach_within, primary_args, seed,
-    wait_in_sync, wait_phase,
-};
+pub use auth_load::Load;
 pub use binaries::{Binaries, Version, cases, on};
 pub use certificates::{Authority, Files, Wanted};
 pub use client::{connect, is_unavailable, standby};
 pub use cluster::{Cluster, ClusterBuilder};
-pub use command::{STREAM, command, halfway, halfway_with, interrupted, paste, report, report_via};
 pub use compare::{
     Keys, LeaseInfo, Leases, META_PREFIX, Stored, assert_same_keys_and_values, assert_same_leases,
     damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
@@ -75,17 +71,23 @@ pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};
 pub use interrupt::unless_interrupted;
 pub use ledger::ledger;
-pub use load::Load;
-pub use moment::{Moment, look};
 pub use observer::{Observer, Seen};
 pub use poll::{Fatal, eventually};
 pub use ports::free_port;
+pub use prefix_check::{Moment, look};
 pub use process::Process;
 pub use proxies::{GrpcProxy, SlowLink};
 pub use scene::{End, Scene};
-pub use security::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
+pub use secured_cluster::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
 pub use sites::Sites;
 pub use source::Source;
+pub use start_replication::{
+    attach, attach_both, attach_pair, attach_seeded, attach_within, primary_args, seed,
+    wait_in_sync, wait_phase,
+};
+pub use subcommand::{
+    STREAM, command, halfway, halfway_with, interrupted, paste, report, report_via,
+};
 pub use syncer::{Host, Syncer, SyncerBuilder};
 pub use terminal::Terminal;
 pub use workload::{Counters, Op, OpStream, Workload};

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
 use super::http;
-use super::moment::{Moment, look};
+use super::prefix_check::{Moment, look};
 use super::syncer::Syncer;
 
 const PERIOD: Duration = Duration::from_secs(1);

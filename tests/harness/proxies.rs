@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::folder::Folder;
+use super::test_dir::Folder;
 use super::{Cluster, Process, connect, eventually, free_port};
 
 /// `etcd grpc-proxy`, which distributes requests round-robin over its endpoints.

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::attach::{attach_within, primary_args};
+use super::auth_load::Load;
 use super::cluster::{Cluster, ClusterBuilder};
-use super::command::command;
 use super::compare::assert_same_leases;
-use super::load::Load;
 use super::observer::{Observer, Seen};
 use super::poll::eventually;
-use super::security::Login;
+use super::secured_cluster::Login;
+use super::start_replication::{attach_within, primary_args};
+use super::subcommand::command;
 use super::syncer::Syncer;
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(60);

@@ -7,15 +7,15 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::attach::{attach_within, primary_args, seed, wait_in_sync};
 use super::binaries::Version;
 use super::certificates::Authority;
 use super::cluster::Cluster;
-use super::command::report;
-use super::folder::Folder;
 use super::haproxy::Haproxy;
-use super::security::Login;
+use super::secured_cluster::Login;
+use super::start_replication::{attach_within, primary_args, seed, wait_in_sync};
+use super::subcommand::report;
 use super::syncer::Syncer;
+use super::test_dir::Folder;
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(90);
 

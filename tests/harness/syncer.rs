@@ -11,13 +11,13 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::cluster::Cluster;
-use super::command::STREAM;
-use super::folder::Folder;
 use super::http;
 use super::poll::{Fatal, eventually};
 use super::ports::free_port;
 use super::process::Process;
 use super::source::{Source, watch_variables};
+use super::subcommand::STREAM;
+use super::test_dir::Folder;
 
 const REPLAY_LIMIT: &str = "ETCD_SYNCER_EXACT_REPLAY_MAX";
 

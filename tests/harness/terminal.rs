@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::AsyncWriteExt as _;
 
 use super::binaries::Binaries;
-use super::folder::Folder;
 use super::process::Process;
+use super::test_dir::Folder;
 
 /// A terminal with its own working directory, and with `etcd-syncer` and one version of etcd in its
 /// `PATH`.

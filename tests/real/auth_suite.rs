@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions};
+use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
 use etcd_syncer::pipeline::resolve::Permission;
-use etcd_syncer::replica::standby::{Auth, Etcd, Failure, Leases, Standby, read_store};
+use etcd_syncer::standby::{Auth, Etcd, Failure, Leases, Standby, read_store};
 use etcd_syncer::tls::{Link, Pair, Tls, TlsSettings};
 
 use crate::fast::auth_model::{OURS, Word};

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_client::{Client, DeleteOptions, GetOptions};
+use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::ids::{ClusterId, LeaseId, Revision};
 use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::pipeline::plan::{Nested, Put, Write, nest};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::{Change, Digest, KeyMeta, Row, Value};
 use etcd_syncer::pipeline::scope::{Scope, parse};
-use etcd_syncer::replica::standby::{
+use etcd_syncer::replica::{StreamWriter, WriteError, Written};
+use etcd_syncer::standby::{
     Etcd, Failure, Guard, Link, PeerPort, Standby, Stored, Transaction, TxnAnswer,
 };
-use etcd_syncer::replica::{StreamWriter, WriteError, Written};
 
 use crate::fast::fake_standby::{CLUSTER, FakeStandby};
 use crate::harness::{Cluster, Version, read_keys, standby};

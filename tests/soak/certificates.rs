@@ -8,7 +8,7 @@ use crate::harness::{
     Cluster, LEARNER, Login, SYNCER, Security, Syncer, Version, Wanted, attach, eventually,
     wait_phase,
 };
-use crate::world::World;
+use crate::steady_load::World;
 
 const RENEWALS: usize = 20;
 const SOON: Duration = Duration::from_secs(60);

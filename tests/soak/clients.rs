@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use crate::go_client::{ANSWERS_WITHIN, Program};
 use crate::harness::{Cluster, Login, PASSWORD, Syncer, Version, attach, cases, report};
-use crate::program::{ANSWERS_WITHIN, Program};
 
 /// Large enough that revisions are merged, and small enough for the standby to catch up quickly.
 const BURST: &str = "burst 3000";

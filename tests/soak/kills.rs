@@ -5,7 +5,7 @@
 
 mod history;
 mod load;
-mod moments;
+mod timing;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,8 +15,8 @@ use etcd_client::{Client, ConnectOptions};
 
 use self::history::Shown;
 use self::load::{Load, Words};
-use self::moments::{Aim, Hits, Observer};
-use crate::harness::state::{Dump, assert_same_state_of};
+use self::timing::{Aim, Hits, Observer};
+use crate::harness::state_dump::{Dump, assert_same_state_of};
 use crate::harness::{
     Cluster, Syncer, Version, attach_within, eventually, key_differences, known_leases,
     lease_differences, put_last, read_keys, read_leases, read_standby_leases,
@@ -140,7 +140,7 @@ impl World {
             let writer = observer.writer();
             let delay = Duration::from_millis(self.rng.u64(50..1500));
             let soon = Duration::from_millis(self.rng.u64(0..30));
-            let aiming = moments::come(aim, (delay, soon), &self.syncer, &observer, load);
+            let aiming = timing::come(aim, (delay, soon), &self.syncer, &observer, load);
             aiming.await?;
             let status = self.syncer.status().await.ok();
             let ended = self.syncer.exit_status()?;
@@ -185,7 +185,7 @@ impl World {
             ensure!(differences.is_empty(), "{:?}", &differences[..1]);
             let ours = read_standby_leases(&self.here).await?;
             ensure!(ours.is_empty(), "leases on the standby: {ours:?}");
-            let (theirs, ours) = moments::users(&self.there, &self.here).await?;
+            let (theirs, ours) = timing::users(&self.there, &self.here).await?;
             ensure!(theirs == ours, "{ours:?} for {theirs:?}");
             let status = self.syncer.status().await?;
             ensure!(

@@ -15,8 +15,8 @@ use serde_json::{Map, Value, json};
 
 use self::api_server::ApiServer;
 use self::forwarder::Forwarder;
+use crate::go_client::{ANSWERS_WITHIN, Program};
 use crate::harness::{Cluster, Syncer, Version, attach_seeded, eventually, read_keys, report};
-use crate::program::{ANSWERS_WITHIN, Program};
 
 const BURST: &str = "burst 3000";
 /// Written while the standby is paused, so that these revisions arrive as a backlog.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Cluster, Syncer, Version, attach_both, eventually, wait_phase};
-use crate::network::{Network, To};
-use crate::world::World;
+use crate::network_namespaces::{Network, To};
+use crate::steady_load::World;
 
 const SOON: Duration = Duration::from_secs(60);
 /// Longer than the lock's TTL, and longer than the active instance waits for an unreachable

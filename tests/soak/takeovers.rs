@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::delays::show;
 use crate::harness::{Cluster, Login, Syncer, Version, attach_pair, wait_phase};
-use crate::world::World;
+use crate::lag_recorder::show;
+use crate::steady_load::World;
 
 const SOON: Duration = Duration::from_secs(60);
 

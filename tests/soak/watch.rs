@@ -9,13 +9,13 @@ use etcd_client::Client;
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
-use crate::harness::state::{Dump, assert_same_state};
+use crate::fault_proxy::{Condition, Direction, Proxies, Route};
+use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Binaries, Cluster, META_PREFIX, Source, Stored, Syncer, Version, Workload, assert_aligned,
     assert_same_keys_and_values, at_one_revision, cases, eventually, merged, put_last, read_keys,
     report, seed, wait_in_sync, wait_same,
 };
-use crate::proxy::{Condition, Direction, Proxies, Route};
 
 const SOON: Duration = Duration::from_secs(120);
 const ROUTE: Route = Route::ToPrimaryClients;

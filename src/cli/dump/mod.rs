@@ -3,10 +3,10 @@
 
 mod diff;
 mod items;
-mod lines;
-mod shown;
+mod request_fields;
 mod snapshot;
 mod wal;
+mod wal_entries;
 
 use std::io::{BufWriter, Write};
 

@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 
 use super::Stop;
 use super::items::Opened;
-use super::lines::{Lines, Listing};
+use super::wal_entries::{Lines, Listing};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::version::Version;
 use crate::etcd::wal::{self, Directory, Wal, WalEnd};
-use crate::learner::{Membership, conf_state_to_raft};
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
-use crate::replay::offline::{self, Compared, Effects, committed};
 use crate::snapshot;
+use crate::source::files::offline::{self, Compared, Effects, committed};
+use crate::source::raft::learner::{Membership, conf_state_to_raft};
 
 /// Options of `dump wal`.
 #[derive(Debug, clap::Args)]

@@ -1,10 +1,10 @@
 //! Implements `etcd-syncer status`, which shows either one running instance or all streams of a
 //! standby. For each of the two views, one submodule collects the data and one formats it.
 
-mod fetch;
-mod lines;
-mod overview;
-mod streams;
+mod instance_fetch;
+mod instance_text;
+mod overview_fetch;
+mod overview_text;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 
+use super::output::{unless_closed, unwritten};
 use super::parse::Sources;
-use super::report::{unless_closed, unwritten};
-use super::text::Screen;
+use super::terminal::Screen;
 use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs};
 use crate::exit::{Exit, Fatal};
 use crate::status::Page;
-use streams::Clusters;
+use overview_fetch::Clusters;
 
 /// Options of `status`.
 #[derive(Debug, clap::Args)]
@@ -93,11 +93,11 @@ async fn look(args: &Args, clusters: Option<&Clusters>) -> Result<(String, Exit)
         };
         return Ok((text, overview.exit()));
     }
-    let (body, page) = Box::pin(fetch::fetch(args, &args.listen_status)).await?;
+    let (body, page) = Box::pin(instance_fetch::fetch(args, &args.listen_status)).await?;
     let text = if args.json {
         String::from_utf8_lossy(&body).into_owned()
     } else {
-        lines::of(&page, screen)
+        instance_text::of(&page, screen)
     };
     Ok((text, exit(&page)))
 }

@@ -4,13 +4,13 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use super::{Common, show};
-use crate::cli::ask::confirm;
-use crate::cli::report;
+use crate::cli::confirm::confirm;
+use crate::cli::output;
 use crate::client::aloud;
+use crate::command::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
+use crate::command::switchover::steps::Steps;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
-use crate::switchover::steps::Steps;
 use crate::text::{Command, Escape as _, message, printable};
 
 /// The number of keys shown for each kind of change. `--json` lists all.
@@ -43,7 +43,7 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
         let looking = Box::pin(options.look(args.dry_run, &mut steps));
         runtime.block_on(aloud("comparing both clusters", looking))?
     };
-    describe(&found, &mut io::stderr()).map_err(report::unwritten)?;
+    describe(&found, &mut io::stderr()).map_err(output::unwritten)?;
     if args.dry_run {
         return Ok(Exit::Ok);
     }
@@ -56,7 +56,7 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
     let what = "bringing the old primary to what the new one has";
     let report = runtime.block_on(aloud(what, rejoining))?;
-    report::print(&report, args.json, print)?;
+    output::print(&report, args.json, print)?;
     Ok(Exit::Ok)
 }
 

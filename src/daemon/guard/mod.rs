@@ -11,10 +11,10 @@
 //! The promotion stores the guard policy in a key of the new primary; `switch --back` and `promote
 //! --forget` delete that key. A restarted or second instance therefore behaves the same.
 
-mod duties;
-mod leases;
-mod old_primary;
-mod renewals;
+mod exit_condition;
+mod refreeze;
+mod renew_leases;
+mod renewal_detection;
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -22,19 +22,19 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::duties::Duties;
+use self::exit_condition::Duties;
 use super::process::Process;
 use super::turn::primary_client;
 use crate::client::{Cluster, Failure, Role, Wait};
+use crate::command::switchover::Clusters;
 use crate::config::{AfterPromotion, Client};
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
-use crate::replica::standby::{Etcd, Guard, Leases as _};
 use crate::replica::{Signal, lock, read_guard_policy, read_record};
+use crate::standby::{Etcd, Guard, Leases as _};
 use crate::status::{OldPrimaryState, Phase, PromotionPage};
-use crate::switchover::Clusters;
 use crate::text::Message;
 
 /// Leases with a short TTL must be renewed within a second after the standby opens to clients.
@@ -258,11 +258,11 @@ impl Process {
             }
             // `context` keeps the sender alive, so neither `wait_for` can fail.
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
-            let members = old_primary::Members::new(&primary);
+            let members = refreeze::Members::new(&primary);
             let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
             tokio::select! {
-                never = Box::pin(old_primary::guard(context, &members)) => match never {},
-                never = Box::pin(leases::guard(context, &members)) => match never {},
+                never = Box::pin(refreeze::guard(context, &members)) => match never {},
+                never = Box::pin(renew_leases::guard(context, &members)) => match never {},
                 () = released => tracing::info!("the old primary is no longer guarded"),
             }
         }

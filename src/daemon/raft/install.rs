@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::stream::{LearnerChannels, StreamContext};
-use super::{App, unfinished};
+use super::replicate::{LearnerChannels, StreamContext};
+use super::{App, saved_snapshot};
 use crate::client::Cluster;
+use crate::command::switchover::fetch_target;
 use crate::config::OnNewHistory;
 use crate::daemon::data_dir::copy_file;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
-use crate::learner::{Cut, Delivery};
 use crate::peer::snapshot::{SpoolFile, TransferPhase};
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::replica::install::Target;
-use crate::replica::standby::Etcd;
+use crate::source::raft::learner::{Cut, Delivery};
+use crate::source::watch::WatchedPrimary;
+use crate::standby::Etcd;
 use crate::status::Phase;
-use crate::switchover::fetch_target;
-use crate::watch::WatchedPrimary;
 
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
@@ -130,7 +130,7 @@ impl App {
             Err(error) => return Ok(Break(Some(Halt::new(Exit::Halted, &error)))),
         };
         let copies = self.turn.config.on_new_history == OnNewHistory::Copy;
-        unfinished::keep(&self.turn.config.data_dir, database.path()).await;
+        saved_snapshot::keep(&self.turn.config.data_dir, database.path()).await;
         let installed = tokio::select! {
             installed = Box::pin(replica.install(target, rules)) => installed,
             // The learner delivers nothing during an installation, so this means that it has
@@ -142,7 +142,7 @@ impl App {
             }
         };
         let Err(error) = installed else {
-            unfinished::discard(&self.turn.config.data_dir).await;
+            saved_snapshot::discard(&self.turn.config.data_dir).await;
             return Ok(Continue(()));
         };
         session.found_new_history = error.is_new_history();

@@ -1,40 +1,40 @@
 //! The raft source: this process as a learner of the primary.
 
-mod advice;
-mod discover;
-mod door;
-mod history;
+mod capture_tap;
+mod discover_urls;
 mod install;
-mod meet;
-mod proof;
-mod quorum;
-mod record;
-mod release;
-mod spared;
-mod stream;
+mod join;
+mod join_advice;
+mod member_versions;
+mod peer_listener;
+mod replicate;
+mod restore_check;
+mod revision_check;
+mod saved_snapshot;
 mod turn;
-mod unfinished;
-mod voter;
+mod voter_quorum;
+mod voter_removal;
+mod voter_shutdown;
 
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
-pub(super) use self::discover::is_as_secure;
+pub(super) use self::discover_urls::is_as_secure;
 use super::claim::Claimed;
 use super::turn::Turn;
 use crate::config::Peers;
 use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
-use crate::peer::{Inbound, Transport, join};
+use crate::peer::{Inbound, Transport, member_lookup};
 use crate::pipeline::Judge;
 use crate::pipeline::resolve::Rules;
 use crate::status::Joined;
-use release::{Asking, Release};
-pub use spared::until_spared;
-use stream::StreamContext;
+use member_versions::{Asking, Release};
+use replicate::StreamContext;
 pub(super) use turn::Learning;
+pub use voter_shutdown::until_spared;
 
 /// A learner that holds the lock.
 struct App {
@@ -73,7 +73,7 @@ impl App {
         }
         let watching = self.turn.config.primary.clone().map(|client| {
             let (transport, board) = (self.transport.clone(), Arc::clone(&self.turn.board));
-            tokio::spawn(proof::watch(client, primary, transport, board))
+            tokio::spawn(revision_check::watch(client, primary, transport, board))
         });
         let (judge_in, judge) = watch::channel(Ok(Judge::Seen(release.seen())));
         let mut session = StreamContext {
@@ -101,7 +101,7 @@ impl App {
         exit
     }
 
-    async fn try_claim(&self, joined: &join::Enrollment, rules: Rules) -> Claimed {
+    async fn try_claim(&self, joined: &member_lookup::Enrollment, rules: Rules) -> Claimed {
         self.check_other_urls(joined)?;
         let found = loop {
             let Some(found) = self.turn.search(joined.identity.cluster, rules).await? else {
@@ -127,7 +127,7 @@ impl App {
     }
 
     /// We, as checkpoints are to name us, and where the other replicas are.
-    fn holder_among(&self, joined: &join::Enrollment) -> Holder {
+    fn holder_among(&self, joined: &member_lookup::Enrollment) -> Holder {
         let mut members = joined.members.iter();
         let us = members.find(|member| member.id == joined.identity.us);
         let ours = self.peers.advertise.as_str();

@@ -9,16 +9,16 @@ use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::door::Door;
-use super::{App, meet, voter};
+use super::peer_listener::Door;
+use super::{App, join, voter_removal};
 use crate::config::Peers;
-use crate::daemon::ending::is_writing;
 use crate::daemon::listen_error;
 use crate::daemon::process::{Over, Process, finish};
+use crate::daemon::shutdown::is_writing;
 use crate::exit::{Exit, Fatal};
 use crate::peer::Inbound;
 use crate::replica::lock::{Lock, Lost, Shortcut};
-use crate::replica::standby::Etcd;
+use crate::standby::Etcd;
 use crate::status::Phase;
 
 /// Time between two looks at whether the primary is reached.
@@ -42,7 +42,7 @@ impl Learning<'_> {
         let socket = self.bind(address, is_first).await.map_err(unusable)?;
         let (mut door, inbox) = Door::new(&self.process.config, self.peers, socket);
         let transport = door.transport.clone();
-        let withdrawing = Box::pin(voter::withdraw(
+        let withdrawing = Box::pin(voter_removal::withdraw(
             &self.process.config,
             &self.process.board,
             &transport,
@@ -57,7 +57,7 @@ impl Learning<'_> {
             Err(fatal) => fatal.exit == Exit::Removed,
         };
         if is_removed {
-            voter::settle(&self.process.config, &transport).await;
+            voter_removal::settle(&self.process.config, &transport).await;
         }
         door.close().await;
         over
@@ -81,7 +81,7 @@ impl Learning<'_> {
             Ok(Ok(lock)) => lock,
             Ok(Err(over)) => return Ok(over),
             Err(fatal) => {
-                return Err(Box::pin(meet::unless_primary(
+                return Err(Box::pin(join::unless_primary(
                     &self.process.config,
                     self.peers,
                     fatal,
@@ -143,7 +143,7 @@ impl Learning<'_> {
             drop(phase.wait_for(is_held).await);
         };
         tokio::select! {
-            never = Box::pin(meet::introduce(self.peers, &transport)) => match never {},
+            never = Box::pin(join::introduce(self.peers, &transport)) => match never {},
             () = standing_in => {}
         }
     }
@@ -156,7 +156,7 @@ impl Learning<'_> {
             let waits = phase.wait_for(|phase| matches!(phase, Phase::Waiting(_)));
             // The board is ours, so this ends with a phase.
             drop(waits.await);
-            let barred = meet::why_barred(&self.process.config, self.peers).await;
+            let barred = join::why_barred(&self.process.config, self.peers).await;
             if let Some(why) = &barred
                 && self.process.board.barred.borrow().is_none()
             {
@@ -207,7 +207,7 @@ impl Learning<'_> {
         let over = finish(lock, ended, over).await;
         if matches!(over, Ok(Over::Lost | Over::CutOff)) && *is_voter.borrow() {
             let (config, board) = (&self.process.config, &self.process.board);
-            let staying = voter::stay(config, board, &door.transport, &self.process.stop);
+            let staying = voter_removal::stay(config, board, &door.transport, &self.process.stop);
             return Box::pin(staying).await.map(Over::Process);
         }
         over

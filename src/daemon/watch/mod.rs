@@ -1,8 +1,8 @@
 //! One turn of the watch source: follow, and compare where a watch cannot catch up. IO.
 
-mod members;
-mod signals;
-mod view;
+mod control;
+mod discover_urls;
+mod status;
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::sleep;
 
-pub(super) use self::members::follow_members;
+pub(super) use self::discover_urls::follow_members;
 use super::claim::Claimed;
 use super::data_dir::copy_file;
 use super::turn::{Turn, with_discovered};
@@ -22,13 +22,13 @@ use crate::exit::{Exit, Fatal, Halt};
 use crate::ledger::checkpoint::{self, RecordedSource};
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::{self, Judge};
-use crate::replica::standby::Etcd;
 use crate::replica::{End, Input, Replica, Revisions};
-use crate::status::Phase;
-use crate::text::{Message, ToMessage as _, message};
-use crate::watch::{
+use crate::source::watch::{
     Attempt, Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target,
 };
+use crate::standby::Etcd;
+use crate::status::Phase;
+use crate::text::{Message, ToMessage as _, message};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);

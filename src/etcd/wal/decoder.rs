@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::error::RecordProblem;
 use super::frame::{LENGTH_BYTES, Length, lacks_a_sector};
-use super::reading::{Segment, read_up_to};
 use super::record::{CRC, WalRecord, envelope};
+use super::segments::{Segment, read_up_to};
 
 /// The largest accepted record, which is more than members can send to each other in one message.
 ///

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 
 use super::decoder::{Decoded, Decoder};
 use super::error::WalError;
-use super::log::Run;
-use super::name::SegmentName;
-use super::reading::Segments;
+use super::log_shape::Run;
 use super::record::WalRecord;
-use super::survey::{Start, Wal, io, open};
+use super::scan::{Start, Wal, io, open};
+use super::segment_name::SegmentName;
+use super::segments::Segments;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb;
 

@@ -23,28 +23,28 @@
 //! (3.3, 3.4). The format is the same in all these versions.
 
 mod decoder;
-mod dir;
+mod directory;
 mod entries;
 mod error;
-mod former;
 mod frame;
-mod log;
-mod name;
-mod reading;
+mod legacy_capture;
+mod log_shape;
 mod record;
-mod remainder;
-mod survey;
+mod scan;
+mod segment_name;
+mod segments;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub use dir::{Directory, locate};
+pub use directory::{Directory, locate};
 pub use entries::WalEntries;
 pub use error::{RecordProblem, WalError};
-pub use log::Gap;
-pub use name::SegmentName;
-pub(crate) use name::number_pair;
-pub use reading::{MemorySegments, Segment, Segments};
+pub use log_shape::Gap;
 pub use record::{HardState, Metadata, Snapshot};
-pub use survey::{Wal, WalEnd};
+pub use scan::{Wal, WalEnd};
+pub use segment_name::SegmentName;
+pub(crate) use segment_name::number_pair;
+pub use segments::{MemorySegments, Segment, Segments};
 pub use writer::WalWriter;

@@ -3,23 +3,23 @@
 //! contains the record, its codec, one file per group of fields, and the promotion record that
 //! replaces it when the stream ends.
 
+mod bulk_delete_state;
 mod codec;
-mod deletion;
+mod extent;
 mod holder;
-mod merged;
-mod numbering;
-mod place;
+mod merged_range;
 mod promotion;
 mod record;
+mod revision_numbering;
 mod source;
 pub mod zookeeper;
 
+pub use bulk_delete_state::Deletion;
 pub use codec::{CheckpointError, StreamRecord};
-pub use deletion::Deletion;
+pub use extent::LedgerExtent;
 pub use holder::Holder;
-pub use merged::Merged;
-pub use numbering::Numbering;
-pub use place::LedgerExtent;
+pub use merged_range::Merged;
 pub use promotion::{Promotion, PromotionStep};
 pub use record::{Basis, Checkpoint, Phase};
+pub use revision_numbering::Numbering;
 pub use source::RecordedSource;

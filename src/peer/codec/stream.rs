@@ -27,7 +27,7 @@ use super::{
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::{Entry, Message};
 use crate::etcd::schema;
-use crate::peer::kind::MessageKind;
+use crate::peer::message_kind::MessageKind;
 
 /// The minimum cost of an entry in frame 01: its length prefix and its overhead in memory.
 const ENTRY_BYTES_MIN: u64 = ENTRY_COST_BYTES as u64 + 8;

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `GET /raft/stream/{msgapp,message}/{id}` | an endless body ([`super::stream`]) |
 //! | `POST /raft` | 204 once the message is queued, dropped or, for a voter, acknowledged |
-//! | `POST /raft/snapshot` | 204 once installed, otherwise aborted ([`super::snapshot`]) |
+//! | `POST /raft/snapshot` | 204 once installed, otherwise aborted ([`super::snapshot_request`]) |
 //! | `GET /raft/probing` | `{"OK":true,"Now":..}` |
 //! | `GET /version` | the lowest version among the voters, from a cache |
 //! | `GET /members` | an error that is not JSON |
@@ -29,16 +29,16 @@ use hyper::header::HeaderMap;
 use hyper::{Method, Request, Response};
 use serde_json::json;
 
-use super::answer::{HangUp, PeerAnswer, SafeStatus};
 use super::body::{BodyBuffer, BodyError};
-use super::snapshot;
+use super::response::{HangUp, PeerAnswer, SafeStatus};
+use super::snapshot_request;
 use super::stream::ServedStream;
 use crate::etcd::ids::MemberId;
 use crate::peer::codec;
 use crate::peer::handshake::{self, Identity, texts};
-use crate::peer::knock::MEMBERS_UNKNOWN;
-use crate::peer::link::StreamKind;
-use crate::peer::shared::Shared;
+use crate::peer::member_link::StreamKind;
+use crate::peer::reachability::MEMBERS_UNKNOWN;
+use crate::peer::state::Shared;
 use crate::peer::stats::Channel;
 use crate::peer::version::Version;
 
@@ -127,7 +127,7 @@ async fn post(shared: &Shared, request: Request<Incoming>) -> Result<PeerAnswer,
         (Err(refusal), ..) => PeerAnswer::refusal(refusal),
         (Ok(()), None, _) => PeerAnswer::text(SafeStatus::NOT_FOUND, texts::SENDER_NOT_FOUND),
         (Ok(()), Some(link), "/raft") => read_posted(shared, body, identity, link.id).await,
-        (Ok(()), Some(link), _) => snapshot::take(shared, body, identity, &link).await?,
+        (Ok(()), Some(link), _) => snapshot_request::take(shared, body, identity, &link).await?,
     };
     Ok(answer.with(handshake::response_headers(identity, version)))
 }

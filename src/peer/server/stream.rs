@@ -11,8 +11,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use crate::peer::link::{MemberLink, StreamKind};
-use crate::peer::shared::Shared;
+use crate::peer::member_link::{MemberLink, StreamKind};
+use crate::peer::state::Shared;
 
 /// Yields queued messages, plus a link heartbeat immediately and then periodically.
 ///

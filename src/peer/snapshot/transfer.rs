@@ -15,8 +15,8 @@ use super::progress::{Cancelled, Offer, TransferPhase, TransferProgress};
 use super::spool::SpoolName;
 use crate::etcd::ids::{MemberId, Term};
 use crate::peer::config::TransportConfig;
-use crate::peer::link::{MemberLink, lock};
-use crate::peer::shared::Shared;
+use crate::peer::member_link::{MemberLink, lock};
+use crate::peer::state::Shared;
 use crate::peer::stats::Stats;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

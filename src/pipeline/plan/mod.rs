@@ -1,5 +1,5 @@
 //! The last stage of the pipeline: groups updates into batches that fit one transaction on the
-//! standby. `update`, `batch` and `write` contain the data types, `nest` fits writes into
+//! standby. `update`, `batch` and `write` contain the data types, `txn_nesting` fits writes into
 //! `--max-txn-ops`, `compaction` maps compactions to the standby, and `auth` plans auth calls.
 //! Pure.
 //!
@@ -15,13 +15,13 @@
 pub mod auth;
 mod batch;
 mod compaction;
-mod nest;
+mod txn_nesting;
 mod update;
 mod write;
 
 pub use batch::Batch;
 pub use compaction::{CompactionPolicy, Milestones};
-pub use nest::{Nested, capacity, enough_txn_ops, list_max, nest};
+pub use txn_nesting::{Nested, capacity, enough_txn_ops, list_max, nest};
 pub use update::{Update, UpdateOrigin};
 pub use write::{Put, Size, Write};
 

@@ -8,10 +8,10 @@
 
 use std::collections::BTreeSet;
 
-use super::class::READ_ONLY;
 use super::error::NoEffect::{self, Because, Problem};
 use super::error::ResolveProblem;
-use super::rules::Rules;
+use super::request_class::READ_ONLY;
+use super::version_rules::Rules;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb::AlarmRequest;
 use crate::pipeline::freeze;

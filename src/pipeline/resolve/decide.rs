@@ -6,17 +6,17 @@
 
 use std::collections::BTreeSet;
 
+use super::apply_checks::Guard;
 use super::auth::{AdminRequest, User};
-use super::backend;
-use super::class::Class;
 use super::digest::Values;
+use super::dispatch;
 use super::effect::Decision;
 use super::error::{NoEffect, ResolveProblem};
-use super::guard::Guard;
+use super::request_class::Class;
 use super::resolved::{Cause, Disagreement};
-use super::rules::Rules;
 use super::state::PrimaryState;
 use super::txn::Applier;
+use super::version_rules::Rules;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::pipeline::entry::Entry;
 
@@ -168,7 +168,7 @@ fn decide_one(way: Guard<'_>, values: &Values, entry: &Entry) -> Result<Decision
         if entry.left_out.text && sets_text(request) {
             return Err(NoEffect::Problem(NO_TEXT));
         }
-        backend::decide(way.state, way.rules, values, request, way.view)
+        dispatch::decide(way.state, way.rules, values, request, way.view)
     });
     match effect {
         Ok(effect) => Ok(Decision::Effect(effect)),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::alarm::AlarmChange;
 use super::auth::AuthChange;
 use super::change::Change;
-use super::class::CLUSTER_INFORMATION;
+use super::request_class::CLUSTER_INFORMATION;
 use super::resolved::EntryOutcome;
 use super::state::PrimaryState;
 use crate::etcd::ids::{LeaseId, Revision};

@@ -5,8 +5,8 @@
 
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because};
+use super::mvcc_writes::EntryWriter;
 use super::state::PrimaryState;
-use super::write::EntryWriter;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::etcdpb::LeaseGrantRequest;
 

@@ -19,11 +19,13 @@
 //!   caller fetches.
 //!
 //! # Where to find etcd's rules
-//! - `rules`: every difference between etcd versions.
-//! - `decide`, `doubt`: entries that members or versions may apply differently.
-//! - `guard`, `alarm`: the apply layers, the permissions that each request needs, and alarms.
-//! - `backend`: dispatch by request kind, and compaction.
-//! - `txn`, `compare`, `write`: transactions, compares, and the MVCC rules of puts and deletes.
+//! - `version_rules`: every difference between etcd versions.
+//! - `decide`, `ambiguous`: entries that members or versions may apply differently.
+//! - `apply_checks`, `alarm`: the apply layers, the permissions that each request needs, and
+//!   alarms.
+//! - `dispatch`: dispatch by request kind, and compaction.
+//! - `txn`, `compare`, `mvcc_writes`: transactions, compares, and the MVCC rules of puts and
+//!   deletes.
 //! - `lease`: grants and revokes.
 //! - `auth`: users, roles and permission checks.
 //!
@@ -32,40 +34,40 @@
 //! to 3.7.
 
 mod alarm;
+mod ambiguous;
+mod apply_checks;
 mod auth;
-mod backend;
 mod change;
-mod class;
 mod compare;
 mod decide;
 mod digest;
-mod doubt;
+mod dispatch;
 mod effect;
 mod error;
-mod guard;
 mod lease;
+mod mvcc_writes;
+mod request_class;
 mod resolved;
-mod rules;
 mod state;
 mod txn;
-mod write;
+mod version_rules;
 
 #[cfg(test)]
 mod tests;
 
 pub use crate::etcd::version::Version;
 pub use alarm::{Alarms, CLEAR as CLEAR_ALARM, Layers};
+pub use ambiguous::{Evidence, Settled};
 pub use auth::{
     AuthChange, AuthState, Former, FormerParts, Login, Password, Permission, ROOT, Role, User,
 };
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
-pub use doubt::{Evidence, Settled};
 pub use error::{ResolveError, ResolveProblem, ShownKey};
 pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
-pub(in crate::pipeline) use rules::{LAST_KNOWN, known_releases};
-pub use rules::{Rules, UnknownVersion};
 pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings};
+pub(in crate::pipeline) use version_rules::{LAST_KNOWN, known_releases};
+pub use version_rules::{Rules, UnknownVersion};
 
 use bytes::Bytes;
 

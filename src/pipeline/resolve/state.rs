@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::alarm::Alarms;
 use super::auth::{AuthState, FormerRecords};
 use super::digest::{Digest, DigestKey};
-use super::rules::{Rules, UnknownVersion};
+use super::version_rules::{Rules, UnknownVersion};
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
 use crate::etcd::version::Version;

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
+use super::prefix_syntax::show;
 use super::prefixes::Rewrite;
-use super::text::show;
 
 /// A set of prefixes that does not form a valid scope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

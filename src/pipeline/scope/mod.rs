@@ -1,6 +1,7 @@
 //! Defines which of the primary's keys are replicated, and their names on the standby. The planner,
-//! the resolver and the comparisons all map keys through a `Scope`. `prefixes` and `text` parse the
-//! options, `check` and `error` validate them, and `doubts` warns of likely typos. Pure.
+//! the resolver and the comparisons all map keys through a `Scope`. `prefixes` and `prefix_syntax`
+//! parse the options, `validate` and `error` validate them, and `warnings` warns of likely typos.
+//! Pure.
 //!
 //! The keys in scope are divided into parts. A part is a range of primary keys with a common
 //! prefix, which is either kept or replaced on the standby. Keys keep their order within a part, so
@@ -21,11 +22,11 @@
 //! - The primary state, in memory and in the ledger, covers all keys, because an entry may compare
 //!   keys that are out of scope.
 
-mod check;
-mod doubts;
 mod error;
+mod prefix_syntax;
 mod prefixes;
-mod text;
+mod validate;
+mod warnings;
 
 pub use error::{ScopeError, ScopeProblem};
 pub use prefixes::{Mode, Prefixes, Rewrite, parse};
@@ -35,7 +36,7 @@ use bytes::Bytes;
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
-use check::{everything, starting_with};
+use validate::{everything, starting_with};
 
 /// A validated scope.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::check::starting_with;
-use super::text;
+use super::prefix_syntax;
+use super::validate::starting_with;
 use crate::etcd::range::KeyRange;
 use crate::text::shell_word;
 
@@ -70,7 +70,7 @@ pub fn parse(
     let all = |option: &'static str, texts: &[String]| {
         let prefixes = texts.iter().map(|text| {
             let wrong = |why| (option, text.clone(), why);
-            text::prefix(text).map_err(wrong)
+            prefix_syntax::prefix(text).map_err(wrong)
         });
         prefixes.collect::<Result<Vec<_>, _>>()
     };
@@ -80,8 +80,8 @@ pub fn parse(
             .split_once('=')
             .ok_or_else(|| wrong("write it as FROM=TO, such as app/=copy/app/"))?;
         Ok(Rewrite {
-            from: text::prefix(from).map_err(wrong)?,
-            to: text::prefix(to).map_err(wrong)?,
+            from: prefix_syntax::prefix(from).map_err(wrong)?,
+            to: prefix_syntax::prefix(to).map_err(wrong)?,
         })
     });
     Ok(Prefixes {
@@ -113,7 +113,7 @@ impl Prefixes {
 impl fmt::Display for Prefixes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |option: &'static str, prefixes: &[Bytes]| {
-            let prefixes = prefixes.iter().map(|prefix| text::show(prefix));
+            let prefixes = prefixes.iter().map(|prefix| prefix_syntax::show(prefix));
             let options = prefixes.map(move |prefix| (option, prefix));
             options.collect::<Vec<_>>()
         };
@@ -137,6 +137,11 @@ impl fmt::Display for Prefixes {
 
 impl fmt::Display for Rewrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", text::show(&self.from), text::show(&self.to))
+        write!(
+            f,
+            "{}={}",
+            prefix_syntax::show(&self.from),
+            prefix_syntax::show(&self.to)
+        )
     }
 }

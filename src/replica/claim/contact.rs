@@ -1,13 +1,13 @@
 //! The read-only checks at first contact with a standby: its identity, its contents, and whether
 //! the stream may write to it.
 
-use super::others;
-use super::refusal::{Claim, ContactError, failed};
+use super::error::{Claim, ContactError, failed};
+use super::overlap;
 use crate::etcd::ids::ClusterId;
 use crate::ledger::checkpoint::{Checkpoint, RecordedSource, StreamRecord};
 use crate::pipeline::scope::Mode;
 use crate::replica::read_record;
-use crate::replica::standby::{About, Guard, Standby};
+use crate::standby::{About, Guard, Standby};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
@@ -115,7 +115,7 @@ pub async fn check_no_overlap<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
 ) -> Result<(), ContactError> {
-    if let Some(other) = others::sharing(standby, claim).await? {
+    if let Some(other) = overlap::sharing(standby, claim).await? {
         return Err(ContactError::OtherStream {
             stream: claim.stream.to_owned(),
             other: other.stream,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::contact::Contact;
-use super::refusal::Claim;
+use super::error::Claim;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
@@ -16,7 +16,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
-use crate::replica::standby::{Failure, KeyValue, Pages, Standby};
+use crate::standby::{Failure, KeyValue, Pages, Standby};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);

@@ -10,21 +10,22 @@
 //! streams, and the loading of the ledger.
 
 mod contact;
+mod error;
 mod load;
-mod others;
-mod refusal;
+mod overlap;
+pub(super) mod read_checkpoint;
+pub(super) mod read_ledger;
 
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::backlog::Backlog;
-use super::check::Checks;
-use super::deletion::Deleting;
-use super::padding::Padding;
-use super::standby::{Guard, Leases, Standby};
+use super::align::backlog::Backlog;
+use super::align::padding::Padding;
+use super::audit::Checks;
+use super::bulk_delete::Deleting;
+use super::lookup::lease_ttl::Doubts;
 use super::stray::{self, Tending};
-use super::ttls::Doubts;
 use super::writer::StreamWriter;
 use super::{Reconciler, Replica, ReplicaOptions, Revisions, Shown, pipeline};
 use crate::etcd::backoff::Backoff;
@@ -36,14 +37,15 @@ use crate::pipeline::plan::auth::Given;
 use crate::pipeline::plan::{Milestones, Nested};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
+use crate::standby::{Guard, Leases, Standby};
 
 pub use load::Wanted;
 pub(super) use load::ledger_of;
 
 pub(super) use contact::unless_promoted;
 pub use contact::{Contact, check_no_overlap, check_not_promoted, first_contact};
-pub(super) use refusal::failed;
-pub use refusal::{Claim, ContactError, if_unreadable};
+pub(super) use error::failed;
+pub use error::{Claim, ContactError, if_unreadable};
 
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);

@@ -3,9 +3,9 @@
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Exit, Halt};
 use crate::pipeline::resolve::ShownKey;
-use crate::replica::standby::Failure;
 use crate::replica::{CommitError, WriteError};
 use crate::snapshot;
+use crate::standby::Failure;
 use crate::text::{Command, Message, ToMessage, message};
 
 /// Why a snapshot was not installed. The ledger includes whatever was already written, so the next

@@ -18,17 +18,17 @@
 //!   time.
 //! - The last transaction sets the checkpoint to the snapshot's index.
 
-mod content;
 mod diff;
 mod error;
-mod past;
+mod history_check;
 mod progress;
-mod read;
-mod revisions;
+mod reader;
+mod replay_history;
 mod run;
+mod standby_keys;
 
-pub(super) use content::content_of;
 pub use diff::Tally;
 pub use error::InstallError;
 pub use progress::{Progress, Stage};
-pub use read::Target;
+pub use reader::Target;
+pub(super) use standby_keys::content_of;

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use super::content::content_of;
 use super::diff::Tally;
 use super::error::InstallError;
 use super::progress::{Progress, Stage};
-use super::read::{Baseline, Message, Target, start};
+use super::reader::{Baseline, Message, Target, start};
+use super::standby_keys::content_of;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::ledger::checkpoint::{Basis, Numbering, Phase};
 use crate::pipeline::Alignment;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{ResolverSettings, Rules};
 use crate::replica::Replica;
-use crate::replica::chain::Chain;
-use crate::replica::merging::Decision;
-use crate::replica::standby::{Auth, Leases, Standby};
+use crate::replica::align::chain::Chain;
+use crate::replica::align::merge_policy::Decision;
+use crate::standby::{Auth, Leases, Standby};
 
 /// Updates that have been read but not written.
 #[derive(Default)]

@@ -13,7 +13,7 @@
 //! the holder's peer port was open, and is now closed ----+
 //! ```
 
-mod others;
+mod port_probe;
 mod state;
 
 use std::time::{Duration, Instant};
@@ -23,11 +23,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::claim::{ContactError, Patience, failed, unless_promoted};
 use super::commit::unix_now;
-use super::standby::{Etcd, Failure, Leases, Standby};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
-use others::Others;
+use crate::standby::{Etcd, Failure, Leases, Standby};
+use port_probe::Others;
 use state::{HeldLock, Line, Next, is_unattended};
 
 pub use state::{Lost, lease_of, thaw_of};

@@ -13,10 +13,10 @@ use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::Signal;
 use crate::replica::WriteError;
-use crate::replica::kept::Kept;
-use crate::replica::leased::Attaching;
+use crate::replica::lease_attach::Attaching;
 use crate::replica::lock::{lease_of, thaw_of};
-use crate::replica::standby::{Failure, Leases, Standby};
+use crate::replica::promotion::lease_keeper::Kept;
+use crate::standby::{Failure, Leases, Standby};
 
 impl<S: Standby> Promoting<S> {
     #[must_use]

@@ -10,9 +10,13 @@
 //! that another process still has in flight. Each later step is recorded there too, so an
 //! interrupted promotion can be resumed.
 
+pub(super) mod lease_keeper;
 mod leases;
-mod merged;
-mod strays;
+mod merged_revisions;
+pub(super) mod precheck;
+pub(super) mod rejoin;
+pub(super) mod revision_diff;
+mod stray_writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,11 +28,9 @@ use tokio::time::timeout;
 
 use super::Replica;
 use super::align::AHEAD_MAX;
+use super::claim::read_checkpoint::read_guard_policy;
 use super::claim::{Wanted, ledger_of};
 use super::commit::unix_now;
-use super::kept::Kept;
-use super::record::read_guard_policy;
-use super::standby::{Auth, Failure, Guard, Standby};
 use super::writer::StreamWriter;
 use crate::client::Wait;
 use crate::etcd::ids::MemberId;
@@ -41,7 +43,9 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::WriteError;
+use crate::standby::{Auth, Failure, Guard, Standby};
 use crate::text::Message;
+use lease_keeper::Kept;
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]

@@ -22,9 +22,9 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
-use crate::replica::compare::{Difference, differences};
-use crate::replica::standby::{Etcd, KeyValue};
+use crate::replica::audit::diff::{Difference, differences};
 use crate::replica::{Wanted, known};
+use crate::standby::{Etcd, KeyValue};
 
 /// The longest history that is read. etcd loads all of it into memory, and again for each 1,000
 /// revisions that it sends.

@@ -12,18 +12,18 @@
 //! the next instance, `switch` or `promote` resumes from there. If the standby's history is
 //! compacted, all keys are compared with the ledger instead.
 
-mod file;
 mod history;
 mod monitor;
 mod repair;
+mod save_file;
+mod schedule;
 mod suspects;
-mod tend;
 mod watermark;
 
-pub use file::{stray_file_in, temporary_stray_file};
 pub(super) use history::History;
 pub use history::unverified_keys;
 pub use repair::StrayView;
 pub(super) use repair::{KEYS_PER_REPAIR, Strays, corrections};
-pub(super) use tend::{Tending, baseline};
+pub use save_file::{stray_file_in, temporary_stray_file};
+pub(super) use schedule::{Tending, baseline};
 pub use watermark::{Reading, Watermark};

@@ -8,14 +8,14 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::file;
 use super::history::History;
+use super::save_file;
 use super::suspects::{StrayWrite, Suspects};
 use crate::client::{Failure, Members};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::PrimaryState;
-use crate::replica::compare::{Difference, KeyMismatch};
+use crate::replica::audit::diff::{Difference, KeyMismatch};
 use crate::text::Escape as _;
 
 /// Keys per repair step. Batches wait during a step.
@@ -101,7 +101,7 @@ impl Strays {
             return self.unsaved.clear();
         };
         let (target, writes) = (path.clone(), self.unsaved.clone());
-        let saved = tokio::task::spawn_blocking(move || file::append(&target, &writes)).await;
+        let saved = tokio::task::spawn_blocking(move || save_file::append(&target, &writes)).await;
         let (saved, file) = (saved.unwrap_or_else(|it| Err(it.into())), path.display());
         let error = saved.err().map(|error| format!("{file}: {error}"));
         match &error {

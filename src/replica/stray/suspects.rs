@@ -9,8 +9,8 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
-use crate::replica::compare::{Difference, differences};
-use crate::replica::standby::KeyValue;
+use crate::replica::audit::diff::{Difference, differences};
+use crate::standby::KeyValue;
 use crate::text::Escape as _;
 
 /// A put or delete by another client, or the state of a key after one.

@@ -5,8 +5,8 @@ use std::hash::BuildHasher;
 
 use hashbrown::HashTable;
 
-use super::order::sorted;
 use super::rows::{KeyRow, Rows};
+use super::sort::sorted;
 use super::{LiveKeys, ValueAt};
 use crate::etcd::ids::Revision;
 use crate::snapshot::store::{Flaw, KeyRecord, RecordKey};

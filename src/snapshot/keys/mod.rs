@@ -13,8 +13,8 @@
 //! takes 16 more bytes, and so does each key that a transaction created there.
 
 mod collect;
-mod order;
 mod rows;
+mod sort;
 
 use crate::etcd::ids::{LeaseId, Revision};
 

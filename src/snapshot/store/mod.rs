@@ -10,16 +10,16 @@
 
 mod auth;
 mod cluster;
+mod key_value;
 mod lease;
-mod record;
 mod revision;
 
 pub(super) use auth::{role, user};
 pub use cluster::{ConfState, Downgrade};
 pub(super) use cluster::{json, member, member_id};
+pub(super) use key_value::{KeyRecord, put, without_lease};
 pub use lease::LeaseRecord;
 pub(super) use lease::{alarm, lease};
-pub(super) use record::{KeyRecord, put, without_lease};
 pub(super) use revision::RecordKey;
 
 use crate::etcd::wire;

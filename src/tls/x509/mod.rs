@@ -9,7 +9,7 @@
 //! Go 1.26 `crypto/x509/verify.go` Verify, buildChains, isValid, checkChainForKeyUsage; `x509.go`
 //! CheckSignatureFrom.
 
-mod names;
+mod name_constraints;
 mod parsed;
 mod policies;
 pub(super) mod signature;
@@ -21,7 +21,7 @@ use std::time::SystemTime;
 use x509_parser::x509::X509Version;
 
 use super::certificate::TlsRole;
-use super::fault::Fault;
+use super::certificate_error::Fault;
 
 pub(super) use parsed::Parsed;
 

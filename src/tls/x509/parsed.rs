@@ -16,7 +16,7 @@ use x509_parser::oid_registry as oids;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::X509Version;
 
-use super::names::Name;
+use super::name_constraints::Name;
 use crate::tls::certificate::Certificate;
 
 /// A well-formed certificate.

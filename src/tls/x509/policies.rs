@@ -12,7 +12,7 @@ use x509_parser::asn1_rs::Oid;
 use x509_parser::extensions::PolicyMapping;
 
 use super::parsed::Parsed;
-use crate::tls::fault::Fault;
+use crate::tls::certificate_error::Fault;
 
 /// 2.5.29.32.0 in DER.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];

@@ -4,19 +4,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_syncer::command::switchover::{Advice, open_standby};
 use etcd_syncer::etcd::ids::RaftIndex;
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
 use etcd_syncer::ledger::Sizes;
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::replica::{Revisions, Signal};
-use etcd_syncer::switchover::{Advice, opening};
 
+use super::connection::{Counted, EVENTS, Event, Way};
+use super::instance::{Process, STREAM, Setup};
 use super::primary::Primary;
-use super::process::{Process, STREAM, Setup};
 use super::promotion::promote_after;
 use super::until_through;
-use super::way::{Counted, EVENTS, Event, Way};
 use crate::fast::fake_standby::FakeStandby;
 use crate::fast::requests::{
     add_role, compact, delete, grant, if_greater, log, put, put_all, revoke,
@@ -116,7 +116,7 @@ async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_sn
 }
 
 async fn switch(way: &Way, primary: &Primary) -> Advice {
-    let frozen = opening::OutgoingPrimary {
+    let frozen = open_standby::OutgoingPrimary {
         seen: primary.last().state.position().revision.0,
         can_go_on: true,
     };
@@ -214,7 +214,7 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
         let mut process = Process::begin_merging(way.clone(), setup(), Duration::ZERO).await;
         process.stream_last(log(puts(keys, keys))).await;
         let seen = process.checkpoint().revision.0;
-        let frozen = opening::OutgoingPrimary {
+        let frozen = open_standby::OutgoingPrimary {
             seen,
             can_go_on: true,
         };

@@ -2,21 +2,21 @@
 //! and the next instance must reach the same final state. The `pub(crate)` modules simulate the
 //! primary, an instance and its connection; each other module tests one operation or stored format.
 
-mod deletion;
-mod groups;
+mod bulk_delete;
+pub(crate) mod connection;
+mod corrupt_ledger;
 mod history;
-mod ledgers;
+pub(crate) mod instance;
+mod ledger_groups;
 pub(crate) mod primary;
-pub(crate) mod process;
 mod promotion;
 mod rejoin;
 mod released;
 mod stream;
-pub(crate) mod way;
 
 use std::time::Duration;
 
-use way::Way;
+use connection::Way;
 
 /// A timeout, in paused test time, that only a hang can reach.
 const STUCK: Duration = Duration::from_secs(24 * 3600);

@@ -15,7 +15,7 @@ use etcd_syncer::replica::install::Target;
 use prost::Message;
 use raft::eraftpb::ConfState;
 
-use super::process::settings;
+use super::instance::settings;
 use crate::fast::snapshot::build::{Bucket, Shape, build};
 use crate::fast::snapshot::history::{History, bucket_key};
 

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use std::future::ready;
 
 use bytes::Bytes;
+use etcd_syncer::command::switchover::Advice;
+use etcd_syncer::command::switchover::open_standby::{Opened, OutgoingPrimary, open};
+use etcd_syncer::command::switchover::steps::Steps;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::exit::{Exit, Fatal};
 use etcd_syncer::ledger::Sizes;
 use etcd_syncer::ledger::checkpoint::{Phase, Promotion, PromotionStep, StreamRecord};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::standby::{Auth as _, Leases as _};
 use etcd_syncer::replica::{Promoting, Revisions, promoted_user, read_record};
-use etcd_syncer::switchover::Advice;
-use etcd_syncer::switchover::opening::{Opened, OutgoingPrimary, open};
-use etcd_syncer::switchover::steps::Steps;
+use etcd_syncer::standby::{Auth as _, Leases as _};
 
-use super::process::{self, Process, STREAM, Setup};
+use super::connection::{Counted, EVENTS, Event, Way};
+use super::instance::{self, Process, STREAM, Setup};
 use super::until_through;
-use super::way::{Counted, EVENTS, Event, Way};
 use crate::fast::auth_model::OURS;
 use crate::fast::fake_standby::FakeStandby;
 use crate::fast::requests::{
@@ -101,7 +101,7 @@ async fn fence(way: &Way) -> Result<Promoting<Way>, Fatal> {
     let (record, guard) = record.unwrap();
     match record.unwrap().promotion() {
         Some(begun) => Promoting::resume(standby, STREAM, (begun, guard)).await,
-        None => Ok(process::take_as_it_is(standby).await?.fence().await?),
+        None => Ok(instance::take_as_it_is(standby).await?.fence().await?),
     }
 }
 
@@ -187,11 +187,11 @@ async fn one_of_two_concurrent_promotions_succeeds() {
 #[tokio::test(start_paused = true)]
 async fn promotion_fences_the_running_instance() {
     let way = standby().await;
-    let late = process::take(way.clone()).await.unwrap();
+    let late = instance::take(way.clone()).await.unwrap();
     promote(&way).await.unwrap();
     let refused = late.fence().await.unwrap_err();
     assert_eq!(Fatal::from(refused).exit, Exit::Fenced);
-    let again = process::take(way.clone()).await.unwrap_err();
+    let again = instance::take(way.clone()).await.unwrap_err();
     assert!(again.message.contains("promoted"), "{again}");
 }
 
@@ -216,7 +216,7 @@ async fn promotion_can_be_aborted_until_the_standby_accepts_clients() {
         while let Err(error) = take_back(&way).await {
             assert_eq!(error.exit, Exit::StandbyRefuses, "{call}: {error}");
         }
-        let replica = process::take(way.clone()).await.unwrap();
+        let replica = instance::take(way.clone()).await.unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{call}");
         let state = way.keys.state();
         assert!(state.keys.values().all(|kept| kept.lease == LeaseId(0)));

@@ -11,9 +11,9 @@ use etcd_syncer::pipeline::resolve::{Change, DigestKey, KeyMeta, Position, Prima
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replica::Rejoining;
 
-use super::process::{self, PRIMARY, STREAM};
+use super::connection::{Counted, EVENTS, Event, Way};
+use super::instance::{self, PRIMARY, STREAM};
 use super::until_through;
-use super::way::{Counted, EVENTS, Event, Way};
 use crate::fast::fake_standby::{FakeStandby, Kept};
 
 const KEYS: i64 = 40;
@@ -45,7 +45,7 @@ fn old_primary(events: &[(usize, Event)], promotion: bool) -> Way {
 
 /// The old primary's keys as read from its snapshot, which still contains the expired key.
 fn held(way: &Way) -> PrimaryState {
-    let settings = process::settings(DigestKey::new(&[7; 32]), 1);
+    let settings = instance::settings(DigestKey::new(&[7; 32]), 1);
     let mut held = PrimaryState::new(settings, Position::START);
     let kept = way.keys.state().keys.clone();
     let theirs = kept
@@ -103,7 +103,7 @@ async fn run(events: &[(usize, Event)], promotion: bool) -> usize {
     let live = async |way: &Way, _| rejoin(way).await.unwrap();
     until_through(&way, &name, live).await;
     let calls = way.names().len();
-    let replica = process::take(way.clone()).await.unwrap();
+    let replica = instance::take(way.clone()).await.unwrap();
     let state = way.keys.state();
     assert_eq!(state.keys.get(&reserved::promotion_key(STREAM)), None);
     let theirs = state.keys.iter();

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer::command::switchover::open_standby;
 use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer::exit::Halt;
 use etcd_syncer::ledger::Sizes;
@@ -14,14 +15,13 @@ use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, PromotionStep};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
-use etcd_syncer::replay::offline::{MemberDir, Recovery};
 use etcd_syncer::replica::{Revisions, Wanted, known, resync};
-use etcd_syncer::switchover::opening;
+use etcd_syncer::source::files::offline::{MemberDir, Recovery};
 use tokio::time::sleep;
 
+use super::connection::{Counted, Way};
+use super::instance::{self, Process, STREAM, Setup};
 use super::primary::Primary;
-use super::process::{self, Process, STREAM, Setup};
-use super::way::{Counted, Way};
 use super::{promotion, stream};
 use crate::fast::fake_standby::{FakeStandby, Kept};
 use crate::fast::requests::{log, put};
@@ -109,7 +109,7 @@ async fn keys_are_detached_from_old_leases_and_the_stream_resumes() {
         assert!(!leased(&standby).is_empty(), "{phase}");
         assert!(checkpoint(&standby).detaching.is_some(), "{phase}");
         let before = checkpoint(&standby);
-        let replica = process::take(standby.clone()).await.unwrap();
+        let replica = instance::take(standby.clone()).await.unwrap();
         assert_eq!(leased(&standby), Vec::<Bytes>::new(), "{phase}");
         let found = checkpoint(&standby);
         assert_eq!((found.detaching, found.index), (None, before.index));
@@ -145,7 +145,7 @@ async fn expired_keys_are_restored_by_a_snapshot() {
     let standby = stored(WITH_LEASES, "following");
     let lost = leased(&standby).remove(0);
     standby.state().keys.remove(&lost);
-    let replica = process::take(standby.clone()).await.unwrap();
+    let replica = instance::take(standby.clone()).await.unwrap();
     assert!(replica.checkpoint().is_by_content());
     drop(replica);
     let run = stream::going_on(standby, "a key is gone").await;
@@ -156,7 +156,7 @@ async fn expired_keys_are_restored_by_a_snapshot() {
 #[tokio::test(start_paused = true)]
 async fn running_instance_of_an_older_release_exits() {
     let standby = stored(WITH_LEASES, "following");
-    let old = process::take(standby.clone()).await.unwrap();
+    let old = instance::take(standby.clone()).await.unwrap();
     let us = Holder {
         replica: 7,
         url: "http://us".to_owned(),
@@ -186,7 +186,7 @@ async fn stream_without_leases_resumes_from_every_phase() {
     ] {
         let standby = stored(LEASELESS, phase);
         let index = checkpoint(&standby).index;
-        drop(process::take(standby.clone()).await.unwrap());
+        drop(instance::take(standby.clone()).await.unwrap());
         let found = checkpoint(&standby);
         let found = (found.index, found.is_whole(), found.is_by_content());
         assert_eq!(found, (index, is_whole, is_by_content), "{phase}");
@@ -272,7 +272,7 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
             (0..510).map(|number| put(&(number % 30).to_string(), "v", 0))
         ))
         .await;
-    let frozen = opening::OutgoingPrimary {
+    let frozen = open_standby::OutgoingPrimary {
         seen: 511,
         can_go_on: true,
     };

@@ -14,10 +14,10 @@ use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::{AuthState, Login, PrimaryState};
 use etcd_syncer::replica::{Revisions, resync};
 
+use super::connection::{Counted, EVENTS, Event, Way};
+use super::instance::{self, MEMBER, PRIMARY, Process, STREAM, Setup};
 use super::primary::{Content, Primary, with_members};
-use super::process::{self, MEMBER, PRIMARY, Process, STREAM, Setup};
 use super::until_through;
-use super::way::{Counted, EVENTS, Event, Way};
 use crate::fast::fake_standby::{FakeStandby, Kept, Moment};
 use crate::fast::requests::{
     add_role, add_user, compact, delete, delete_user, enable_auth, grant, grant_role, if_greater,
@@ -310,7 +310,7 @@ impl Run {
         self.check_compaction(&checkpoint);
         self.check_content(primary, &checkpoint);
         let run = &self.name;
-        let replica = process::take(self.way.keys.clone()).await.unwrap();
+        let replica = instance::take(self.way.keys.clone()).await.unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{run}");
         assert_same(replica.state(), primary, run);
     }

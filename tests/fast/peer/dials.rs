@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use etcd_syncer::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::join::{Enrollment, JoinError, Lookup, find_self};
-use etcd_syncer::peer::kind::MessageKind;
+use etcd_syncer::peer::member_lookup::{Enrollment, JoinError, Lookup, find_self};
+use etcd_syncer::peer::message_kind::MessageKind;
 use etcd_syncer::peer::stats::Channel;
 use etcd_syncer::peer::{Inbound, Refused, TransportConfig};
 use prost::Message as _;
 
-use crate::fast::peer::client::SOON;
+use crate::fast::peer::fake_member::{FakeMember, Reply};
 use crate::fast::peer::harness::{
     CLUSTER, IDENTITY, Learner, VERSIONS, append, config, entry, eventually, outgoing,
 };
-use crate::fast::peer::member::{FakeMember, Reply};
+use crate::fast::peer::raw_client::SOON;
 
 fn refusal(status: u16, cluster: Option<ClusterId>, body: &str) -> Reply {
     let header = cluster.map(|id| format!("X-Etcd-Cluster-Id: {id}\r\n"));

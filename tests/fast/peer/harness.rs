@@ -9,7 +9,7 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer::etcd::member::Member;
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
-use etcd_syncer::peer::kind::MessageKind;
+use etcd_syncer::peer::message_kind::MessageKind;
 use etcd_syncer::peer::version::{ClusterVersion, Version, Versions};
 use etcd_syncer::peer::{Identity, Inbound, Received, Refused, Transport, TransportConfig};
 use etcd_syncer::tls::Port;
@@ -19,8 +19,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::fast::peer::client::{Answer, Dialled, SOON, Upload, call};
-use crate::fast::peer::member::FakeMember;
+use crate::fast::peer::fake_member::FakeMember;
+use crate::fast::peer::raw_client::{Answer, Dialled, SOON, Upload, call};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x1db5_8371_7a90_2f9c);
 pub(crate) const US: MemberId = MemberId(0x0535_bc51_9408_92e3);

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Message};
-use etcd_syncer::learner::{Cut, Delivery, LearnerEnd, conf_state_to_raft};
 use etcd_syncer::peer::Refused;
-use etcd_syncer::peer::kind::MessageKind;
+use etcd_syncer::peer::message_kind::MessageKind;
+use etcd_syncer::source::raft::learner::{Cut, Delivery, LearnerEnd, conf_state_to_raft};
 use prost::Message as _;
 use tokio::time::timeout;
 
-use crate::fast::peer::client::{Dialled, SOON, Upload};
+use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::harness::{
     Learner, US, append, config, entry, eventually, heartbeat, outgoing, snapshot_message,
 };
-use crate::fast::peer::member::FakeMember;
-use crate::fast::peer::running::{Delivered, Running};
+use crate::fast::peer::learner_task::{Delivered, Running};
+use crate::fast::peer::raw_client::{Dialled, SOON, Upload};
 use crate::fast::peer::snapshots::{A_WHILE, database};
 
 impl Running {
@@ -381,7 +381,7 @@ async fn lost_snapshot_ack_does_not_cause_another_snapshot() {
     let transport = stage.learner.transport.clone();
     stage
         .leader
-        .answer("/raft/stream/", crate::fast::peer::member::Reply::Hang);
+        .answer("/raft/stream/", crate::fast::peer::fake_member::Reply::Hang);
     stage.leader.hang_up("msgapp");
     eventually(|| !transport.streams()[0].msgapp_dialled).await;
     snapshot.installed.tell();

@@ -3,17 +3,17 @@
 use std::time::{Duration, Instant};
 
 use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::kind::MessageKind;
+use etcd_syncer::peer::message_kind::MessageKind;
 use etcd_syncer::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 use tokio::time::timeout;
 
-use crate::fast::peer::client::{SOON, Upload, call, exchange, get, parse, request};
+use crate::fast::peer::fake_member::{FakeMember, Reply};
 use crate::fast::peer::harness::{
     CLUSTER, Learner, append, borrowed, config, entry, eventually, heartbeat, outgoing,
     raft_headers,
 };
-use crate::fast::peer::member::{FakeMember, Reply};
+use crate::fast::peer::raw_client::{SOON, Upload, call, exchange, get, parse, request};
 
 #[tokio::test]
 async fn stream_starts_immediately_and_sends_link_heartbeats() {
@@ -26,11 +26,11 @@ async fn stream_starts_immediately_and_sends_link_heartbeats() {
         let begun = Instant::now();
         let mut stream = learner.dialled_by(&member, kind).await;
         assert_eq!(
-            crate::fast::peer::client::header(&stream.head, "x-server-version"),
+            crate::fast::peer::raw_client::header(&stream.head, "x-server-version"),
             Some("3.5.1")
         );
         let cluster = CLUSTER.to_string();
-        let header = crate::fast::peer::client::header(&stream.head, "x-etcd-cluster-id");
+        let header = crate::fast::peer::raw_client::header(&stream.head, "x-etcd-cluster-id");
         assert_eq!(header, Some(cluster.as_str()));
         for _ in 0..3 {
             assert_eq!(stream.take(beat.len()).await, beat);

@@ -10,11 +10,11 @@ use etcd_syncer::peer::snapshot::TransferPhase;
 use etcd_syncer::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 
-use crate::fast::peer::client::{Answer, SOON, Upload, call, exchange, parse, request};
+use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::harness::{
     CLUSTER, Learner, borrowed, config, eventually, raft_headers, snapshot_message,
 };
-use crate::fast::peer::member::FakeMember;
+use crate::fast::peer::raw_client::{Answer, SOON, Upload, call, exchange, parse, request};
 use crate::fast::peer::snapshots::{A_WHILE, begin, body, database, patient};
 
 type Posted = (Option<Answer>, Duration);

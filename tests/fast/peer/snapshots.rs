@@ -4,16 +4,16 @@ use std::time::{Duration, Instant};
 
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::kind::MessageKind;
+use etcd_syncer::peer::message_kind::MessageKind;
 use etcd_syncer::peer::snapshot::{Cancelled, TransferPhase};
 use etcd_syncer::peer::{Inbound, Received, TransportConfig};
 use prost::Message as _;
 
-use crate::fast::peer::client::{SOON, Upload};
+use crate::fast::peer::fake_member::{FakeMember, Reply};
 use crate::fast::peer::harness::{
     Learner, append, config, eventually, heartbeat, outgoing, snapshot_message,
 };
-use crate::fast::peer::member::{FakeMember, Reply};
+use crate::fast::peer::raw_client::{SOON, Upload};
 
 /// How long a test waits to check that nothing happens.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(300);

@@ -1,14 +1,14 @@
 //! Tests of the transport without a learner: before it has joined, and when it counts as a voter.
 
 use etcd_syncer::etcd::pb::raftpb::Message;
-use etcd_syncer::peer::kind::MessageKind;
+use etcd_syncer::peer::message_kind::MessageKind;
 use prost::Message as _;
 
-use crate::fast::peer::client::{get, header};
+use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::harness::{
     IDENTITY, Learner, VERSIONS, append, borrowed, config, eventually, heartbeat, raft_headers,
 };
-use crate::fast::peer::member::FakeMember;
+use crate::fast::peer::raw_client::{get, header};
 use crate::fast::peer::snapshots::{body, database};
 
 /// The messages POSTed to a member, as type, term and index.

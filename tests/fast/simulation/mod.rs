@@ -5,24 +5,24 @@
 //! from the standby, and crashes of etcd-syncer. The voters never compact their logs; the crash
 //! tests cover snapshots. Set `ETCD_SYNCER_TEST_SCHEDULES` to run more seeds.
 
-mod verdict;
+mod invariants;
 mod voters;
 
 use std::time::Duration;
 
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::learner::{Cut, RaftNode, ReceiveBuffer};
 use etcd_syncer::ledger::Sizes;
 use etcd_syncer::pipeline::{CommittedEntry, Judge, reserved};
 use etcd_syncer::replica::{Input, Revisions};
+use etcd_syncer::source::raft::learner::{Cut, RaftNode, ReceiveBuffer};
 use fastrand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::voters::{Voters, members};
-use super::crash::process::{MEMBER, Process, Setup, rules};
-use super::crash::way::{Counted, EVENTS, Way};
+use super::crash::connection::{Counted, EVENTS, Way};
+use super::crash::instance::{MEMBER, Process, Setup, rules};
 use super::fake_standby::FakeStandby;
 use super::requests::{add_role, delete, grant, if_greater, log, put, put_all, revoke};
 
@@ -137,7 +137,7 @@ impl Simulation {
                 }
                 learner.handle_timeout(now)?;
                 while let Some(answer) = learner.node.poll_message() {
-                    verdict::check_answer(&answer, way)?;
+                    invariants::check_answer(&answer, way)?;
                     self.voters.answer(&answer);
                 }
                 while let Some(entry) = learner.node.poll_committed() {
@@ -182,7 +182,7 @@ async fn standby_contains_only_committed_states_and_catches_up() {
         crashes += simulation.run(&way).await;
         let log = simulation.voters.committed;
         terms += log.last().unwrap().entry.term.0;
-        let checked = Box::pin(verdict::check_standby(log, &way)).await;
+        let checked = Box::pin(invariants::check_standby(log, &way)).await;
         exact += checked.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
     assert!(

@@ -4,10 +4,10 @@
 
 pub(crate) mod build;
 mod compare;
-mod damage;
+mod corruption;
 mod dump;
 mod fixtures;
 pub(crate) mod history;
 pub(crate) mod judge;
+pub(crate) mod layouts;
 mod seed;
-pub(crate) mod shapes;

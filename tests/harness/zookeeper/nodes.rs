@@ -3,8 +3,8 @@
 
 use anyhow::{Context, Result, bail};
 use etcd_syncer::tls::Target;
-use etcd_syncer::zookeeper::client::Connection;
-use etcd_syncer::zookeeper::client::codec::{Aspect, ReadOutcome, Request};
+use etcd_syncer::zookeeper::Connection;
+use etcd_syncer::zookeeper::codec::{Aspect, ReadOutcome, Request};
 
 use super::super::eventually;
 use super::{PATIENCE, Tree};

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use super::super::folder::Folder;
+use super::super::test_dir::Folder;
 use super::super::{Process, free_port};
 use super::Nodes;
 

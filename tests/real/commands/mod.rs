@@ -3,14 +3,14 @@
 //! those of etcdctl and etcdutl on each etcd version, and `syncer` those of etcd-syncer.
 
 mod collect;
-mod etcd;
+mod etcdctl;
 mod shape;
 mod syncer;
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::commands::Connections;
+use etcd_syncer::etcd::command_hints::Connections;
 
 use collect::Named;
 use shape::Shape;

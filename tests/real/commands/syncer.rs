@@ -17,7 +17,7 @@ const SOON: Duration = Duration::from_secs(30);
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
 const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     (
-        "e2e/zookeeper/holds.rs",
+        "e2e/zookeeper/deletion_guard.rs",
         "an_empty_tree_or_another_ensemble_deletes_nothing",
         &["allow-deletions"],
     ),
@@ -49,7 +49,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
         &["attach --dry-run", "detach --member"],
     ),
     (
-        "e2e/back.rs",
+        "e2e/failback.rs",
         "clients_go_to_the_standby_and_back",
         &["promote --forget", "switch --back"],
     ),
@@ -69,7 +69,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
         &["check --repair"],
     ),
     (
-        "e2e/drained.rs",
+        "e2e/recover_writes.rs",
         "disks_give_it_too",
         &["promote --data-dir"],
     ),
@@ -91,7 +91,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
         ],
     ),
     (
-        "e2e/replay/stopped.rs",
+        "e2e/replay/point_in_time.rs",
         "before_a_mistake",
         &["replay --data-dir --until-revision"],
     ),

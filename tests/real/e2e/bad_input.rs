@@ -3,16 +3,16 @@
 //! helpers; each submodule covers one kind of mistake.
 
 mod certificates;
-mod ends;
-mod halts;
+mod config_values;
 mod joining;
+mod membership;
+mod messages;
 mod remedies;
-mod removed;
-mod said;
 mod secrets;
+mod snapshot_transfer;
 mod standby;
+mod startup;
 mod status;
-mod typed;
 mod usage;
 
 use std::path::Path;

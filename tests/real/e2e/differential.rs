@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::harness::state::{Dump, assert_same_state};
+use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, Version, Workload, assert_same_keys_and_values, assert_same_leases, attach, cases,
     eventually, wait_same_keys_and_values,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::history::{away, burst, events};
+use super::mvcc_history::{away, burst, events};
 use crate::harness::{
     Cluster, Syncer, Version, attach, cases, command, eventually, halfway, primary_args, read_keys,
     report, wait_in_sync, wait_phase,

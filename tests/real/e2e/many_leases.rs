@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
+use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::etcd::session::AuthSession;
-use etcd_syncer::replica::standby::{Etcd, Leases as _};
+use etcd_syncer::standby::{Etcd, Leases as _};
 use tokio::sync::watch;
 
 use crate::harness::{Cluster, STREAM, Version, attach, eventually, report, standby, wait_phase};

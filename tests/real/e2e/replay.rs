@@ -2,14 +2,14 @@
 //! logs to the standby, up to the last committed entry. This file has the shared helpers; each
 //! submodule covers one kind of input or option.
 
-mod between;
 mod captured;
-mod guarded;
+mod interrupted_install;
 mod lost;
-mod refused;
+mod point_in_time;
 mod saved;
 mod scoped;
-mod stopped;
+mod standby_auth;
+mod unusable_input;
 
 use std::path::Path;
 use std::process::Output;

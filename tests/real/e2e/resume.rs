@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, EventType, PutOptions, Txn, TxnOp, WatchOptions};
 
-use crate::harness::state::{Dump, assert_same_state};
+use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, Login, Version, assert_same_keys_and_values, attach, cases, wait_same_keys_and_values,
 };

@@ -11,7 +11,7 @@ use etcd_client::{
 };
 use serde_json::Value;
 
-use crate::harness::state::{Dump, assert_same_state};
+use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, ClusterBuilder, Keys, Stored, Syncer, Version, Workload, attach, cases, eventually,
     read_keys,

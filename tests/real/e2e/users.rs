@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, ConnectOptions};
+use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::base64;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::pipeline::plan::auth::Store;
-use etcd_syncer::replica::standby::{Etcd, read_store};
+use etcd_syncer::standby::{Etcd, read_store};
 use serde_json::Value;
 
 use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, cases, eventually, on, standby};
@@ -41,7 +41,7 @@ pub(super) async fn cluster(version: Version) -> Result<Cluster> {
 async fn wait_version(standby: &Cluster) -> Result<()> {
     let mut asked = store(standby, None);
     eventually("the standby has a version", SOON, async || {
-        use etcd_syncer::replica::standby::Auth as _;
+        use etcd_syncer::standby::Auth as _;
         let expected = standby.status(0).await?.version() >= "3.5";
         ensure!(asked.takes_hashes().await? == expected, "takes hashes");
         Ok(())
@@ -545,7 +545,7 @@ async fn wait_login(endpoints: &[String]) -> Result<()> {
 
 /// Waits until the cluster version shows that all members were upgraded.
 async fn wait_takes_hashes(standby: &Cluster) -> Result<()> {
-    use etcd_syncer::replica::standby::Auth as _;
+    use etcd_syncer::standby::Auth as _;
     let mut asked = store(standby, Some((OURS, OUR_WORD)));
     eventually("the standby takes hashes", SOON, async || {
         ensure!(asked.takes_hashes().await?, "it does not");

@@ -2,7 +2,7 @@
 //! each, checks the number of entries and the change of the KV and auth revisions, both as etcd
 //! reports them and as the resolver computes them.
 //!
-//! The entries that no client can propose are in `crafted`.
+//! The entries that no client can propose are in `crafted_entries`.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
 
 use crate::harness::{Cluster, Version, on};
+use crate::real::histories::catalogue_rows::{Part, Row, Who, parts};
 use crate::real::histories::compare;
-use crate::real::histories::gauges::Gauges;
 use crate::real::histories::inject::{FLAGS, LEASE_TTL_MIN};
 use crate::real::histories::judge::{Judge, View};
-use crate::real::histories::picture::Picture;
-use crate::real::histories::rows::{Part, Row, Who, parts};
+use crate::real::histories::member_contents::Picture;
+use crate::real::histories::member_metrics::Gauges;
 use crate::real::histories::rpc::{self, Answer, Connection};
 use crate::real::histories::wal::Log;
 

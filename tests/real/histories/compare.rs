@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 
 use crate::real::histories::judge::Judge;
-use crate::real::histories::picture::{Kv, Permission, Picture, Secret};
+use crate::real::histories::member_contents::{Kv, Permission, Picture, Secret};
 
 /// The maximum number of differences to report.
 const SHOWN_MAX: usize = 25;

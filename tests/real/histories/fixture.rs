@@ -29,7 +29,7 @@ use etcd_syncer::pipeline::entry::Committed;
 
 use crate::real::histories::compare;
 use crate::real::histories::judge::{Judge, View};
-use crate::real::histories::picture::{Kv, Picture, Secret, User};
+use crate::real::histories::member_contents::{Kv, Picture, Secret, User};
 
 /// A log and its expected result.
 #[derive(Clone, Debug)]

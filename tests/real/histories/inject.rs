@@ -11,9 +11,9 @@ use etcd_syncer::pipeline::entry::Committed;
 use prost::Message as _;
 
 use crate::harness::{Cluster, Version};
-use crate::real::histories::disk::Database;
-use crate::real::histories::gauges::Gauges;
-use crate::real::histories::picture::Picture;
+use crate::real::histories::bbolt::Database;
+use crate::real::histories::member_contents::Picture;
+use crate::real::histories::member_metrics::Gauges;
 use crate::real::histories::wal::Log;
 
 const APPLIED_WITHIN: Duration = Duration::from_secs(30);

@@ -11,7 +11,7 @@ use etcd_syncer::pipeline::resolve::{
     ResolverSettings, Rules, Value, Values, Version,
 };
 
-use crate::real::histories::picture::{Kv, Picture};
+use crate::real::histories::member_contents::{Kv, Picture};
 
 /// Whose view of the entries is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,48 +3,48 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
-//! | [`generate`], [`txn`] | generate random requests |
-//! | [`inject`], [`raw`] | append requests directly to a member's WAL |
-//! | [`rpc`], [`clients`], [`api`] | send requests as clients, while leaders are killed |
-//! | [`wal`], [`disk`], [`picture`] | read the WAL and the database of a stopped member |
+//! | [`generate`], [`generate_txn`] | generate random requests |
+//! | [`inject`], [`injected_log`] | append requests directly to a member's WAL |
+//! | [`rpc`], [`clients`], [`client_history`] | send requests as clients, while leaders are killed |
+//! | [`wal`], [`bbolt`], [`member_contents`] | read the WAL and the database of a stopped member |
 //! | [`judge`], [`compare`] | resolve a log, and compare the result with the database |
-//! | [`pair`] | replicate a history to a standby with etcd-syncer |
-//! | [`carried`], [`logins`], [`leaks`] | check the standby, and search all output for secrets |
-//! | [`rerun`] | replicate a recorded log deterministically |
+//! | [`cluster_pair`] | replicate a history to a standby with etcd-syncer |
+//! | [`standby_check`], [`logins`], [`secret_leaks`] | check the standby, and search all output for secrets |
+//! | [`replicate_log`] | replicate a recorded log deterministically |
 //! | [`large_value`] | replicate and compare values above the default gRPC limits |
 //! | [`shrink`], [`fixture`] | minimize a failing log, and save it |
 //!
 //! `ETCD_SYNCER_TEST_SEED=7` repeats one history, and `ETCD_SYNCER_TEST_MINUTES=10` makes a long
 //! run.
 
-mod api;
-mod budget;
-mod carried;
+mod bbolt;
 mod catalogue;
+mod catalogue_rows;
+mod client_history;
 mod clients;
+mod cluster_pair;
 mod compare;
-mod crafted;
-mod disk;
+mod crafted_entries;
 mod fixture;
-mod gauges;
 mod generate;
+mod generate_txn;
 mod inject;
+mod injected_log;
 mod judge;
 mod large_value;
-mod leaks;
 mod logins;
-mod pair;
-mod picture;
-mod product;
+mod member_check;
+mod member_contents;
+mod member_metrics;
 mod random;
 mod random_pairs;
-mod raw;
-mod replay;
+mod reader_check;
+mod recorded_logs;
+mod replicate_log;
 mod requests;
-mod rerun;
-mod rows;
 mod rpc;
+mod secret_leaks;
+mod seeds;
 mod shrink;
-mod txn;
-mod verdict;
+mod standby_check;
 mod wal;

@@ -9,12 +9,12 @@ use etcd_syncer::pipeline::entry::Committed;
 use prost::Message as _;
 
 use crate::harness::{Version, on};
-use crate::real::histories::api::Plan;
-use crate::real::histories::budget::{Budget, setting};
+use crate::real::histories::client_history::Plan;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::{Bench, LEASE_TTL_MIN, Outcome};
+use crate::real::histories::injected_log;
 use crate::real::histories::judge::Tally;
-use crate::real::histories::raw;
+use crate::real::histories::seeds::{Budget, setting};
 use crate::real::histories::shrink::shrink;
 
 /// The length of an injected log. `REQUESTS` is the length of a client history.
@@ -28,11 +28,11 @@ async fn raw_logs(version: Version, short: u64) -> Result<()> {
     let (mut poison, mut undecided) = (0, 0);
     for seed in Budget::new(short) {
         let length = usize::try_from(setting("OPERATIONS").unwrap_or(ENTRIES))?;
-        let made = raw::make(&bench, seed, length)?;
+        let made = injected_log::make(&bench, seed, length)?;
         if setting("TRACE").is_some() {
-            raw::trace(&bench, &made.requests)?;
+            injected_log::trace(&bench, &made.requests)?;
         }
-        let (found, tally) = raw::check(&mut bench, &made.requests).await?;
+        let (found, tally) = injected_log::check(&mut bench, &made.requests).await?;
         if !found.is_empty() {
             println!(
                 "etcd {version}, log with seed {seed}:\n{}",
@@ -58,11 +58,11 @@ async fn raw_logs(version: Version, short: u64) -> Result<()> {
 /// Minimizes a failing log, saves it, and returns an error.
 async fn cut(bench: &mut Bench, seed: u64, requests: &[Request]) -> Result<()> {
     let short = shrink(requests, async |requests| {
-        Ok(!raw::check(bench, requests).await?.0.is_empty())
+        Ok(!injected_log::check(bench, requests).await?.0.is_empty())
     })
     .await?;
-    let (found, _) = raw::check(bench, &short).await?;
-    let shown: Vec<String> = short.iter().map(raw::show).collect();
+    let (found, _) = injected_log::check(bench, &short).await?;
+    let shown: Vec<String> = short.iter().map(injected_log::show).collect();
     println!("cut to {} entries:\n{}", short.len(), shown.join("\n"));
     let path = found_at(bench.release()?, &format!("{seed}-cut"));
     if let Outcome::Applied { log, picture } = bench.apply(&short).await? {
@@ -83,7 +83,11 @@ async fn cut_history(version: Version, seed: u64, log: &[Committed]) -> Result<V
         .filter(|request| request.header.is_some() && request.cluster_member_attr_set.is_none())
         .collect();
     let mut bench = Bench::start(version).await?;
-    if raw::check(&mut bench, &requests).await?.0.is_empty() {
+    if injected_log::check(&mut bench, &requests)
+        .await?
+        .0
+        .is_empty()
+    {
         return Ok(vec!["a member alone does not show it".to_owned()]);
     }
     let shown = cut(&mut bench, seed, &requests).await;

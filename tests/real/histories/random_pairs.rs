@@ -6,12 +6,12 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::harness::{Version, on};
-use crate::real::histories::budget::{Budget, setting};
+use crate::real::histories::cluster_pair::Pair;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::LEASE_TTL_MIN;
-use crate::real::histories::pair::Pair;
 use crate::real::histories::random::found_at;
-use crate::real::histories::rerun;
+use crate::real::histories::replicate_log;
+use crate::real::histories::seeds::{Budget, setting};
 
 const REQUESTS: u64 = 300;
 
@@ -60,7 +60,7 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Resul
             let mut lines = vec![format!("seed {seed}, kept in {}:", path.display())];
             lines.extend(found.into_iter().cloned());
             println!("{}", lines.join("\n"));
-            let cut = rerun::cut(version, pair.to, seed, &report.log).await;
+            let cut = replicate_log::cut(version, pair.to, seed, &report.log).await;
             lines.extend(cut.unwrap_or_else(|error| vec![format!("not cut down: {error:#}")]));
             wrong.extend(lines);
         }
@@ -110,9 +110,9 @@ async fn every_recorded_log_is_replicated() -> Result<()> {
             all.find(|version| minor == Some(version.minor()))
         };
         let (from, to) = (release().context("a release")?, release().context("two")?);
-        let requests = rerun::requests(&Fixture::read(&path)?.log);
+        let requests = replicate_log::requests(&Fixture::read(&path)?.log);
         ensure!(!requests.is_empty(), "{name} has no entries");
-        let (found, _, _) = Box::pin(rerun::differences(from, to, &requests)).await?;
+        let (found, _, _) = Box::pin(replicate_log::differences(from, to, &requests)).await?;
         wrong.extend(found.into_iter().map(|line| format!("{name}: {line}")));
         count += 1;
     }

@@ -2,14 +2,14 @@
 //! restart. The modules cover one member, three members, gaps, restores, damaged files and `dump
 //! wal`; `load` and `resolved` are helpers.
 
-mod dumped;
-mod joined;
+mod content;
+mod damaged_files;
+mod dump_wal;
 mod load;
-mod mutations;
-mod resolved;
 mod restored;
-mod stopped;
-mod three;
+mod single_member;
+mod three_members;
+mod wal_gap;
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ use etcd_syncer::etcd::pb::raftpb::Entry;
 use etcd_syncer::etcd::wal::{self, Wal};
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::scope::Prefixes;
-use etcd_syncer::replay::offline::{MemberDir, Recovery};
+use etcd_syncer::source::files::offline::{MemberDir, Recovery};
 
 use crate::harness::Cluster;
 

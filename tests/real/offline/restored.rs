@@ -5,11 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::replay::offline::{MemberDir, Recovery, RecoveryError};
+use etcd_syncer::source::files::offline::{MemberDir, Recovery, RecoveryError};
 use serde_json::Value;
 
 use super::at_the_beginning;
-use super::dumped::{dump, dump_json};
+use super::dump_wal::{dump, dump_json};
 use crate::harness::{Cluster, Version, Workload, on};
 
 /// Restores a saved snapshot as the only member of a new cluster.

@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use etcd_syncer::peer::TransportConfig;
 
-use super::member::{Us, beginning, put};
+use super::test_learner::{Us, beginning, put};
 use crate::harness::{Cluster, Version, on};
 
 async fn goes_on_from_a_cut(version: Version) -> Result<()> {

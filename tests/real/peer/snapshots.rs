@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::learner::LearnerEnd;
 use etcd_syncer::peer::TransportConfig;
 use etcd_syncer::peer::snapshot::TransferPhase;
+use etcd_syncer::source::raft::learner::LearnerEnd;
 
-use super::member::{SOON, Us, assert_bbolt, beginning, judge, put, snapshots_begun};
+use super::test_learner::{SOON, Us, assert_bbolt, beginning, judge, put, snapshots_begun};
 use crate::harness::{Cluster, ClusterBuilder, Version, eventually, on};
 
 /// A primary that retains as little log as its etcd version allows.
@@ -158,7 +158,7 @@ async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
     .await?;
     eventually("the old leader sends nothing", SOON, async || {
         let name = "etcd_network_snapshot_send_inflights_total{";
-        let sends = super::member::metric(&primary, old, name).await?;
+        let sends = super::test_learner::metric(&primary, old, name).await?;
         ensure!(sends == 0.0, "{sends} snapshots");
         Ok(())
     })

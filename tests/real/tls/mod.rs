@@ -1,10 +1,10 @@
 //! Tests of TLS handshakes: host names and keys, certificate reloading, error messages, and
 //! agreement with real etcd. This file has the shared helpers.
 
+mod error_messages;
 mod identity;
-mod renewed;
+mod reload;
 mod table;
-mod words;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

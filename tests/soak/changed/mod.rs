@@ -3,9 +3,9 @@
 //! clusters must end up equal, if necessary after the remedy that a halt suggests, and "in sync"
 //! must never be reported while they differ.
 
-mod members;
+mod membership;
 mod restores;
-mod standbys;
+mod standby_outages;
 mod upgrades;
 
 use std::time::Duration;

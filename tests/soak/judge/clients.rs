@@ -8,8 +8,8 @@ use anyhow::Result;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::go_client::Program;
 use crate::harness::{Cluster, Version, Wanted};
-use crate::program::Program;
 
 pub(super) const JUDGE: &str = "clients/judge";
 

@@ -13,10 +13,10 @@ use serde_json::Value;
 
 pub(crate) use self::clients::Clients;
 use self::clients::{JUDGE, Verdict};
+use crate::go_client::go;
 use crate::harness::{
     Cluster, Login, Syncer, Version, attach_within, eventually, primary_args, report, seed,
 };
-use crate::program::go;
 
 /// The default of `ETCD_SYNCER_TEST_MOVES`.
 const MOVES: usize = 20;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::go_client::install;
 use crate::harness::{Authority, Fatal, Process, Wanted, eventually, free_port};
-use crate::program::install;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const TOKEN: &str = "of-an-administrator";

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{Move, SOON, TOUR, Writer, perform};
+use crate::go_client::install;
 use crate::harness::{Process, Sites, Version, Wanted, eventually};
 use crate::kubernetes::api_server::ApiServer;
-use crate::program::install;
 
 /// Longer than the 15 s lease of a leader election, so that a second leader would have time to
 /// appear.

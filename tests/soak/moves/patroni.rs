@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{SOON, TOUR, Writer, perform};
+use crate::go_client::install;
 use crate::harness::{PASSWORD, Process, Sites, Version, Wanted, eventually, free_port};
-use crate::program::install;
 
 /// Patroni's defaults are a TTL of 30 s and a cycle of 10 s.
 const PAST_THE_TTL: Duration = Duration::from_secs(35);

@@ -7,7 +7,7 @@
 //! ```
 
 mod leases;
-mod neighbours;
+mod mixed_releases;
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 use fastrand::Rng;
 
 use super::plan::{Fault, Process, Side, pick};
+use crate::fault_proxy::Route;
 use crate::harness::{Login, Source};
-use crate::proxy::Route;
 
 /// The proxy in front of a cluster's client URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,12 +2,12 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::host;
-use super::members::remove_durably;
+use super::disk_and_clock;
+use super::member_replacement::remove_durably;
 use super::plan::{Fault, Process, Side};
 use super::stage::{PATIENCE, Stage, workload};
+use crate::fault_proxy::Condition;
 use crate::harness::{Cluster, Syncer, Version, eventually};
-use crate::proxy::Condition;
 
 const DEFAULT_QUOTA: u64 = 2 << 30;
 
@@ -153,7 +153,7 @@ impl Stage {
 pub(super) fn kill(syncer: &mut Syncer) -> Result<()> {
     let ended = syncer.exit_status()?;
     ensure!(ended.is_none(), "a syncer ended with {ended:?}");
-    host::kill(syncer)
+    disk_and_clock::kill(syncer)
 }
 
 fn running(cluster: &mut Cluster) -> Result<Vec<usize>> {

@@ -10,15 +10,15 @@
 //! one schedule, with the same faults and requests but not the same interleaving.
 
 mod deployment;
-mod ending;
+mod disk_and_clock;
 mod faults;
-mod front;
+mod final_move;
 mod history;
-mod host;
-mod members;
-mod monitor;
+mod load_balancer;
+mod member_replacement;
 mod plan;
 mod stage;
+mod sync_monitor;
 mod users;
 
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()
     }
     tally.add("warnings of outdated endpoints", stage.outdated_warnings()?);
     for syncer in &mut stage.syncers {
-        host::kill(syncer)?;
+        disk_and_clock::kill(syncer)?;
         let fallbacks = syncer.log()?.matches("falling back").count();
         tally.add("fallbacks to the client API", fallbacks);
         tally.add("snapshots installed", syncer.installations()?.len());
@@ -122,7 +122,7 @@ fn setting(name: &str) -> Result<Option<u64>> {
 async fn play_seeds(version: Version, draw: fn(u64) -> Schedule) -> Result<()> {
     let replayed = setting("ETCD_SYNCER_TEST_SEED")?;
     let minutes = setting("ETCD_SYNCER_TEST_MINUTES")?.unwrap_or(MINUTES);
-    host::faketime_library()?;
+    disk_and_clock::faketime_library()?;
     let (started, tally, mut failed) = (Instant::now(), Tally::default(), Vec::new());
     loop {
         let seed = replayed.unwrap_or_else(|| fastrand::u32(..).into());

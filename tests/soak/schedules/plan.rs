@@ -6,8 +6,8 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::deployment::Deployment;
+use crate::fault_proxy::{Condition, Direction, Route};
 use crate::harness::{Login, Source};
-use crate::proxy::{Condition, Direction, Route};
 
 /// Enough requests for a backlog whose revisions may be merged.
 const BURST: Range<usize> = 700..1_200;

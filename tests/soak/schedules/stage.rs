@@ -11,18 +11,18 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use super::Tally;
-use super::front::Front;
+use super::disk_and_clock::Host;
 use super::history::{History, revision};
-use super::host::Host;
-use super::monitor::{Monitor, checkpoint};
+use super::load_balancer::Front;
 use super::plan::{Schedule, Setup, Side};
+use super::sync_monitor::{Monitor, checkpoint};
 use super::users::Users;
+use crate::fault_proxy::{Proxies, Route};
 use crate::harness::{
     Cluster, Counters, Fatal, Source, Syncer, Version, Workload, connect, eventually, http_get,
     seed,
 };
 use crate::judge::Clients;
-use crate::proxy::{Proxies, Route};
 
 /// The timeout for any recovery, long enough for a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, Event, EventType, WatchOptions};
-use etcd_syncer::zookeeper::client::Disconnect;
-use etcd_syncer::zookeeper::client::codec::Request;
+use etcd_syncer::zookeeper::Disconnect;
+use etcd_syncer::zookeeper::codec::Request;
 use tokio::time::sleep;
 
 use crate::harness::eventually;

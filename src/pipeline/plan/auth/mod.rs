@@ -1,6 +1,6 @@
 //! Plans the calls that make the standby's users, roles and permissions match the primary's; the
-//! replica executes them. `reconcile` compares the wanted state with the standby's `store` and the
-//! passwords in `given`, instead of replaying the primary's requests. Pure.
+//! replica executes them. `reconcile` compares the wanted state with the standby's `standby_store`
+//! and the passwords in `passwords`, instead of replaying the primary's requests. Pure.
 //!
 //! ```text
 //! AuthState (the primary's), Given (passwords set so far), Store (as the standby reports it)
@@ -17,14 +17,14 @@
 //! Permissions are compared by the access that they grant. As in etcd, several permissions of a
 //! role for the same range count as their union.
 
-mod given;
+mod passwords;
 mod reconcile;
-mod store;
+mod standby_store;
 
 pub use crate::pipeline::resolve::ROOT;
-pub use given::Given;
+pub use passwords::Given;
 pub use reconcile::{Access, Plan, Shortfall, Terms, reconcile};
-pub use store::{Permissions, Store};
+pub use standby_store::{Permissions, Store};
 
 use bytes::Bytes;
 

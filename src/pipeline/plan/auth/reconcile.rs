@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::given::{StandbyPassword, may_log_in};
+use super::passwords::{StandbyPassword, may_log_in};
 use super::{AuthCall, FirstPassword, Given, NewPassword, Permissions, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
 

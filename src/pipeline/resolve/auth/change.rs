@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::former::FormerParts;
+use super::stale_users::FormerParts;
 use super::state::{AuthState, Role, User};
 use crate::pipeline::resolve::change::tail;
 

@@ -1,24 +1,25 @@
 //! A model of the primary's auth store for the resolver. `state` and `change` contain the data,
-//! `requests` the rules for changing it, and `permitted` the permission checks. `interval`, `tree`,
-//! `order` and `former` reproduce details of etcd's implementation that affect the results.
+//! `requests` the rules for changing it, and `permission_check` the permission checks. `interval`,
+//! `interval_tree`, `permission_order` and `stale_users` reproduce details of etcd's implementation
+//! that affect the results.
 
 mod change;
-mod former;
 mod interval;
-mod order;
-mod permitted;
+mod interval_tree;
+mod permission_check;
+mod permission_order;
 mod requests;
+mod stale_users;
 mod state;
-mod tree;
 
 #[cfg(test)]
 mod tests;
 
 pub use change::AuthChange;
-pub(super) use former::FormerRecords;
-pub use former::{Former, FormerParts};
-pub(super) use permitted::{Access, Right};
+pub(super) use permission_check::{Access, Right};
 pub(super) use requests::{AdminRequest, decide};
+pub(super) use stale_users::FormerRecords;
+pub use stale_users::{Former, FormerParts};
 pub use state::{AuthState, Login, Password, Permission, Role, User};
 
 /// The name of the user that must exist to enable auth, and of the role that has all permissions.

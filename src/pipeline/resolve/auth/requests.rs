@@ -12,13 +12,13 @@ use bytes::Bytes;
 
 use super::change::AuthChange;
 use super::state::{AuthState, Login, Password, Permission, Role, User};
-use super::{ROOT, order};
+use super::{ROOT, permission_order};
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::error::NoEffect::{self, Because, Problem};
 use crate::pipeline::resolve::error::ResolveProblem;
-use crate::pipeline::resolve::rules::Rules;
+use crate::pipeline::resolve::version_rules::Rules;
 
 /// A request that changes the auth store. Requires the root role while auth is enabled.
 #[derive(Clone, Copy, Debug)]
@@ -275,7 +275,7 @@ fn grant_permission(
         return Err(INVALID);
     }
     let mut role = role.ok_or(NO_ROLE)?.clone();
-    order::grant(&mut role, permission)?;
+    permission_order::grant(&mut role, permission)?;
     Ok(set_role(auth, &request.name, Some(role)))
 }
 
@@ -284,7 +284,7 @@ fn revoke_permission(
     request: &etcdpb::AuthRoleRevokePermissionRequest,
 ) -> Decided {
     let mut role = auth.roles.get(&request.role).ok_or(NO_ROLE)?.clone();
-    if !order::revoke(&mut role, &request.key, &request.range_end) {
+    if !permission_order::revoke(&mut role, &request.key, &request.range_end) {
         return Err(Because("permission is not granted to the role"));
     }
     Ok(set_role(auth, &request.role, Some(role)))

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::interval::{Interval, cover};
-use super::order::{grant, revoke};
-use super::tree::{Ties, Tree};
+use super::interval_tree::{Ties, Tree};
+use super::permission_order::{grant, revoke};
 use super::*;
 use crate::pipeline::resolve::error::ResolveProblem;
 

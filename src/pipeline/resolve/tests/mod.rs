@@ -1,18 +1,19 @@
-//! Tests of the resolver, and their request builders. `rules`, `auth` and `alarms` test one apply
-//! rule at a time. `random`, `full` and `exhaustive` compare the resolver with a naive model of
-//! etcd on random histories and on all short ones. `doubt` covers an unknown etcd version.
+//! Tests of the resolver, and their request builders. `keys_and_leases`, `auth` and `alarms` test
+//! one apply rule at a time. `random`, `random_auth` and `exhaustive` compare the resolver with a
+//! naive model of etcd on random histories and on all short ones. `ambiguous` covers an unknown
+//! etcd version.
 
 mod alarms;
+mod ambiguous;
 mod auth;
-mod doubt;
+mod auth_model;
 mod exhaustive;
 mod fixture;
-mod full;
-mod full_model;
 mod harness;
+mod keys_and_leases;
 mod model;
 mod random;
-mod rules;
+mod random_auth;
 
 use bytes::Bytes;
 

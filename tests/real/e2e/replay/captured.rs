@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{keys, path, refused, replayed};
-use crate::harness::state::{Dump, assert_same_state};
+use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, Syncer, Version, Workload, assert_same_keys_and_values, attach, on,
     wait_same_keys_and_values,

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{keys, path, replay, replayed};
-use crate::harness::state::{Dump, assert_same_state};
+use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, Version, Workload, assert_same_keys_and_values, attach, on, read_keys,
     wait_same_keys_and_values,

@@ -3,11 +3,11 @@
 
 mod caveats;
 mod instances;
+mod permissions;
 mod proxies;
-mod remains;
-mod rights;
 mod snapshots;
-mod verbs;
+mod stale_recovery;
+mod subcommands;
 
 use std::time::Duration;
 

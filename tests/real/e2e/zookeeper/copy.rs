@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use etcd_client::DeleteOptions;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::zookeeper::client::codec::Request;
+use etcd_syncer::zookeeper::codec::Request;
 
 use super::outcome;
 use crate::harness::zookeeper::{

@@ -3,7 +3,7 @@
 //! share.
 
 mod copy;
-mod holds;
+mod deletion_guard;
 mod servers;
 mod shared;
 mod zk2etcd;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use etcd_client::GetOptions;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, RecordedSource};
 use etcd_syncer::pipeline::reserved::checkpoint_key;
-use etcd_syncer::zookeeper::client::codec::{Aspect, ReadOutcome};
+use etcd_syncer::zookeeper::codec::{Aspect, ReadOutcome};
 
 use crate::harness::zookeeper::{
     Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,

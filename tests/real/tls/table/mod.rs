@@ -4,19 +4,19 @@
 //! Each row takes four handshakes. etcd-syncer presents the certificate to etcd as a client and to
 //! etcdctl as a server, and both present it to etcd-syncer.
 
-mod ends;
-mod make;
-mod rows;
+mod cases;
+mod handshakes;
+mod openssl;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::Version;
-use ends::Ends;
-use make::{Maker, Row};
+use handshakes::Ends;
+use openssl::{Maker, Row};
 
 async fn judge(version: Version, flags: &[&str], rows: &[Row]) -> Result<()> {
     let mut maker = Maker::new()?;
-    let ordinary = maker.make(&rows::ordinary())?;
+    let ordinary = maker.make(&cases::ordinary())?;
     let made = rows.iter().map(|row| maker.make(row).context(row.name));
     let made = made.collect::<Result<Vec<_>>>()?;
     let ends = Ends::start(version, flags, maker.write_roots()?, ordinary).await?;
@@ -47,22 +47,22 @@ async fn judge(version: Version, flags: &[&str], rows: &[Row]) -> Result<()> {
 
 #[tokio::test]
 async fn keys_and_signatures_with_tls_1_3() -> Result<()> {
-    judge(Version::V3_5, &[], &rows::keys()).await
+    judge(Version::V3_5, &[], &cases::keys()).await
 }
 
 /// Only the handshakes with etcd use TLS 1.2: etcdctl has no such flag.
 #[tokio::test]
 async fn keys_and_signatures_with_tls_1_2() -> Result<()> {
-    judge(Version::V3_6, &["--tls-max-version=TLS1.2"], &rows::keys()).await
+    judge(Version::V3_6, &["--tls-max-version=TLS1.2"], &cases::keys()).await
 }
 
 #[tokio::test]
 async fn chains_and_extensions() -> Result<()> {
     let rows = [
-        rows::leaves(),
-        rows::chains(),
-        rows::name_constraints(),
-        rows::policies(),
+        cases::leaves(),
+        cases::chains(),
+        cases::name_constraints(),
+        cases::policies(),
     ];
     judge(Version::V3_7, &[], &rows.concat()).await
 }

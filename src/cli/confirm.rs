@@ -1,0 +1,33 @@
+//! Prompts the operator for confirmation on the terminal, for the subcommands that change a
+//! cluster.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+
+use super::output::unwritten;
+use crate::exit::{Exit, Fatal};
+
+/// True if the operator types `yes`. Always false if standard input is not a terminal.
+pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
+    ask(question).map_err(unwritten)
+}
+
+/// Fails with the message `refusal` unless the operator types `yes`.
+pub(super) fn confirm(question: &str, refusal: &str) -> Result<(), Fatal> {
+    match is_confirmed(question)? {
+        true => Ok(()),
+        false => Err(Fatal::new(Exit::Failed, refusal)),
+    }
+}
+
+fn ask(question: &str) -> io::Result<bool> {
+    let mut out = io::stderr();
+    if !io::stdin().is_terminal() {
+        writeln!(out, "standard input is no terminal: give --yes")?;
+        return Ok(false);
+    }
+    write!(out, "{question} Type yes: ")?;
+    out.flush()?;
+    let mut answer = String::new();
+    io::stdin().lock().read_line(&mut answer)?;
+    Ok(answer.trim() == "yes")
+}

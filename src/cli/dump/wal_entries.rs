@@ -1,0 +1,228 @@
+//! Prints raft entries for `dump wal`, one per line, with their effects if these can be evaluated.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use serde_json::{Value, json};
+
+use super::Stop;
+use super::items::{Fields, Show, text};
+use super::request_fields;
+use crate::etcd::ids::RaftIndex;
+use crate::pipeline::entry::{self, Committed};
+use crate::pipeline::resolve::{EntryOutcome, Resolved};
+use crate::source::files::offline::{self, Effects};
+use crate::source::raft::learner::Membership;
+
+/// Which entries are printed, and how.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Listing {
+    /// Print one JSON object for each line.
+    #[arg(long)]
+    pub(super) json: bool,
+    /// Begin with the entry of this index.
+    #[arg(long, value_name = "INDEX", default_value_t = 0)]
+    from: u64,
+    /// End with the entry of this index.
+    #[arg(long, value_name = "INDEX", default_value_t = u64::MAX)]
+    to: u64,
+    #[command(flatten)]
+    show: Show,
+}
+
+/// Prints entries in order.
+#[derive(Debug)]
+pub(super) struct Lines<'a, W> {
+    out: &'a mut W,
+    options: &'a Listing,
+    /// `None` if there is no initial state, or after an entry could not be evaluated.
+    effects: Option<Effects>,
+    /// The last index that is known to be committed.
+    known: RaftIndex,
+    /// For each kind of entry: the total count, and the count of those that had an effect.
+    totals: BTreeMap<&'static str, (u64, u64)>,
+}
+
+impl<'a, W: Write> Lines<'a, W> {
+    pub(super) fn new(
+        out: &'a mut W,
+        options: &'a Listing,
+        effects: Option<Effects>,
+        known: RaftIndex,
+    ) -> Self {
+        Self {
+            out,
+            options,
+            effects,
+            known,
+            totals: BTreeMap::new(),
+        }
+    }
+
+    /// The evaluator of effects, for as long as they can be evaluated.
+    pub(super) fn effects(&mut self) -> Option<&mut Effects> {
+        self.effects.as_mut()
+    }
+
+    /// Prints an entry. `membership` is the state before the entry, and is updated.
+    pub(super) fn entry(
+        &mut self,
+        committed: Committed,
+        membership: &mut Membership,
+    ) -> Result<(), Stop> {
+        let mut line = Fields::new();
+        let kind = match entry::decode(&committed) {
+            Ok(entry) => {
+                line.insert("request".to_owned(), self.options.show.op(&entry.op).into());
+                if !entry.header.username.is_empty() {
+                    line.insert("user".to_owned(), entry.header.username.as_str().into());
+                }
+                let kind = entry.op.kind();
+                self.work_out(&entry, &mut line);
+                kind
+            }
+            Err(error) => {
+                line.insert("error".to_owned(), error.to_string().into());
+                self.give_up(&error.to_string(), &mut line);
+                "unreadable"
+            }
+        };
+        // An entry that cannot be decoded is already marked as unreadable above.
+        if let Ok(entry) = offline::with_members(membership, committed.clone())
+            && let (Some(members), Some(effects)) = (entry.members, &mut self.effects)
+        {
+            effects.set_voters(members.voters.len());
+        }
+        let had_effect = line.get("effect").is_some_and(Value::is_object);
+        let total = self.totals.entry(kind).or_default();
+        total.0 += 1;
+        total.1 += u64::from(had_effect);
+        if committed.index > self.known {
+            line.insert("undetermined".to_owned(), true.into());
+        }
+        let index = committed.index.0;
+        if index < self.options.from || index > self.options.to {
+            return Ok(());
+        }
+        self.print(&committed, kind, line)
+    }
+
+    fn work_out(&mut self, entry: &entry::Entry, line: &mut Fields) {
+        let Some(effects) = &mut self.effects else {
+            return;
+        };
+        // Entries that the state already includes are not resolved again.
+        if entry.index <= effects.state().position().index {
+            return;
+        }
+        match effects.apply(entry) {
+            Ok(resolved) => {
+                line.insert("effect".to_owned(), effect(&resolved));
+                if let EntryOutcome::None(reason) = resolved.outcome {
+                    line.insert("no_effect".to_owned(), reason.into());
+                }
+                if resolved.disagreement.is_some() {
+                    line.insert("members_may_disagree".to_owned(), true.into());
+                }
+            }
+            Err(error) => self.give_up(&error.to_string(), line),
+        }
+    }
+
+    /// Stops evaluating effects from this entry on.
+    fn give_up(&mut self, why: &str, line: &mut Fields) {
+        if self.effects.take().is_some() {
+            line.insert("effects_unknown_from_here".to_owned(), why.into());
+        }
+    }
+
+    fn print(&mut self, committed: &Committed, kind: &str, line: Fields) -> Result<(), Stop> {
+        let (index, term) = (committed.index.0, committed.term.0);
+        if self.options.json {
+            let mut all = line;
+            all.retain(|_, value| !value.is_null());
+            all.insert("index".to_owned(), index.into());
+            all.insert("term".to_owned(), term.into());
+            all.insert("kind".to_owned(), kind.into());
+            writeln!(self.out, "{}", Value::Object(all))?;
+            return Ok(());
+        }
+        let mut words = vec![format!("{index:>8} {term:>4}  {kind:<16}")];
+        for (name, value) in line {
+            match (name.as_str(), value) {
+                (_, Value::Null) => {}
+                ("request", Value::Object(request)) => {
+                    for (name, value) in request {
+                        words.push(format!("{name}={value}"));
+                    }
+                }
+                (name, value) => words.push(format!("| {name}={value}")),
+            }
+        }
+        writeln!(self.out, "{}", words.join(" ").trim_end())?;
+        Ok(())
+    }
+
+    /// Prints the number of entries of each kind.
+    pub(super) fn finish(self) -> Result<(), Stop> {
+        let knows = self.effects.is_some();
+        if self.options.json {
+            let totals = self.totals.iter().map(|(kind, (count, with_effect))| {
+                let mut total = json!({"entries": count});
+                if knows {
+                    total["with_effect"] = (*with_effect).into();
+                }
+                ((*kind).to_owned(), total)
+            });
+            let totals: Fields = totals.collect();
+            writeln!(self.out, "{}", json!({"totals": totals}))?;
+            return Ok(());
+        }
+        for (kind, (count, with_effect)) in &self.totals {
+            write!(self.out, "total {kind}: {count}")?;
+            if knows {
+                write!(self.out, ", {with_effect} with effect")?;
+            }
+            writeln!(self.out)?;
+        }
+        Ok(())
+    }
+}
+
+/// The effect of an entry; null if it had none.
+fn effect(resolved: &Resolved) -> Value {
+    if matches!(resolved.outcome, EntryOutcome::None(_)) {
+        return Value::Null;
+    }
+    let mut shown = Fields::new();
+    shown.insert("revision".to_owned(), resolved.revision.0.into());
+    let puts = resolved.change.puts.keys();
+    let puts: Vec<Value> = puts.map(|key| text(key).into()).collect();
+    if !puts.is_empty() {
+        shown.insert("puts".to_owned(), puts.into());
+    }
+    let deletes = resolved.change.deletes.iter();
+    let deletes: Vec<Value> = deletes.map(request_fields::range).collect();
+    if !deletes.is_empty() {
+        shown.insert("deletes".to_owned(), deletes.into());
+    }
+    for (id, ttl) in &resolved.change.leases {
+        let id = id.to_string();
+        match ttl {
+            Some(ttl) => shown.insert("granted".to_owned(), json!({"lease": id, "ttl": ttl})),
+            None => shown.insert("revoked".to_owned(), id.into()),
+        };
+    }
+    if let Some(auth) = &resolved.change.auth
+        && auth.count() > 0
+    {
+        shown.insert("auth_changes".to_owned(), auth.count().into());
+    }
+    if resolved.kind == "alarm" {
+        shown.insert("alarm".to_owned(), true.into());
+    }
+    if resolved.kind == "compaction" {
+        shown.insert("compacted".to_owned(), resolved.compact_revision.0.into());
+    }
+    shown.into()
+}

@@ -1,0 +1,48 @@
+//! Prints a subcommand's report to standard output, as text or as JSON.
+
+use std::io::{self, Write as _};
+
+use serde::Serialize;
+
+use super::terminal::Screen;
+use crate::exit::{Exit, Fatal};
+
+/// Prints a report as JSON, or as text formatted by `words`.
+pub(super) fn print<R: Serialize>(
+    report: &R,
+    as_json: bool,
+    words: impl FnOnce(&R, &mut Vec<u8>) -> io::Result<()>,
+) -> Result<(), Fatal> {
+    if as_json {
+        return print_json(report);
+    }
+    let mut text = Vec::new();
+    words(report, &mut text).map_err(unwritten)?;
+    say(String::from_utf8_lossy(&text).trim_end())
+}
+
+/// Prints prose, wrapped to the terminal's width.
+pub(super) fn say(text: &str) -> Result<(), Fatal> {
+    let text = Screen::of_stdout().fitted(text);
+    unless_closed(writeln!(io::stdout(), "{text}"))
+}
+
+/// Ignores a broken pipe: a reader that exits early, such as `head`, must not change the exit code.
+pub(super) fn unless_closed(written: io::Result<()>) -> Result<(), Fatal> {
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(unwritten),
+    }
+}
+
+/// Prints a report as JSON.
+pub(super) fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
+    let text = serde_json::to_string_pretty(report).map_err(io::Error::other);
+    let printed = text.and_then(|text| writeln!(io::stdout(), "{text}"));
+    unless_closed(printed)
+}
+
+/// The error for output that cannot be written.
+pub(super) fn unwritten(error: io::Error) -> Fatal {
+    Fatal::new(Exit::Failed, format!("write the output: {error}"))
+}

@@ -1,0 +1,199 @@
+//! Queries each member of a cluster separately, for example to compare the primary's index and
+//! revision with the standby's.
+//!
+//! A login adds an entry to the cluster's raft log, so the client logs in only when the cluster
+//! requires it, and reuses the token.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::StatusResponse;
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+
+use super::{Cluster, ClusterOptions, Failure, Role};
+use crate::etcd::auth_session::AuthSession;
+use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
+
+/// A member's status, read twice in a row because etcd does not sample its indexes and its revision
+/// atomically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    pub member: MemberId,
+    pub first: Figures,
+    pub second: Figures,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Figures {
+    pub committed: RaftIndex,
+    pub applied: RaftIndex,
+    pub revision: Revision,
+}
+
+/// Timeout of a request to one member.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// One client per endpoint.
+#[derive(Debug)]
+pub struct Members(Vec<Cluster>);
+
+impl Members {
+    /// Creates clients that do not retry, and that work without a leader.
+    #[must_use]
+    pub fn new(endpoints: Vec<String>, session: &AuthSession) -> Self {
+        let each = endpoints.into_iter().map(|endpoint| {
+            let options = ClusterOptions {
+                role: Role::PRIMARY,
+                endpoints: vec![endpoint],
+                timeout: PATIENCE,
+                patience: Duration::ZERO,
+                needs_leader: false,
+            };
+            Cluster::new(options, session.clone())
+        });
+        Self(each.collect())
+    }
+
+    pub fn each(&self) -> impl Iterator<Item = &Cluster> {
+        self.0.iter()
+    }
+
+    /// Returns the cluster id of each endpoint that responds within `patience`.
+    pub async fn clusters(&self, patience: Duration) -> Vec<(String, ClusterId)> {
+        let asked = self.0.iter().map(|member| async move {
+            let asked = tokio::time::timeout(patience, Box::pin(member.reading()));
+            let answer = asked.await.ok()?.ok()?;
+            Some((member.endpoint().to_owned(), answer.0))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Reads the status of all endpoints concurrently. Omits endpoints that do not respond or that
+    /// belong to another cluster.
+    ///
+    /// # Errors
+    /// If no status could be read and a member responded with "permission denied".
+    pub async fn read(&self, expected: ClusterId) -> Result<Vec<Reading>, Failure> {
+        let asked = self.0.iter().map(|member| async move {
+            let asked = tokio::time::timeout(PATIENCE, Box::pin(member.reading()));
+            let endpoint = member.endpoint();
+            match asked.await {
+                Ok(Ok((cluster, reading))) if cluster == expected => return Some(Ok(reading)),
+                Ok(Ok((cluster, _))) => {
+                    tracing::warn!(endpoint, %cluster, "a primary endpoint is another cluster");
+                }
+                Ok(Err(failure)) if failure.is_denied() => return Some(Err(failure)),
+                Ok(Err(failure)) => tracing::debug!(endpoint, %failure, "ask the primary"),
+                Err(_) => tracing::debug!(endpoint, "the primary does not answer"),
+            }
+            // Reuse a connection only after a valid response.
+            member.leave_endpoint();
+            None
+        });
+        let results = join_all(asked).await.into_iter().flatten();
+        let (readings, mut denials): (Vec<_>, Vec<_>) = results.partition_result();
+        match denials.pop() {
+            Some(denial) if readings.is_empty() => Err(denial),
+            Some(_) | None => Ok(readings),
+        }
+    }
+
+    /// Reads the keys concurrently from the first endpoint that responds for all of them. A value
+    /// is None if the key does not exist, and all are None if no endpoint responds.
+    pub async fn values(&self, keys: &[Bytes]) -> Vec<Option<Bytes>> {
+        for member in &self.0 {
+            let asked = keys.iter().map(|key| member.read(key));
+            let answers: Result<Vec<_>, Failure> = join_all(asked).await.into_iter().collect();
+            match answers {
+                Ok(found) => {
+                    let found = found.into_iter();
+                    return found.map(|stored| stored.map(|it| it.value)).collect();
+                }
+                Err(_) => member.leave_endpoint(),
+            }
+        }
+        vec![None; keys.len()]
+    }
+
+    /// Returns a lease's granted TTL in seconds, from the first endpoint that responds; None if the
+    /// lease does not exist.
+    pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<i64>, Failure> {
+        let found = self.first(|member| async move { member.look_at_leases(&[lease]).await });
+        Ok(found.await?.into_iter().flatten().next().map(|it| it.ttl))
+    }
+
+    /// Returns an upper bound for the index of every entry that was committed before the call.
+    pub async fn committed(&self) -> Result<RaftIndex, Failure> {
+        self.first(|member| async move {
+            // The member may lag. A linearizable read makes it catch up first.
+            member.reach().await?;
+            Ok(member.reading().await?.1.first.committed)
+        })
+        .await
+    }
+
+    /// Tries the endpoints in order and returns the first response, or the last failure.
+    async fn first<'a, T, F: Future<Output = Result<T, Failure>>>(
+        &'a self,
+        ask: impl Fn(&'a Cluster) -> F,
+    ) -> Result<T, Failure> {
+        let mut last = Failure::Unknown("no endpoint".to_owned());
+        for member in &self.0 {
+            match ask(member).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => {
+                    member.leave_endpoint();
+                    last = failure;
+                }
+            }
+        }
+        Err(last)
+    }
+
+    /// True if etcdctl needs a password, according to the first member that responds.
+    pub async fn want_user(&self) -> bool {
+        for member in &self.0 {
+            let Ok(connection) = member.link().await else {
+                continue;
+            };
+            let mut client = connection.client.kv_client();
+            match member.attempt(client.get("-", None)).await {
+                Ok(_) => return member.session().has_token(),
+                Err(failure) if failure.wants_login() || failure.is_denied() => return true,
+                Err(_) => {}
+            }
+        }
+        false
+    }
+}
+
+impl Cluster {
+    async fn reading(&self) -> Result<(ClusterId, Reading), Failure> {
+        let asked = || self.call(|to| async move { to.client.maintenance_client().status().await });
+        let (cluster, member, first) = figures(&asked().await?)?;
+        let (_, other, second) = figures(&asked().await?)?;
+        if member != other {
+            let what = format!("{member} and {other} answer in turn");
+            return Err(Failure::Unknown(what));
+        }
+        let reading = Reading {
+            member,
+            first,
+            second,
+        };
+        Ok((cluster, reading))
+    }
+}
+
+fn figures(status: &StatusResponse) -> Result<(ClusterId, MemberId, Figures), Failure> {
+    let header = status.header();
+    let header = header.ok_or_else(|| Failure::Unknown("an answer without a header".to_owned()))?;
+    let figures = Figures {
+        committed: RaftIndex(status.raft_index()),
+        applied: RaftIndex(status.raft_applied_index()),
+        revision: Revision(header.revision()),
+    };
+    let (cluster, member) = (header.cluster_id(), header.member_id());
+    Ok((ClusterId(cluster), MemberId(member), figures))
+}

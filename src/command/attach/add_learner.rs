@@ -1,0 +1,82 @@
+//! The second phase of `attach`: adds the learner to the primary, and verifies that the members
+//! connect to it.
+
+use std::time::Instant;
+
+use itertools::Itertools as _;
+
+use super::primary::PATIENCE;
+use super::{Attaching, Preflight};
+use crate::etcd::ids::{MemberId, as_text};
+use crate::exit::{Exit, Fatal};
+use crate::peer::member_lookup::{self, Lookup};
+use crate::text::Escape as _;
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Added {
+    #[serde(serialize_with = "as_text")]
+    pub member: MemberId,
+    pub urls: Vec<String>,
+    /// The names of the voters that did not connect to the learner.
+    pub unreached_by: Vec<String>,
+}
+
+impl Attaching {
+    /// The learner's peer URLs: those of this instance and of all other instances of the stream.
+    #[must_use]
+    pub fn urls(&self) -> Vec<String> {
+        let urls = std::iter::once(&self.peers.advertise).chain(&self.replicas);
+        urls.unique().cloned().collect()
+    }
+
+    /// Adds the learner to the primary, and waits a few seconds for the members to connect.
+    ///
+    /// # Errors
+    /// If the primary rejects the request, or its outcome cannot be determined.
+    pub async fn add(&self, known: &Preflight) -> Result<Added, Fatal> {
+        let (Some(primary), Some(open)) = (&known.primary, &known.open) else {
+            return Err(Fatal::new(Exit::Failed, "the primary cannot be changed"));
+        };
+        let (urls, since) = (self.urls(), Instant::now());
+        let member = match open.cluster.add_learner(&urls).await {
+            Ok(None) => self.listed().await,
+            Ok(member) => member,
+            // The response may have been lost although the learner was added.
+            Err(fatal) => Some(self.listed().await.ok_or(fatal)?),
+        };
+        let no_id = || Fatal::new(Exit::Failed, "the primary does not list the new learner");
+        let member = member.ok_or_else(no_id)?;
+        let voters = primary.voters.iter().map(|voter| voter.member.id);
+        let voters: Vec<MemberId> = voters.collect();
+        let missing = match &known.door {
+            Some(door) => door.wait_for(&voters, since).await,
+            None => Vec::new(),
+        };
+        let unreached = primary.voters.iter().map(|voter| &voter.member);
+        let unreached = unreached.filter(|member| missing.contains(&member.id));
+        Ok(Added {
+            member,
+            urls,
+            unreached_by: unreached.map(|member| member.name.escaped()).collect(),
+        })
+    }
+
+    /// The id of the learner that has this instance's advertised URL, if the primary lists one.
+    async fn listed(&self) -> Option<MemberId> {
+        let peers = &self.peers;
+        let looking =
+            member_lookup::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
+        match Box::pin(looking).await {
+            Ok(Lookup::Found(found)) => Some(found.identity.us),
+            Ok(Lookup::NotListed { .. }) | Err(_) => None,
+        }
+    }
+
+    /// Removes the learner that `add` has added.
+    pub async fn take_back(&self, known: &Preflight, added: &Added) -> Result<(), Fatal> {
+        let Some(open) = &known.open else {
+            return Ok(());
+        };
+        open.cluster.remove_member(added.member).await
+    }
+}

@@ -1,0 +1,122 @@
+//! The learner checks of `attach`: whether the primary admits another learner, or whether the
+//! existing learner is usable for this stream. Pure.
+
+use super::checklist::Checklist;
+use super::primary::SurveyedPrimary;
+use crate::config::Config;
+use crate::etcd::command_hints::Reached;
+use crate::etcd::ids::RaftIndex;
+use crate::etcd::member::Member;
+use crate::text::{Command, Escape as _, message};
+
+/// `urls` are the peer URLs of all instances. An existing learner is never changed here: on many
+/// etcd versions that requires removing it, which makes the running instance exit.
+pub(super) fn check(
+    config: &Config,
+    primary: &SurveyedPrimary,
+    urls: &[String],
+    report: &mut Checklist<'_>,
+) {
+    let mut learners = primary.members.iter().filter(|member| member.is_learner);
+    let of_replica = learners.find(|learner| urls.iter().any(|url| learner.has_peer_url(url)));
+    let Some(learner) = ours(primary).or(of_replica) else {
+        return check_place(primary, report);
+    };
+    let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
+    let (id, missing) = (learner.id, missing.cloned().collect::<Vec<_>>().join(","));
+    if missing.is_empty() {
+        return report.ok("learner", format!("{id} has our URL: it was added before"));
+    }
+    let found = format!(
+        "{id} was added before, without {missing}: a replica there cannot take over, and attach \
+         does not add URLs to an existing learner"
+    );
+    let (reached, stream) = (reached(config, primary), &config.replica.stream);
+    let remedy = reached.add_urls(primary.release(), learner, stream, &missing);
+    match primary.us {
+        Some(_) => report.warning("learner", found, Some(remedy)),
+        None => report.error("learner", found, Some(remedy)),
+    }
+}
+
+/// Checks that the learner has acknowledged nothing beyond the checkpoint, because a leader never
+/// resends acknowledged entries. `held` is the checkpoint's index. It must be read after the
+/// members were queried, so that a running instance cannot appear to be behind.
+pub(super) fn check_acknowledged(
+    config: &Config,
+    primary: &SurveyedPrimary,
+    held: RaftIndex,
+    report: &mut Checklist<'_>,
+) {
+    let Some(learner) = ours(primary) else {
+        return;
+    };
+    let (id, urls) = (learner.id, learner.peer_urls.join(","));
+    let again = reached(config, primary).add_again(id, &config.replica.stream, &urls);
+    let voters = primary.voters.iter();
+    match voters
+        .filter_map(|voter| voter.flags.acknowledged_by(id))
+        .max()
+    {
+        Some(acknowledged) if acknowledged > held => {
+            let found = format!(
+                "`run` would halt: {id} has acknowledged index {acknowledged}, and this stream holds \
+                 {held}. The standby was emptied or restored, or the learner served another --stream"
+            );
+            report.error("learner", found, Some(again));
+        }
+        None if held == RaftIndex(0) => {
+            let found = format!(
+                "the leader does not say whether {id} was used before. If it was, `run` will halt, \
+                 as this stream holds nothing"
+            );
+            report.warning("learner", found, Some(again));
+        }
+        Some(_) | None => {}
+    }
+}
+
+fn ours(primary: &SurveyedPrimary) -> Option<&Member> {
+    let mut members = primary.members.iter();
+    members.find(|member| Some(member.id) == primary.us)
+}
+
+/// The etcdctl connection options for the primary.
+fn reached(config: &Config, primary: &SurveyedPrimary) -> Reached {
+    let urls = primary
+        .members
+        .iter()
+        .flat_map(|member| &member.client_urls);
+    match &config.primary {
+        Some(client) => client.reached.clone(),
+        None => Reached {
+            endpoints: urls.cloned().collect(),
+            ..Reached::default()
+        },
+    }
+}
+
+fn check_place(primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
+    let learners: Vec<&Member> = primary.members.iter().filter(|m| m.is_learner).collect();
+    let places = usize::try_from(primary.least("max-learners", 1)).unwrap_or(usize::MAX);
+    let Some(other) = learners.last().filter(|_| learners.len() >= places) else {
+        return report.ok("learner", "there is a place for one");
+    };
+    let found = format!(
+        "learner {} with {} has the place: the primary admits {places}, unless all its members run \
+         with a higher --max-learners",
+        other.id,
+        other.peer_urls.join(",")
+    );
+    let remedy = if other.name.is_empty() {
+        message![
+            "if it was left by a process that is gone, ",
+            Command::syncer("detach").option("member", other.id),
+            " removes it"
+        ]
+    } else {
+        let name = other.name.escaped();
+        message!["{name} is an etcd member that is being added: wait until it votes"]
+    };
+    report.error("learner", found, Some(remedy));
+}

@@ -1,0 +1,119 @@
+//! Implements `etcd-syncer attach` and `detach`, which add the learner to a primary and remove it.
+//! The submodules contain one group of preflight checks each, and the two membership changes.
+//!
+//! ```text
+//! preflight  members, versions, clocks    of the primary, at its peer and client URLs
+//!            reachability                 the members are made to connect to the peer port
+//!            disk, standby, limits        the results form a table of checks
+//! add        member add --learner         the first step that changes the primary
+//! detach     member remove                only for a learner
+//! ```
+//!
+//! The preflight checks change no data in the primary. They leave one idle URL in the members'
+//! memory and, if auth is enabled, a login or a read request in the raft log.
+
+mod add_learner;
+mod check_rules;
+mod checklist;
+mod data_dir;
+mod detach;
+mod learner_checks;
+mod primary;
+mod reachability;
+mod standby;
+mod watch_source;
+
+use crate::config::{Config, Peers};
+use crate::etcd::ids::{ClusterId, MemberId};
+use checklist::Checklist;
+use primary::{Open, SurveyedPrimary};
+use reachability::Door;
+
+pub use add_learner::Added;
+pub use checklist::{Check, CheckOutcome};
+pub use detach::{Detaching, Leftover};
+pub use watch_source::look as look_for_watch;
+
+#[derive(Clone, Debug)]
+pub struct Attaching {
+    /// The configuration of `run`.
+    pub config: Config,
+    pub peers: Peers,
+    /// The advertised peer URLs of the stream's other instances.
+    pub replicas: Vec<String>,
+}
+
+pub struct Preflight {
+    pub checks: Vec<Check>,
+    primary: Option<SurveyedPrimary>,
+    open: Option<Open>,
+    door: Option<Door>,
+}
+
+impl Attaching {
+    /// Runs all preflight checks. `show` is called with each result.
+    pub async fn look(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
+        let (config, mut report) = (
+            &self.config,
+            Checklist::new(self.config.connections(), show),
+        );
+        for url in &self.replicas {
+            if let Some(why) = check_rules::malformed(url) {
+                let found = format!("--replica-peer-urls {url}: {why}");
+                report.error("our URL", found, None);
+            }
+        }
+        let met = Box::pin(SurveyedPrimary::meet(config, &self.peers, &mut report)).await;
+        let primary = report.passed(met);
+        let (mut open, mut door) = (None, None);
+        if let Some(primary) = &primary {
+            learner_checks::check(config, primary, &self.urls(), &mut report);
+            let opened = Box::pin(Open::to(config, primary, &mut report)).await;
+            open = report.passed(opened);
+            if let Some(open) = &open {
+                watch_source::check_distribution(&open.cluster, &primary.members, &mut report)
+                    .await;
+            }
+            // Reachability is tested only if the learner has not been added yet.
+            if primary.us.is_none() {
+                let checked =
+                    Box::pin(reachability::check(&self.peers, primary, &mut report)).await;
+                door = report.passed(checked).flatten();
+            }
+        }
+        let used_bytes = open.as_ref().map(|open| open.used_bytes);
+        data_dir::check(config, used_bytes, &mut report);
+        if let Some(primary) = &primary {
+            Box::pin(standby::check(config, primary, used_bytes, &mut report)).await;
+            // Measuring the write rate takes seconds, so skip it after an error.
+            if let Some(open) = open.as_ref().filter(|_| !report.has_errors()) {
+                open.check_log(primary, &mut report).await;
+            }
+        }
+        Preflight {
+            checks: report.into_checks(),
+            primary,
+            open,
+            door,
+        }
+    }
+}
+
+impl Preflight {
+    /// True if no check reported an error.
+    #[must_use]
+    pub fn is_good(&self) -> bool {
+        !self.checks.iter().any(Check::is_error)
+    }
+
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.primary.as_ref().map(|primary| primary.cluster)
+    }
+
+    /// The id of the learner that already has this instance's advertised URL.
+    #[must_use]
+    pub fn member(&self) -> Option<MemberId> {
+        self.primary.as_ref().and_then(|primary| primary.us)
+    }
+}

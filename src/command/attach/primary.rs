@@ -1,0 +1,363 @@
+//! The checks of `attach` on the primary: members, versions and clocks through its peer URLs;
+//! login, alarms and log retention through its client URLs.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant, SystemTime};
+
+use etcd_client::AlarmType;
+use futures_util::future::join_all;
+use indicatif::{HumanBytes, HumanCount, HumanDuration};
+use itertools::Itertools as _;
+
+use super::check_rules;
+use super::checklist::{Check, Checklist};
+use crate::client::{Cluster, Members, Role};
+use crate::config::{Client, Config, Peers};
+use crate::etcd::auth_session::AuthSession;
+use crate::etcd::command_hints::Reached;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::member::Member;
+use crate::etcd::plural::counted;
+use crate::etcd::version::Version;
+use crate::peer::member_flags::Flags;
+use crate::peer::member_lookup::{self, Lookup};
+use crate::peer::member_queries;
+use crate::pipeline::plan::auth::Access;
+use crate::pipeline::resolve::Rules;
+use crate::text::{Command, Escape as _, Side, message};
+
+/// The timeout for a member's response.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+/// The tolerated clock difference. etcd warns at the same threshold.
+const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
+/// The minimum time over which the write rate is measured.
+const MEASURED: Duration = Duration::from_secs(2);
+
+/// The primary, as its members report it at their peer URLs.
+#[derive(Debug)]
+pub(super) struct SurveyedPrimary {
+    pub(super) cluster: ClusterId,
+    pub(super) members: Vec<Member>,
+    /// The id of the learner that already has this instance's advertised URL.
+    pub(super) us: Option<MemberId>,
+    /// The voters that responded.
+    pub(super) voters: Vec<Voter>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Voter {
+    pub(super) member: Member,
+    /// The peer URL at which the voter responded.
+    pub(super) url: String,
+    pub(super) release: Version,
+    clock_is_off: Option<Duration>,
+    /// The voter's command-line flags, as far as it exposes them.
+    pub(super) flags: Flags,
+}
+
+impl SurveyedPrimary {
+    /// Queries the members. Fails if they are unreachable or belong to different clusters.
+    pub(super) async fn meet(
+        config: &Config,
+        peers: &Peers,
+        report: &mut Checklist<'_>,
+    ) -> Result<Self, Check> {
+        let asking =
+            member_lookup::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
+        let (cluster, members, us) = match Box::pin(asking).await {
+            Ok(Lookup::Found(found)) => {
+                let identity = found.identity;
+                (identity.cluster, found.members, Some(identity.us))
+            }
+            Ok(Lookup::NotListed { cluster, members }) => (cluster, members, None),
+            Err(error) => {
+                return Err(Check::error("primary", error, None));
+            }
+        };
+        let voters = members.iter().filter(|member| !member.is_learner);
+        let asked = join_all(voters.map(|member| ask(config, peers, member))).await;
+        let (voters, silent): (_, Vec<_>) = asked.into_iter().partition_result();
+        let primary = Self {
+            cluster,
+            members,
+            us,
+            voters,
+        };
+        primary.check_members(&silent, report);
+        primary.check_releases(report);
+        primary.check_clocks(report);
+        Ok(primary)
+    }
+
+    /// The lowest etcd version that a voter runs.
+    pub(super) fn release(&self) -> Option<Version> {
+        self.voters.iter().map(|voter| voter.release).min()
+    }
+
+    fn check_members(&self, silent: &[String], report: &mut Checklist<'_>) {
+        let (cluster, count) = (self.cluster, self.voters.len());
+        if silent.is_empty() {
+            let voters = counted(count, "voter");
+            return report.ok(
+                "members",
+                format!("reached {voters} of {cluster}, none is missing"),
+            );
+        }
+        let found = format!("of {cluster} not all answer: {}", silent.join("; "));
+        let remedy =
+            "bring them back first: a cluster that lacks a member is in no state to be changed";
+        let needs_all = self.release().is_none_or(check_rules::needs_all_voters);
+        if needs_all || count <= silent.len() {
+            report.error("members", found, Some(remedy.into()));
+        } else {
+            report.warning("members", found, Some(remedy.into()));
+        }
+    }
+
+    fn check_releases(&self, report: &mut Checklist<'_>) {
+        let releases: BTreeSet<Version> = self.voters.iter().map(|voter| voter.release).collect();
+        let names = format!("etcd {}", releases.iter().join(", "));
+        let unknown = releases
+            .iter()
+            .find_map(|release| Rules::of(*release).err());
+        if let Some(unknown) = unknown {
+            report.error("release", unknown, None);
+        } else if releases.len() > 1 {
+            let remedy = "finish the upgrade first: an entry that these apply differently halts the \
+                          stream";
+            report.warning("release", names, Some(remedy.into()));
+        } else if releases.iter().any(|release| release.is_beyond_known()) {
+            let remedy = "this release is newer than this program: look for an update, as an entry \
+                          that it may apply differently halts the stream";
+            report.warning("release", names, Some(remedy.into()));
+        } else {
+            report.ok("release", names);
+        }
+    }
+
+    fn check_clocks(&self, report: &mut Checklist<'_>) {
+        let worst = self.voters.iter().max_by_key(|voter| voter.clock_is_off);
+        let Some((worst, off)) = worst.and_then(|voter| Some((voter, voter.clock_is_off?))) else {
+            return;
+        };
+        if off <= CLOCKS_DIFFER {
+            return report.ok("clocks", "as the members'");
+        }
+        let found = format!(
+            "that of {} and ours differ by {}",
+            worst.member.name.escaped(),
+            HumanDuration(off)
+        );
+        let remedy =
+            "synchronise them: certificates are judged by them, and so is how old things are";
+        report.warning("clocks", found, Some(remedy.into()));
+    }
+
+    /// The lowest value of a flag among the voters.
+    pub(super) fn least(&self, flag: &str, default: u64) -> u64 {
+        let values = self.voters.iter().map(|voter| voter.flags.number(flag));
+        values
+            .map(|value| value.unwrap_or(default))
+            .min()
+            .unwrap_or(default)
+    }
+
+    /// The largest request that any voter accepts.
+    pub(super) fn request_bytes_max(&self) -> u64 {
+        let values = self.voters.iter();
+        let values = values.filter_map(|voter| voter.flags.number("max-request-bytes"));
+        values.max().unwrap_or(check_rules::REQUEST_BYTES)
+    }
+}
+
+async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, String> {
+    let tls = peers.tls.as_ref();
+    let mut why = "it has no URL".to_owned();
+    for url in &member.peer_urls {
+        let began = Instant::now();
+        let clock = member_queries::fetch_clock(tls, url, PATIENCE).await;
+        // The member read its clock at about the midpoint of the request.
+        let ours = SystemTime::now() - began.elapsed() / 2;
+        match member_queries::fetch_version(tls, url, PATIENCE).await {
+            Ok(versions) => {
+                let client = config.primary.as_ref();
+                let client = client.and_then(|client| client.session.tls());
+                let flags = match member.client_urls.first() {
+                    Some(url) => Flags::fetch(client, url, PATIENCE)
+                        .await
+                        .unwrap_or_default(),
+                    None => Flags::default(),
+                };
+                let off = clock.ok().map(|theirs| match theirs.duration_since(ours) {
+                    Ok(ahead) => ahead,
+                    Err(behind) => behind.duration(),
+                });
+                return Ok(Voter {
+                    member: member.clone(),
+                    url: url.clone(),
+                    release: versions.server,
+                    clock_is_off: off,
+                    flags,
+                });
+            }
+            Err(error) => why = crate::exit::with_causes(&error),
+        }
+    }
+    Err(format!("{} ({why})", member.name.escaped()))
+}
+
+/// A connection to the primary's client API.
+pub(super) struct Open {
+    pub(super) cluster: Cluster,
+    /// The used size of the primary's database.
+    pub(super) used_bytes: u64,
+    at: Instant,
+    index: u64,
+}
+
+impl Open {
+    /// Connects as the user that will add the learner, and checks its permissions and the alarms.
+    pub(super) async fn to(
+        config: &Config,
+        primary: &SurveyedPrimary,
+        report: &mut Checklist<'_>,
+    ) -> Result<Self, Check> {
+        let client = client(config, primary, report)?;
+        let members = Members::new(client.endpoints.clone(), &client.session);
+        for (endpoint, cluster) in members.clusters(PATIENCE).await {
+            if cluster != primary.cluster {
+                let found = format!(
+                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but \
+                     --primary-peer-urls to {}: name one cluster only",
+                    primary.cluster
+                );
+                return Err(Check::error("client URLs", found, None));
+            }
+        }
+        let refused = |fatal, remedy| Check::error("client URLs", fatal, remedy);
+        let remedy = "look at --primary-endpoints, --primary-user and the password";
+        let cluster = Box::pin(client.connect(Role::PRIMARY)).await;
+        let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy.into())))?;
+        if let Err(fatal) = cluster.must_be_root().await {
+            let remedy = "--primary-user must have role root to add a member, or \
+                          --primary-cert be its certificate";
+            return Err(refused(fatal, Some(remedy.into())));
+        }
+        report.ok("client URLs", format!("let {} in", client.user));
+        let status = cluster.status().await;
+        let status = status.map_err(|fatal| refused(fatal, None))?;
+        let open = Self {
+            cluster,
+            used_bytes: u64::try_from(status.raft_used_db_size()).unwrap_or(0),
+            at: Instant::now(),
+            index: status.raft_index(),
+        };
+        open.check_alarms(report).await;
+        Ok(open)
+    }
+
+    async fn check_alarms(&self, report: &mut Checklist<'_>) {
+        let frozen = self.cluster.half_frozen_by().await.unwrap_or_default();
+        match self.cluster.alarms().await {
+            Ok(_) if !frozen.is_empty() => {
+                let remedy = message![
+                    "finish the switch-over with ",
+                    Command::syncer("switch"),
+                    ", or take it back with ",
+                    Command::syncer("switch --abort")
+                ];
+                let found = "the primary is frozen for a switch-over";
+                report.error("alarms", found, Some(remedy));
+            }
+            Ok(alarms) if alarms.is_empty() => report.ok("alarms", "none"),
+            Ok(alarms) => {
+                let found = alarm_list(&alarms);
+                let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
+                let remedy = message!["repair the primary first, then ", disarm];
+                report.error("alarms", found, Some(remedy));
+            }
+            Err(fatal) => report.warning("alarms", fatal.message, None),
+        }
+    }
+
+    /// Reports how long an instance may be down before it needs a snapshot.
+    pub(super) async fn check_log(&self, primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
+        tokio::time::sleep(MEASURED.saturating_sub(self.at.elapsed())).await;
+        let Ok(index) = self.cluster.index().await else {
+            return report.warning("log", "the primary stopped answering", None);
+        };
+        let (written, within) = (index.0.saturating_sub(self.index), self.at.elapsed());
+        let Some(release) = primary.release() else {
+            return;
+        };
+        let kept = primary.voters.iter().map(|voter| voter.flags.log_kept());
+        let kept = kept.min().unwrap_or_default();
+        let window = check_rules::window(release, kept, written, within);
+        let kept = HumanCount(kept);
+        let Some(lasts) = window.lasts else {
+            return report.ok(
+                "log",
+                format!("keeps {kept} entries, and nothing is written now"),
+            );
+        };
+        let found = format!(
+            "keeps {kept} entries, which last {} as the primary writes now; who is away for longer \
+             needs a snapshot",
+            HumanDuration(lasts)
+        );
+        match window.remedy {
+            Some(remedy) => report.warning("log", found, Some(remedy.into())),
+            None => report.ok("log", found),
+        }
+    }
+}
+
+/// The client settings for the primary: from the options, or else from the client URLs that its
+/// members advertise.
+fn client(
+    config: &Config,
+    primary: &SurveyedPrimary,
+    report: &mut Checklist<'_>,
+) -> Result<Client, Check> {
+    if let Some(client) = &config.primary {
+        return Ok(client.clone());
+    }
+    let urls = primary
+        .voters
+        .iter()
+        .flat_map(|voter| &voter.member.client_urls);
+    let endpoints: Vec<String> = urls.cloned().collect();
+    let given = format!("--primary-endpoints={}", endpoints.join(","));
+    if endpoints.is_empty() || endpoints.iter().any(|url| !url.starts_with("http:")) {
+        let found = "the primary's client URLs are not known, and a member is added there";
+        let remedy = format!("give {given}, with --primary-cacert");
+        return Err(Check::error("client URLs", found, Some(remedy.into())));
+    }
+    let found = "--primary-endpoints is missing: without it nothing proves that the standby is what \
+                 the primary is";
+    let remedy = format!("give {given}, here and to `run`");
+    report.warning("proof", found, Some(remedy.into()));
+    let reached = Reached {
+        endpoints: endpoints.clone(),
+        ..Reached::default()
+    };
+    Ok(Client {
+        endpoints,
+        reached,
+        user: "nobody".to_owned(),
+        access: Access::NoPassword,
+        session: AuthSession::new(None),
+        timeout: PATIENCE,
+        peer_port: None,
+    })
+}
+
+/// A size in bytes, formatted for messages.
+pub(super) fn size(bytes: u64) -> String {
+    HumanBytes(bytes).to_string()
+}
+
+pub(super) fn alarm_list(alarms: &[(MemberId, AlarmType)]) -> String {
+    let named = |&(member, alarm): &(_, AlarmType)| format!("{} of {member}", alarm.as_str_name());
+    alarms.iter().map(named).join(", ")
+}

@@ -1,0 +1,255 @@
+//! The reachability check of `attach`: opens the peer port temporarily, before a learner exists,
+//! and verifies that the primary's members can connect to it.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::net::{TcpListener, lookup_host};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::check_rules;
+use super::checklist::{Check, Checklist};
+use super::primary::{PATIENCE, SurveyedPrimary, Voter};
+use crate::config::Peers;
+use crate::etcd::ids::MemberId;
+use crate::etcd::plural::counted;
+use crate::peer::reachability::Knock;
+use crate::peer::{self, Transport};
+use crate::tls::{Port, Target};
+
+/// How long to wait for a member's connection. A member abandons a connection attempt after two
+/// seconds.
+const COMES_WITHIN: Duration = Duration::from_secs(4);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CONNECTIONS_MAX: usize = 64;
+
+/// A temporary listener on the peer port, closed on drop. It rejects the members' requests in a way
+/// that does not harm them.
+pub(super) struct Door {
+    transport: Transport,
+    port: Arc<Port>,
+    _ends: DropGuard,
+}
+
+impl Door {
+    fn open(peers: &Peers, listener: TcpListener) -> Self {
+        let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
+        let port = Port::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
+        let port = Arc::new(port);
+        // No raft messages arrive before the learner exists.
+        let (transport, _inbox) = Transport::new(peer::TransportConfig {
+            tls: peers.tls.clone(),
+            ..peer::TransportConfig::default()
+        });
+        let ended = CancellationToken::new();
+        let (serving, served, until) = (transport.clone(), Arc::clone(&port), ended.clone());
+        tokio::spawn(async move { serving.run(served, until).await });
+        Self {
+            transport,
+            port,
+            _ends: ended.drop_guard(),
+        }
+    }
+
+    /// Waits until each member in `wanted` has connected after `since`. Returns those that have
+    /// not.
+    pub(super) async fn wait_for(&self, wanted: &[MemberId], since: Instant) -> Vec<MemberId> {
+        let missing = |came: &BTreeMap<MemberId, Instant>| {
+            let missing = wanted.iter().copied();
+            let missing = missing.filter(|id| came.get(id).is_none_or(|at| *at < since));
+            missing.collect::<Vec<_>>()
+        };
+        let until = Instant::now() + COMES_WITHIN;
+        loop {
+            let missing = missing(&self.transport.visitors());
+            if missing.is_empty() || Instant::now() >= until {
+                return missing;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// The reasons why connections were refused.
+    fn refusals(&self) -> String {
+        let refusals = self.port.refusals();
+        if refusals.is_empty() {
+            return "nothing came from it".to_owned();
+        }
+        refusals.join("; ")
+    }
+}
+
+/// Checks that the members can reach the advertised URL, before anything is added. Returns `None`
+/// if a waiting `etcd-syncer run` already listens on the port.
+pub(super) async fn check(
+    peers: &Peers,
+    primary: &SurveyedPrimary,
+    report: &mut Checklist<'_>,
+) -> Result<Option<Door>, Check> {
+    check_url(peers, primary).await?;
+    if let Some(tls) = &peers.tls
+        && let Some(fault) = tls.check_ours(None).await
+    {
+        return Err(Check::error("certificate", fault, None));
+    }
+    let knock = Knock {
+        tls: peers.tls.as_ref(),
+        cluster: primary.cluster,
+        url: &peers.advertise,
+        limit: PATIENCE,
+    };
+    let address = peers.listen;
+    let listener = match TcpListener::bind(address).await {
+        Ok(listener) => listener,
+        Err(_) if knock.is_waiting().await => {
+            let found = format!("`etcd-syncer run` waits at {} to be added", knock.url);
+            report.ok("peer port", found);
+            return Ok(None);
+        }
+        Err(error) => {
+            let found = format!("--listen-peer-url {address}: {error}");
+            let remedy = "free the address, or name another one";
+            return Err(Check::error("peer port", found, Some(remedy.into())));
+        }
+    };
+    let door = Door::open(peers, listener);
+    let is_us = check_ourselves(&door, &knock, address, report).await?;
+    knock_all(&door, &knock, primary, is_us, report).await;
+    Ok(Some(door))
+}
+
+/// Checks that the members can use the advertised URL: its syntax, its host and its scheme.
+async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check> {
+    let url = &peers.advertise;
+    let malformed = |why: &dyn Display| {
+        Check::error(
+            "our URL",
+            format!("--advertise-peer-url {url}: {why}"),
+            None,
+        )
+    };
+    if let Some(why) = check_rules::malformed(url) {
+        return Err(malformed(&why));
+    }
+    let host = Target::parse(url).map_err(|why| malformed(&why))?.host;
+    let mut addresses = lookup_host((host.as_str(), 0)).await.map_err(|error| {
+        let found = format!("--advertise-peer-url: cannot resolve {host}: {error}");
+        Check::error(
+            "our URL",
+            found,
+            Some("the members must resolve it, too".into()),
+        )
+    })?;
+    let is_local = |url: &String| {
+        let target = Target::parse(url).ok();
+        target.is_some_and(|target| {
+            let address = target.host.parse::<std::net::IpAddr>();
+            target.host == "localhost" || address.is_ok_and(|address| address.is_loopback())
+        })
+    };
+    let mut members = primary.voters.iter().map(|voter| &voter.url);
+    if addresses.all(|address| address.ip().is_loopback()) && !members.all(is_local) {
+        let found = format!("--advertise-peer-url {url} is this host only for this host");
+        let remedy = "name the address at which the members see it";
+        return Err(Check::error("our URL", found, Some(remedy.into())));
+    }
+    let is_protected = primary
+        .voters
+        .iter()
+        .any(|voter| voter.url.starts_with("https:"));
+    if is_protected && !url.starts_with("https:") {
+        let found = format!(
+            "the members speak TLS among each other, and --advertise-peer-url {url} is without: every \
+             value would cross the network in clear text, and anybody could write to the standby"
+        );
+        let remedy = "begin it and --listen-peer-url with https://, and give --peer-cert-file";
+        return Err(Check::error("our URL", found, Some(remedy.into())));
+    }
+    Ok(())
+}
+
+/// Returns whether the advertised URL leads to this listener from this host. Fails if it leads to
+/// another process: the members must not be sent there, because an unexpected response can crash a
+/// member.
+async fn check_ourselves(
+    door: &Door,
+    knock: &Knock<'_>,
+    address: SocketAddr,
+    report: &mut Checklist<'_>,
+) -> Result<bool, Check> {
+    let (us, now) = (MemberId(fastrand::u64(1..)), Instant::now());
+    let visited = knock.visit(us).await;
+    if door
+        .transport
+        .visitors()
+        .get(&us)
+        .is_some_and(|at| *at >= now)
+    {
+        report.ok("peer port", format!("{} leads to us", knock.url));
+        return Ok(true);
+    }
+    match visited {
+        Ok(()) => {
+            let found = format!(
+                "somebody else answers at {}, while we listen at {address}",
+                knock.url
+            );
+            let remedy = "name our own address in --advertise-peer-url";
+            Err(Check::error("peer port", found, Some(remedy.into())))
+        }
+        Err(error) => {
+            let found = format!(
+                "we do not reach {} ourselves: {}",
+                knock.url,
+                crate::exit::with_causes(&error)
+            );
+            let remedy = "is it the right address, and is its port that of --listen-peer-url, or \
+                          forwarded to it?";
+            report.warning("peer port", found, Some(remedy.into()));
+            Ok(false)
+        }
+    }
+}
+
+/// Makes each voter connect to the advertised URL. Unless `is_us` confirms that the URL leads to
+/// this listener, stops at the first failure, so that at most one member is put at risk.
+async fn knock_all(
+    door: &Door,
+    knock: &Knock<'_>,
+    primary: &SurveyedPrimary,
+    is_us: bool,
+    report: &mut Checklist<'_>,
+) {
+    let mut reached = 0;
+    for voter in &primary.voters {
+        let since = Instant::now();
+        let Voter {
+            member,
+            url,
+            release,
+            ..
+        } = voter;
+        let asked = Box::pin(knock.ask(member.id, url, *release)).await;
+        let why = match asked {
+            Err(error) => format!("cannot be asked to: {}", crate::exit::with_causes(&error)),
+            Ok(()) if door.wait_for(&[member.id], since).await.is_empty() => {
+                reached += 1;
+                continue;
+            }
+            Ok(()) => door.refusals(),
+        };
+        let found = format!("{} does not reach {}: {why}", member.name, knock.url);
+        let remedy = "look at firewalls, at the name as the member resolves it, and at its log";
+        report.error("members reach us", found, Some(remedy.into()));
+        if !is_us {
+            return;
+        }
+    }
+    if reached == primary.voters.len() {
+        let found = format!("{} connected to {}", counted(reached, "voter"), knock.url);
+        report.ok("members reach us", found);
+    }
+}

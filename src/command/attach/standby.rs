@@ -1,0 +1,273 @@
+//! The checks of `attach` on the standby: whether the stream may write to it, whether it keeps the
+//! primary's revisions, and whether its limits allow everything that the primary accepts.
+
+mod limits;
+mod ordered_writes;
+
+use etcd_client::AlarmType;
+
+use self::limits::RequestLimits;
+use super::check_rules::{self, Fit, QUOTA_BYTES, TXN_OPS};
+use super::checklist::Checklist;
+use super::primary::{PATIENCE, SurveyedPrimary, alarm_list, size};
+use crate::client::{Members, Role};
+use crate::config::Config;
+use crate::etcd::auth_session::AuthSession;
+use crate::etcd::ids::{ClusterId, RaftIndex};
+use crate::exit::Fatal;
+use crate::pipeline::scope::Prefixes;
+use crate::replica::{Claim, Contact, ContactError, Revisions, first_contact};
+use crate::text::{Command, message};
+
+pub(super) async fn check(
+    config: &Config,
+    primary: &SurveyedPrimary,
+    used_bytes: Option<u64>,
+    report: &mut Checklist<'_>,
+) {
+    for doubt in config.replica.scope.prefixes().doubts() {
+        report.warning("scope", doubt, None);
+    }
+    let mut standby = config.standby_client(None);
+    let claim = Claim {
+        stream: &config.replica.stream,
+        primary: primary.cluster,
+        scope: &config.replica.scope,
+    };
+    let contact = match Box::pin(first_contact(&mut standby, &claim)).await {
+        Ok(contact) => contact,
+        Err(error) => {
+            let exchanged = if let ContactError::NotEmpty { cluster, .. } = &error {
+                exchanged(config, *cluster).await
+            } else {
+                None
+            };
+            return match exchanged {
+                Some(why) => report.error("standby", why, Some(EXCHANGE.into())),
+                None => report.error("standby", error, None),
+            };
+        }
+    };
+    if !check_endpoints(config, &contact, report).await {
+        return;
+    }
+    let found = match &contact.checkpoint {
+        None if config.replica.scope.is_shared() => {
+            "has no such stream yet; its keys and users stay"
+        }
+        None => "is empty, and ours to write",
+        Some(checkpoint) => &format!(
+            "holds this primary up to index {}, and the stream goes on from there",
+            checkpoint.index
+        ),
+    };
+    report.ok("standby", format!("{} {found}", contact.cluster));
+    let checkpoint = contact.checkpoint.as_ref();
+    // A stream that waits for a snapshot does not resume from its checkpoint's index.
+    if checkpoint.is_none_or(|checkpoint| {
+        checkpoint.is_whole() && !checkpoint.resync && !checkpoint.is_watched()
+    }) {
+        let held = checkpoint.map_or(RaftIndex(0), |checkpoint| checkpoint.index);
+        super::learner_checks::check_acknowledged(config, primary, held, report);
+    }
+    check_seed(config, &contact, report);
+    if let Err(fatal) = check_limits(config, &contact, primary, used_bytes, report).await {
+        report.error("standby", fatal.message, None);
+    }
+}
+
+const EXCHANGE: &str = "exchange the URLs of --standby-endpoints and --primary-endpoints, and name the \
+                        other cluster's members in --primary-peer-urls";
+
+/// Called when the configured standby is not empty. If the configured primary would be a valid
+/// standby for that cluster, the options are probably swapped, and this returns the explanation.
+async fn exchanged(config: &Config, standby: ClusterId) -> Option<&'static str> {
+    let scope = &config.replica.scope;
+    let claim = Claim {
+        stream: &config.replica.stream,
+        primary: standby,
+        scope,
+    };
+    let mut primary = config.primary.as_ref()?.open();
+    let contact = Box::pin(first_contact(&mut primary, &claim)).await.ok()?;
+    Some(match contact.checkpoint {
+        Some(_) => {
+            "the two sides are exchanged: the cluster that is named as the primary is a copy of the \
+             one that is named as the standby"
+        }
+        None => {
+            "the two sides are most likely exchanged: the cluster that is named as the primary holds \
+             no key, and the one that is named as the standby does"
+        }
+    })
+}
+
+/// Returns true if all reachable standby endpoints belong to one cluster.
+async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checklist<'_>) -> bool {
+    let client = &config.standby;
+    let members = Members::new(client.endpoints.clone(), &client.session);
+    let clusters = members.clusters(PATIENCE).await;
+    let other = clusters
+        .iter()
+        .find(|(_, cluster)| *cluster != contact.cluster);
+    if let Some((endpoint, cluster)) = other {
+        let found = format!(
+            "--standby-endpoints belong to different clusters, {endpoint} to {cluster} and another one \
+             to {}",
+            contact.cluster
+        );
+        report.error("standby", found, Some("name one cluster only".into()));
+        return false;
+    }
+    let silent = client.endpoints.len() - clusters.len();
+    if silent > 0 {
+        let found = format!("no answer from {silent} of --standby-endpoints");
+        report.warning("standby", found, Some("bring these members back".into()));
+    }
+    true
+}
+
+/// Reports whether the standby is aligned, so that clients can move to it without noticing.
+fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
+    let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
+    if !is_whole || config.replica.revisions != Revisions::Same {
+        return report.ok(
+            "revisions",
+            "the standby has its own: clients read anew when they are moved",
+        );
+    }
+    // A standby that has replicated nothing yet has no revision in common with the primary.
+    let held = contact.checkpoint.as_ref();
+    if let Some(held) = held.filter(|held| held.is_aligned() && held.index > RaftIndex(0)) {
+        let found = match held.merged() {
+            Some(_) => "as the primary's; some were merged",
+            None => "as the primary's: clients can be moved without noticing",
+        };
+        return report.ok("revisions", found);
+    }
+    let found =
+        "the standby has its own: watches and locks of clients end when they are moved to it";
+    let seed = match config.source.peers() {
+        Some(_) => Command::syncer("seed seed.db"),
+        None => Command::syncer("seed seed.db --source=watch"),
+    };
+    let remedy = message![
+        "to change that, begin with a copy of the primary: ",
+        seed,
+        " writes it, and prints the commands that come next"
+    ];
+    report.warning("revisions", found, Some(remedy));
+}
+
+/// Checks that every member of the standby can store the primary's data, and accepts every request
+/// that any member of the primary accepts.
+async fn check_limits(
+    config: &Config,
+    contact: &Contact,
+    primary: &SurveyedPrimary,
+    used_bytes: Option<u64>,
+    report: &mut Checklist<'_>,
+) -> Result<(), Fatal> {
+    let cluster = Box::pin(config.standby.connect(Role::STANDBY)).await?;
+    let alarms = cluster.alarms().await?;
+    if !alarms.is_empty() {
+        let found = format!("the standby has alarms: {}", alarm_list(&alarms));
+        let kinds: Vec<AlarmType> = alarms.iter().map(|(_, kind)| *kind).collect();
+        let is_frozen = !cluster.half_frozen_by().await?.is_empty();
+        let remedy = check_rules::about_alarms(is_frozen, &kinds);
+        report.error("limits", found, Some(remedy));
+        return Ok(());
+    }
+    let members = cluster.member_list().await?;
+    Box::pin(ordered_writes::check(config, contact, &members, report)).await?;
+    let standby = &config.standby;
+    let asking = limits::of(&members, &standby.endpoints, &standby.session);
+    let (ours, silent) = Box::pin(asking).await;
+    let noted = report.count();
+    check_known("standby", &silent, report);
+    check_room(&ours, used_bytes, report);
+    check_requests(config, primary, &ours, report).await;
+    if contact.txn_ops_max < TXN_OPS {
+        let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
+        let remedy = format!("start its members with the primary's, which is {TXN_OPS} by default");
+        report.warning("limits", found, Some(remedy.into()));
+    }
+    // The checks above record only warnings and errors.
+    if report.count() == noted && !ours.is_empty() {
+        report.ok(
+            "limits",
+            "the standby has room for what the primary holds and takes",
+        );
+    }
+    Ok(())
+}
+
+fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) {
+    if !silent.is_empty() {
+        let names = silent.join(", ");
+        let found = format!("what {names} of the {side} can take is not known, as no answer came");
+        let remedy = format!("name its client URL in --{side}-endpoints, or bring it back");
+        report.warning("limits", found, Some(remedy.into()));
+    }
+}
+
+fn check_room(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut Checklist<'_>) {
+    let least = standby.iter().min_by_key(|member| member.quota_bytes);
+    let (Some(least), Some(used)) = (least, used_bytes) else {
+        return;
+    };
+    if used.saturating_add(used / 4) <= least.quota_bytes {
+        return;
+    }
+    let found = format!(
+        "the primary's database holds {}, and {} of the standby has room for {}",
+        size(used),
+        least.name,
+        size(least.quota_bytes)
+    );
+    let quota = used.saturating_mul(2).max(QUOTA_BYTES);
+    let remedy = format!("start the standby's members with --quota-backend-bytes={quota}");
+    report.error("limits", found, Some(remedy.into()));
+}
+
+async fn check_requests(
+    config: &Config,
+    primary: &SurveyedPrimary,
+    standby: &[RequestLimits],
+    report: &mut Checklist<'_>,
+) {
+    let client = config.primary.as_ref();
+    let endpoints = client.map_or(&[][..], |client| &client.endpoints);
+    let session = client.map_or_else(|| AuthSession::new(None), |client| client.session.clone());
+    let (theirs, silent) = Box::pin(limits::of(&primary.members, endpoints, &session)).await;
+    check_known("primary", &silent, report);
+    let longest = theirs.iter().map(|member| member.request_bytes).max();
+    let longest = longest.unwrap_or_else(|| primary.request_bytes_max());
+    let Some(least) = standby.iter().min_by_key(|member| member.request_bytes) else {
+        return;
+    };
+    let enough = check_rules::enough(longest);
+    let remedy = format!("start the standby's members with --max-request-bytes={enough}");
+    let (longest_said, least_said) = (size(longest), size(least.request_bytes));
+    match check_rules::fit(longest, least.request_bytes) {
+        Fit::All => {}
+        Fit::AlmostAll => {
+            let found = format!(
+                "the primary takes requests of {longest_said}, and member {:?} of the standby \
+                 {least_said}: the \
+                 stream writes a checkpoint and the names of the keys with each, and halts at one that \
+                 does not fit then",
+                least.name
+            );
+            report.warning("limits", found, Some(remedy.into()));
+        }
+        Fit::NotAll => {
+            let found = format!(
+                "the primary takes requests of {longest_said}, and {} of the standby only \
+                 {least_said}: the stream halts at the first entry that does not fit",
+                least.name
+            );
+            report.error("limits", found, Some(remedy.into()));
+        }
+    }
+}

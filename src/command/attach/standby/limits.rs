@@ -1,0 +1,149 @@
+//! Determines the request size limit and the quota of each member of a cluster for `attach`, using
+//! only read requests.
+//!
+//! A member rejects an oversized gRPC message before reading it, and states the limit in the error.
+//! The probe is therefore a serializable read of an oversized key, which adds no entry to the log.
+//!
+//! # Source
+//! etcd 3.4 to 3.7 `server/etcdserver/api/v3rpc/grpc.go`, Server: messages may be longer than
+//! `--max-request-bytes` by `grpcOverheadBytes`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_client::{Error, GetOptions};
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+
+use crate::client::{Cluster, ClusterOptions, Role};
+use crate::command::attach::check_rules::{QUOTA_BYTES, REQUEST_BYTES};
+use crate::command::attach::primary::PATIENCE;
+use crate::etcd::auth_session::AuthSession;
+use crate::etcd::ids::MemberId;
+use crate::etcd::member::Member;
+use crate::peer::member_flags::Flags;
+
+/// etcd's `grpcOverheadBytes`: how much a message may exceed `--max-request-bytes`.
+const OVERHEAD_BYTES: u64 = 512 << 10;
+/// The largest probe. No member should have to allocate more for a single request.
+const TRIED_BYTES_MAX: u64 = 1 << 30;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct RequestLimits {
+    pub(super) name: String,
+    /// The member's `--max-request-bytes`.
+    pub(super) request_bytes: u64,
+    /// The member's `--quota-backend-bytes`.
+    pub(super) quota_bytes: u64,
+}
+
+/// Returns the limits of all reachable voters, and the names of the unreachable ones.
+pub(super) async fn of(
+    members: &[Member],
+    endpoints: &[String],
+    session: &AuthSession,
+) -> (Vec<RequestLimits>, Vec<String>) {
+    let mut urls: Vec<&String> = endpoints.iter().collect();
+    let theirs = members.iter().flat_map(|member| &member.client_urls);
+    urls.extend(theirs.filter(|url| !endpoints.contains(url)));
+    let greeted = join_all(urls.into_iter().map(|url| greet(url, session))).await;
+    // A member may have several URLs.
+    let greeted: BTreeMap<MemberId, Greeted> = greeted.into_iter().flatten().collect();
+    let asked = members.iter().filter(|member| !member.is_learner);
+    let asked = asked.map(|member| async {
+        let name = match member.name.as_str() {
+            "" => member.id.to_string(),
+            name => name.to_owned(),
+        };
+        let greeted = greeted.get(&member.id).ok_or_else(|| name.clone())?;
+        ask(greeted, &name).await.ok_or(name)
+    });
+    join_all(asked).await.into_iter().partition_result()
+}
+
+/// A member that responded to a status request.
+struct Greeted {
+    member: Cluster,
+    /// The quota from the status response, which only newer etcd versions report.
+    quota_bytes: Option<u64>,
+}
+
+async fn greet(url: &str, session: &AuthSession) -> Option<(MemberId, Greeted)> {
+    let options = ClusterOptions {
+        role: Role::STANDBY,
+        endpoints: vec![url.to_owned()],
+        timeout: PATIENCE,
+        patience: Duration::ZERO,
+        needs_leader: false,
+    };
+    let member = Cluster::new(options, session.clone());
+    let asked = member.call(|to| async move { to.client.maintenance_client().status().await });
+    let status = Box::pin(asked).await.ok()?;
+    let quota = u64::try_from(status.db_size_quota()).ok();
+    let greeted = Greeted {
+        member,
+        quota_bytes: quota.filter(|quota| *quota > 0),
+    };
+    Some((MemberId(status.header()?.member_id()), greeted))
+}
+
+async fn ask(greeted: &Greeted, name: &str) -> Option<RequestLimits> {
+    let member = &greeted.member;
+    let flags = Flags::fetch(member.session().tls(), member.endpoint(), PATIENCE).await;
+    let flags = flags.unwrap_or_default();
+    let told = flags.number("max-request-bytes").unwrap_or(REQUEST_BYTES);
+    let quota = flags.number("quota-backend-bytes");
+    let quota = quota.filter(|quota| *quota > 0).unwrap_or(QUOTA_BYTES);
+    Some(RequestLimits {
+        name: name.to_owned(),
+        request_bytes: longest(member, told).await?,
+        quota_bytes: greeted.quota_bytes.unwrap_or(quota),
+    })
+}
+
+/// The largest request that the member accepts. `told`, the value of its flag, is only a starting
+/// point: a configuration file or an environment variable may set a different limit.
+async fn longest(member: &Cluster, told: u64) -> Option<u64> {
+    let connection = member.link().await.ok()?;
+    let mut tried = told.saturating_add(OVERHEAD_BYTES + 1);
+    while tried <= TRIED_BYTES_MAX {
+        let name = vec![b'-'; usize::try_from(tried).ok()?];
+        let options = GetOptions::new().with_serializable().with_count_only();
+        let mut kv = connection.client.kv_client();
+        let patience = PATIENCE + Duration::from_secs(tried >> 20);
+        let asked = tokio::time::timeout(patience, kv.get(name, Some(options))).await;
+        match asked.ok()? {
+            Ok(_) => tried *= 2,
+            Err(Error::GRpcStatus(status)) => match limit(status.message()) {
+                Some(limit) => return Some(limit.saturating_sub(OVERHEAD_BYTES)),
+                // The member read the whole message, and rejected it for another reason such as
+                // auth.
+                None if status.code() != tonic::Code::Unavailable => tried *= 2,
+                None => return None,
+            },
+            Err(_) => return None,
+        }
+    }
+    Some(TRIED_BYTES_MAX)
+}
+
+/// Parses the limit from `received message larger than max (2097167 vs. 2097152)`.
+fn limit(refusal: &str) -> Option<u64> {
+    let (_, numbers) = refusal.split_once("larger than max (")?;
+    let (_, limit) = numbers.split_once(" vs. ")?;
+    limit.split_once(')')?.0.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_is_parsed_from_the_grpc_error() {
+        let text = "grpc: received message larger than max (2097167 vs. 2097152)";
+        assert_eq!(limit(text), Some(2_097_152));
+        for other in ["", "etcdserver: request is too large", "larger than max (1"] {
+            assert_eq!(limit(other), None, "{other:?}");
+        }
+    }
+}

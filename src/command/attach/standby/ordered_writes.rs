@@ -1,0 +1,77 @@
+//! The check of `attach` for ordered writes: tests the standby's peer port if it is configured, and
+//! otherwise suggests configuring it.
+
+use itertools::Itertools as _;
+
+use crate::command::attach::checklist::Checklist;
+use crate::config::Config;
+use crate::etcd::member::Member;
+use crate::etcd::url::canonical;
+use crate::exit::Fatal;
+use crate::pipeline::scope::Prefixes;
+use crate::replica::{Contact, Revisions};
+use crate::standby::PeerPort;
+use crate::text::shell_word;
+
+const WHAT: &str = "ordered writes";
+const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With TLS, \
+    --standby-peer-cert-file must be signed by the standby's peer CA, contain this host's address, \
+    and have a common name that the members' --peer-cert-allowed-cn accepts";
+
+/// Reports at most a warning, because the client API is always enough.
+pub(super) async fn check(
+    config: &Config,
+    contact: &Contact,
+    members: &[Member],
+    report: &mut Checklist<'_>,
+) -> Result<(), Fatal> {
+    let voters = members.iter().filter(|member| !member.is_learner);
+    let advertised: Vec<&String> = voters.filter_map(|it| it.peer_urls.first()).collect();
+    let option = format!(
+        "--standby-peer-urls={}",
+        shell_word(&advertised.iter().join(","))
+    );
+    let Some(port) = &config.standby.peer_port else {
+        let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
+        if is_whole && config.replica.revisions == Revisions::Same {
+            suggest(&option, report);
+        }
+        return Ok(());
+    };
+    let is_advertised = |url: &&String| port.urls().contains(&canonical(url));
+    let remedy = match advertised.iter().all(is_advertised) {
+        true => REACH_PEER_PORT.to_owned(),
+        false => format!("the standby's members advertise {option}"),
+    };
+    let unreachable = port.unreachable(contact.cluster).await;
+    let failure = match unreachable.is_empty() {
+        true => test(config, port).await?,
+        false => Some(unreachable.join("; ")),
+    };
+    if let Some(failure) = failure {
+        let found = format!("they would fall back to the client API: {failure}");
+        report.warning(WHAT, found, Some(remedy.into()));
+    } else if port.urls().iter().unique().count() < advertised.len() {
+        let found = "they work only while a member in --standby-peer-urls is the leader";
+        report.warning(WHAT, found, Some(remedy.into()));
+    } else {
+        report.ok(WHAT, "the standby's leader accepts them on its peer port");
+    }
+    Ok(())
+}
+
+/// Sends test proposals, and returns the reason if they fail.
+async fn test(config: &Config, port: &PeerPort) -> Result<Option<String>, Fatal> {
+    Box::pin(config.standby.open().test_ordered_writes()).await?;
+    Ok(port.status().fallback)
+}
+
+fn suggest(option: &str, report: &mut Checklist<'_>) {
+    let found = "off: above some 1,000 writes a second, revisions are merged to keep the lag low";
+    let mut remedy = format!("add {option}");
+    if option.contains("https://") {
+        remedy += " with --standby-peer-trusted-ca-file, --standby-peer-cert-file and \
+                   --standby-peer-key-file";
+    }
+    report.warning(WHAT, found, Some(remedy.into()));
+}

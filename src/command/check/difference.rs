@@ -1,0 +1,214 @@
+//! Compares pages of keys from the standby, the primary and the ledger, and collects the
+//! differences for the report of `check`. Pure.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use itertools::merge_join_by;
+
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::pipeline::resolve::KeyMeta;
+use crate::replica::audit::diff::{self, KeyMismatch};
+use crate::standby::KeyValue;
+use crate::text::Escape as _;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// Only the primary has the key.
+    Missing,
+    /// Only the standby has the key.
+    Extra,
+    Value,
+    /// The key is attached to a lease in the standby, and would be deleted when that lease expires.
+    Leased,
+    /// The ledger has a different revision, version or lease for the key than the primary, so
+    /// entries that were evaluated against the ledger may have had the wrong effect too.
+    Ledger,
+}
+
+/// The maximum number of example keys for each kind of difference.
+const EXAMPLES_MAX: usize = 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Differences(BTreeMap<Kind, Listed>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+struct Listed {
+    count: u64,
+    /// Keys under their names in the standby, without values.
+    examples: Vec<String>,
+}
+
+/// A key of the primary, under its name in the standby.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) name: Bytes,
+    /// Empty for a keys-only request.
+    pub(super) value: Bytes,
+    pub(super) created: Revision,
+    pub(super) modified: Revision,
+    pub(super) version: i64,
+    /// `None` for a keys-only request, because etcd 3.7 omits the lease in that response.
+    pub(super) lease: Option<LeaseId>,
+}
+
+impl Row {
+    fn is(&self, meta: &KeyMeta) -> bool {
+        let is_leased_so = self.lease.is_none_or(|lease| lease == meta.lease);
+        let theirs = (self.created, self.modified, self.version);
+        is_leased_so && theirs == (meta.created, meta.modified, meta.version)
+    }
+}
+
+impl Differences {
+    /// Compares keys and values. Both slices must be sorted by key.
+    pub(super) fn compare(&mut self, primary: &[Row], standby: &[KeyValue]) {
+        for pair in merge_join_by(primary, standby, |a, b| a.name.cmp(&b.key)) {
+            match pair.left_and_right() {
+                (Some(row), None) => self.note(Kind::Missing, &row.name),
+                (Some(row), Some(there)) if row.value != there.value => {
+                    self.note(Kind::Value, &row.name);
+                }
+                (Some(row), Some(there)) if there.lease != LeaseId(0) => {
+                    self.note(Kind::Leased, &row.name);
+                }
+                (None, Some(there)) => self.note(Kind::Extra, &there.key),
+                (Some(_), Some(_)) | (None, None) => {}
+            }
+        }
+    }
+
+    /// Adds the differences between the standby and the ledger.
+    pub(super) fn add(&mut self, differences: &[diff::Difference]) {
+        for difference in differences {
+            let kind = match (&difference.expected, &difference.found) {
+                (None, _) => Kind::Extra,
+                (Some(_), KeyMismatch::Nothing) => Kind::Missing,
+                (Some(_), KeyMismatch::OtherValue) => Kind::Value,
+                (Some(_), KeyMismatch::Leased(_)) => Kind::Leased,
+            };
+            self.note(kind, &difference.name);
+        }
+    }
+
+    /// Compares the ledger's keys with the primary's at the same revision. Both slices must be
+    /// sorted by key.
+    pub(super) fn compare_known(&mut self, known: &[(Bytes, Bytes, KeyMeta)], primary: &[Row]) {
+        for pair in merge_join_by(known, primary, |a, b| a.0.cmp(&b.name)) {
+            match pair.left_and_right() {
+                (Some((_, _, meta)), Some(row)) if row.is(meta) => {}
+                (Some((name, _, _)), _) => self.note(Kind::Ledger, name),
+                (None, Some(row)) => self.note(Kind::Ledger, &row.name),
+                (None, None) => {}
+            }
+        }
+    }
+
+    pub(super) fn note(&mut self, kind: Kind, key: &Bytes) {
+        let found = self.0.entry(kind).or_default();
+        found.count += 1;
+        if found.examples.len() < EXAMPLES_MAX {
+            found.examples.push(key.escaped());
+        }
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// True if the stream's writer can repair some of the differences.
+    #[must_use]
+    pub fn are_mendable(&self) -> bool {
+        self.0.keys().any(|kind| *kind != Kind::Ledger)
+    }
+
+    /// Yields each kind of difference with its count and example keys.
+    pub fn iter(&self) -> impl Iterator<Item = (Kind, u64, &[String])> {
+        let found = self.0.iter();
+        found.map(|(kind, found)| (*kind, found.count, found.examples.as_slice()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::resolve::{Digest, DigestKey};
+
+    fn row(name: &'static str, value: &'static str) -> Row {
+        Row {
+            name: name.into(),
+            value: value.into(),
+            created: Revision(2),
+            modified: Revision(3),
+            version: 2,
+            lease: Some(LeaseId(0)),
+        }
+    }
+
+    fn there(key: &'static str, value: &'static str, lease: i64) -> KeyValue {
+        KeyValue {
+            key: key.into(),
+            value: value.into(),
+            created: Revision(0),
+            lease: LeaseId(lease),
+        }
+    }
+
+    fn found(differences: &Differences) -> Vec<(Kind, u64, Vec<String>)> {
+        let found = differences.iter();
+        found
+            .map(|(kind, count, examples)| (kind, count, examples.to_vec()))
+            .collect()
+    }
+
+    #[test]
+    fn each_kind_of_difference_is_detected() {
+        let primary = ["a", "b", "d", "e", "g"].map(|name| row(name, "1"));
+        let same = ["a", "b", "d", "e", "g"].map(|key| there(key, "1", 0));
+        let mut differences = Differences::default();
+        differences.compare(&primary, &same);
+        assert!(differences.is_empty());
+        let standby = [
+            there("b", "1", 0),
+            there("c", "1", 0),
+            there("d", "2", 7),
+            there("f", "1", 0),
+            there("g", "1", 7),
+        ];
+        differences.compare(&primary, &standby);
+        let list = |keys: &[&str]| keys.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let expected = [
+            (Kind::Missing, 2, list(&["a", "e"])),
+            (Kind::Extra, 2, list(&["c", "f"])),
+            (Kind::Value, 1, list(&["d"])),
+            (Kind::Leased, 1, list(&["g"])),
+        ];
+        assert_eq!(found(&differences), expected);
+        assert!(differences.are_mendable());
+    }
+
+    #[test]
+    fn ledger_differences_are_reported_and_not_repairable() {
+        let digest: Digest = DigestKey::new(&[0; 32]).digest(b"");
+        let meta = KeyMeta {
+            created: Revision(2),
+            modified: Revision(3),
+            version: 2,
+            lease: LeaseId(0),
+            digest,
+        };
+        let known = |name: &'static str, meta| (name.into(), name.into(), meta);
+        let older = KeyMeta {
+            modified: Revision(2),
+            ..meta
+        };
+        let ledger = [known("a", meta), known("b", older), known("c", meta)];
+        let mut differences = Differences::default();
+        differences.compare_known(&ledger, &[row("a", ""), row("b", ""), row("d", "")]);
+        let examples = ["b", "c", "d"].map(ToOwned::to_owned).to_vec();
+        assert_eq!(found(&differences), [(Kind::Ledger, 3, examples)]);
+        assert!(!differences.are_mendable());
+    }
+}

@@ -1,0 +1,355 @@
+//! The part of `check` that compares the state without revisions: leases, users and roles. Only
+//! [`CheckOptions::state`] and its helpers do I/O.
+//!
+//! etcd has no call that returns this state as of one moment. If no client wrote to the primary
+//! while it was queried, the responses are consistent and one comparison is enough. Otherwise the
+//! primary is queried, then the standby once it has caught up, up to three times. A difference
+//! counts only if it is identical in every round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::CheckOptions;
+use crate::client::{Cluster, Role};
+use crate::command::stream::{self, Goal};
+use crate::command::switchover::watch_steps;
+use crate::config::Client;
+use crate::etcd::ids::{LeaseId, RaftIndex};
+use crate::etcd::plural::counted;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline::liveness_probe;
+use crate::pipeline::plan::auth::{Permissions, ROOT, Store};
+use crate::pipeline::resolve::{AuthState, PrimaryState};
+use crate::replica::{Wanted, known};
+use crate::standby::{Auth, Etcd, Failure, read_users};
+use crate::text::Escape as _;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct State {
+    /// The number of leases in the primary.
+    pub(super) leases: usize,
+    /// The differences between the standby and the primary.
+    pub(super) standby: BTreeSet<Finding>,
+    /// The differences between the ledger and the primary.
+    pub(super) ledger: BTreeSet<Finding>,
+    /// Set if no client wrote to the primary during the comparison.
+    pub(super) quiet: Option<Quiet>,
+}
+
+/// A range of the primary's log, after the first index and up to the second, that contains only the
+/// queries of `check` itself. A standby that has reached the first index is complete.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Quiet(RaftIndex, RaftIndex);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Finding {
+    pub(super) text: String,
+    /// The content on both sides. If it changes between rounds, the finding is a different one.
+    content: String,
+}
+
+/// The number of rounds in which a difference must persist before it is reported.
+const ROUNDS: u32 = 3;
+const BETWEEN: Duration = Duration::from_secs(1);
+/// How long a request is retried.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+impl State {
+    fn is_equal(&self) -> bool {
+        self.standby.is_empty() && self.ledger.is_empty()
+    }
+}
+
+/// How much of the primary's log, up to a given index, the ledger contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reached {
+    All,
+    /// Entries without a revision may be missing: they are written with the next entry that has
+    /// one.
+    ButEntriesWithoutRevision,
+}
+
+impl CheckOptions {
+    /// Compares the primary's leases, users and roles with those of the standby and its ledger.
+    /// `quiet` is the result of the previous comparison.
+    pub(super) async fn state(&self, quiet: Option<Quiet>) -> Result<State, Fatal> {
+        let mut found = Box::pin(self.state_once(quiet)).await?;
+        for _ in 1..ROUNDS {
+            if found.is_equal() || found.quiet.is_some() {
+                break;
+            }
+            tokio::time::sleep(BETWEEN).await;
+            let again = Box::pin(self.state_once(None)).await?;
+            found.standby.retain(|one| again.standby.contains(one));
+            found.ledger.retain(|one| again.ledger.contains(one));
+        }
+        Ok(found)
+    }
+
+    async fn state_once(&self, quiet: Option<Quiet>) -> Result<State, Fatal> {
+        let unread = |who: &'static str| {
+            move |failure: Failure| {
+                let why = failure.reason();
+                let message = format!("the users of the {who} cannot be read: {why}");
+                Fatal::new(Exit::CannotTell, message)
+            }
+        };
+        let primary = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
+        let first = primary.index().await?;
+        let first = match quiet {
+            Some(Quiet(from, to)) if to == first => from,
+            Some(_) | None => first,
+        };
+        let read = |ttl, keys: &[Vec<u8>]| Leased::of(ttl, keys.iter().map(Vec::as_slice));
+        let leases = Box::pin(primary.lease_table(read)).await;
+        let leases = leases.map_err(|fatal| Fatal::new(Exit::CannotTell, fatal))?;
+        let asked = self.primary.cluster(Role::PRIMARY, PATIENCE);
+        let mut asked = Etcd::new(asked);
+        Box::pin(asked.cluster().reach())
+            .await
+            .map_err(unread("primary"))?;
+        let before = primary.index().await?;
+        let users = Box::pin(read_users(&mut asked)).await;
+        let users = users.map_err(unread("primary"))?;
+        let last = primary.index().await?;
+        // etcd sends each query about users and roles through raft, so each adds a log entry.
+        let questions = u64::try_from(2 + users.users.len() + users.roles.len());
+        let are_ours = last.0.checked_sub(before.0) == questions.ok();
+        let is_quiet = are_ours && (before == first || quiet.is_some_and(|one| one.1 == before));
+        let mut standby = etcd(&self.standby).await?;
+        let reached = self.reach(&primary, &mut standby, first).await?;
+        // The liveness probe added a log entry too.
+        let last = RaftIndex(last.0 + u64::from(reached == Reached::ButEntriesWithoutRevision));
+        let known = Box::pin(known(&mut standby, &self.stream, Wanted::Leases)).await?;
+        let mut state = State {
+            leases: leases.len(),
+            ledger: differing_leases(&leases, &known.state, reached),
+            ..State::default()
+        };
+        // If the primary has no users or the scope is shared, the standby's users are its own.
+        let has_users = !users.users.is_empty() || !users.roles.is_empty();
+        if has_users && !known.checkpoint.scope.mode.is_shared() {
+            let ledger = store_of(known.state.auth());
+            let ours = &self.standby.user;
+            state
+                .ledger
+                .extend(differing_users(&users, &ledger, "", "the ledger"));
+            let there = Box::pin(read_users(&mut standby)).await;
+            let there = there.map_err(unread("standby"))?;
+            let differing = differing_users(&users, &there, ours, "the standby");
+            state.standby.extend(differing);
+            let is_enabled = standby.is_auth_enabled().await;
+            if ledger.enabled && !is_enabled.map_err(unread("standby"))? {
+                state.standby.insert(Finding {
+                    text: "auth is enabled on the primary, and not on the standby".to_owned(),
+                    content: String::new(),
+                });
+            }
+        }
+        let is_quiet = is_quiet && primary.index().await? == last;
+        state.quiet = is_quiet.then_some(Quiet(first, last));
+        Ok(state)
+    }
+
+    /// Waits until the standby has the primary's log up to `index`, except possibly for trailing
+    /// entries that create no revision.
+    async fn reach(
+        &self,
+        primary: &Cluster,
+        standby: &mut Etcd,
+        index: RaftIndex,
+    ) -> Result<Reached, Fatal> {
+        let asked = if watch_steps::is_watched(standby, &self.stream).await? {
+            if let Some(why) = watch_steps::ask_to_poll(standby, &self.stream).await? {
+                tracing::warn!("{why}");
+            }
+            Goal::revision_of(primary).await?
+        } else {
+            if stream::checkpoint(standby, &self.stream).await?.0.index >= index {
+                return Ok(Reached::All);
+            }
+            let question = liveness_probe::member(fastrand::u32(..));
+            primary.alarms_asked_as(question).await?;
+            Goal::Entry(question, index.next())
+        };
+        match stream::follows(standby, &self.stream, asked).await? {
+            None => Ok(Reached::ButEntriesWithoutRevision),
+            Some(why) => Err(Fatal::new(Exit::CannotTell, why)),
+        }
+    }
+}
+
+/// Connects to the standby at the first endpoint that responds.
+pub(super) async fn etcd(client: &Client) -> Result<Etcd, Fatal> {
+    let etcd = client.open();
+    Box::pin(etcd.cluster().reach()).await?;
+    Ok(etcd)
+}
+
+/// A lease's TTL and keys, summarized for comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Leased {
+    ttl: i64,
+    keys: usize,
+    /// The sum of the keys' hashes, because etcd returns a lease's keys in no particular order.
+    digest: u64,
+}
+
+impl Leased {
+    fn of<'a>(ttl: i64, keys: impl Iterator<Item = &'a [u8]>) -> Self {
+        let none = Self {
+            ttl,
+            keys: 0,
+            digest: 0,
+        };
+        keys.fold(none, |sum, key| Self {
+            keys: sum.keys + 1,
+            digest: sum.digest.wrapping_add(xxh3_64(key)),
+            ..sum
+        })
+    }
+}
+
+/// Granting or revoking a lease without keys creates no revision, so the ledger may record it late.
+/// Such leases are compared only if the ledger has all entries.
+fn differing_leases(
+    primary: &BTreeMap<LeaseId, Leased>,
+    known: &PrimaryState,
+    reached: Reached,
+) -> BTreeSet<Finding> {
+    let known = known.leases();
+    let known = known.map(|(id, lease)| (id, Leased::of(lease.ttl(), lease.keys())));
+    let known: BTreeMap<LeaseId, Leased> = known.collect();
+    let is_due =
+        |id: &LeaseId| reached == Reached::All || known.get(id).is_some_and(|lease| lease.keys > 0);
+    let ids: BTreeSet<&LeaseId> = primary.keys().chain(known.keys()).collect();
+    let ids = ids
+        .into_iter()
+        .filter(|id| primary.get(*id) != known.get(*id) && is_due(id));
+    ids.map(|id| {
+        let sides = [primary.get(id), known.get(id)];
+        let shown = |lease: Option<&Leased>| {
+            lease.map_or("not there".to_owned(), |lease| {
+                format!("{} s with {}", lease.ttl, counted(lease.keys, "key"))
+            })
+        };
+        let [here, there] = sides.map(shown);
+        let what = if here == there { ", other ones" } else { "" };
+        Finding {
+            text: format!("lease {id}: {here} on the primary, {there} in the ledger{what}"),
+            content: format!("{sides:?}"),
+        }
+    })
+    .collect()
+}
+
+fn store_of(auth: &AuthState) -> Store {
+    let users = auth.users().iter();
+    let roles = auth.roles().iter();
+    Store {
+        enabled: auth.is_enabled(),
+        takes_hashes: false,
+        users: users
+            .map(|(name, user)| (name.clone(), user.roles.iter().cloned().collect()))
+            .collect(),
+        roles: roles
+            .map(|(name, role)| (name.clone(), role.permissions().to_vec()))
+            .collect(),
+    }
+}
+
+/// Compares effective permissions, not their stored form. Skips `ours`, etcd-syncer's own user,
+/// which is not replicated from the primary.
+fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> BTreeSet<Finding> {
+    // A role that does not exist grants no permission.
+    let exists = |role: &&String| *role == ROOT || primary.roles.contains_key(*role);
+    let roles_of = |store: &Store, name: &String| {
+        let roles = store.users.get(name)?.iter().filter(exists);
+        Some(roles.cloned().collect::<Vec<_>>())
+    };
+    let mut found = BTreeSet::new();
+    let mut compare = |what: &str, name: &String, here: Option<String>, there: Option<String>| {
+        let how = match (&here, &there) {
+            (None, None) => return,
+            (Some(_), None) => "is missing in",
+            (None, Some(_)) => "is only in",
+            (Some(here), Some(there)) if here == there => return,
+            (Some(_), Some(_)) => "has other rights in",
+        };
+        found.insert(Finding {
+            text: format!("{what} {} {how} {place}", name.in_quotes()),
+            content: format!("{here:?} {there:?}"),
+        });
+    };
+    let users: BTreeSet<&String> = primary.users.keys().chain(other.users.keys()).collect();
+    for name in users.into_iter().filter(|name| *name != ours) {
+        let roles = |store| roles_of(store, name).map(|roles| format!("{roles:?}"));
+        compare("user", name, roles(primary), roles(other));
+    }
+    // Role root permits everything, whether or not it exists as a role.
+    let roles: BTreeSet<&String> = primary.roles.keys().chain(other.roles.keys()).collect();
+    for name in roles.into_iter().filter(|name| *name != ROOT) {
+        let permissions = |store: &Store| {
+            let stored = store.roles.get(name)?;
+            let allowed: Vec<_> = Permissions::of(stored).iter().collect();
+            Some(format!("{allowed:?}"))
+        };
+        compare("role", name, permissions(primary), permissions(other));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::resolve::Permission;
+
+    fn texts(found: &BTreeSet<Finding>) -> Vec<&str> {
+        found.iter().map(|one| one.text.as_str()).collect()
+    }
+
+    #[test]
+    fn effective_permissions_are_compared_except_for_own_user() {
+        let may = |kind, key: &'static str| Permission {
+            kind,
+            key: key.into(),
+            range_end: "".into(),
+        };
+        let users = |list: &[(&str, &[&str])]| {
+            let users = list.iter().map(|(name, roles)| {
+                let roles = roles.iter().map(ToString::to_string);
+                ((*name).to_owned(), roles.collect())
+            });
+            users.collect()
+        };
+        let primary = Store {
+            users: users(&[("a", &["r", "gone"]), ("b", &["r"]), ("c", &[])]),
+            roles: [
+                ("r".to_owned(), vec![may(0, "k"), may(1, "k")]),
+                ("s".to_owned(), vec![may(0, "k")]),
+            ]
+            .into(),
+            ..Store::default()
+        };
+        let other = Store {
+            users: users(&[("a", &["r"]), ("b", &[]), ("us", &["root"]), ("d", &[])]),
+            roles: [
+                ("r".to_owned(), vec![may(2, "k")]),
+                ("s".to_owned(), vec![may(0, "l")]),
+                (ROOT.to_owned(), vec![]),
+            ]
+            .into(),
+            ..Store::default()
+        };
+        let found = differing_users(&primary, &other, "us", "x");
+        let expected = [
+            "role \"s\" has other rights in x",
+            "user \"b\" has other rights in x",
+            "user \"c\" is missing in x",
+            "user \"d\" is only in x",
+        ];
+        assert_eq!(texts(&found), expected);
+    }
+}

@@ -1,0 +1,288 @@
+//! Implements `check --members`: verifies that all voters of the primary contain the same data.
+//!
+//! Members can diverge through etcd bugs or disk faults, which goes unnoticed until the diverged
+//! member becomes the leader. Each member is asked for a hash of its database at a common revision.
+//! A member applies no writes while it computes the hash, so the members are queried one at a time,
+//! the leader last.
+//!
+//! # Source
+//! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the hash depends on the compact revision.
+
+use std::time::Duration;
+
+use etcd_client::{GetOptions, ResponseHeader, StatusResponse};
+use itertools::Itertools as _;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::client::{Cluster, Role};
+use crate::config::Client;
+use crate::etcd::ids::MemberId;
+use crate::etcd::pb::etcdpb;
+use crate::exit::{Exit, Fatal};
+use crate::standby::{Etcd, read_users};
+use crate::text::{Escape as _, message};
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Member {
+    /// In hexadecimal.
+    pub id: String,
+    pub name: String,
+    pub endpoint: String,
+    pub version: String,
+    pub is_leader: bool,
+    pub keys: i64,
+    pub digest: u32,
+    /// `None` if any member may run etcd 3.4, which does not report the auth revision.
+    pub auth_revision: Option<u64>,
+    /// A digest of users and roles, used when `auth_revision` is `None`.
+    pub users_digest: Option<u64>,
+}
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct MembersReport {
+    /// The revision at which all digests were computed.
+    pub revision: i64,
+    pub members: Vec<Member>,
+    /// The voters that do not respond, each with the reason.
+    pub unreachable: Vec<String>,
+    pub verdict: Verdict,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    Same,
+    /// A majority of the voters agree, and the members with these ids differ from it.
+    Off(Vec<String>),
+    /// The members differ, and no majority of the voters agrees.
+    Unclear,
+}
+
+/// Attempts at the comparison, which a concurrent compaction or change of users can disturb.
+const ATTEMPTS_MAX: u32 = 5;
+const WAIT: Duration = Duration::from_millis(500);
+const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
+
+/// A connection to a single member.
+struct Peer {
+    cluster: Cluster,
+    client: Client,
+    status: StatusResponse,
+    name: String,
+}
+
+impl Peer {
+    async fn connect(primary: &Client, endpoint: &str) -> Result<Self, Fatal> {
+        let client = Client {
+            endpoints: vec![endpoint.to_owned()],
+            ..primary.clone()
+        };
+        let cluster = client.connect(Role::PRIMARY).await?;
+        let status = cluster.status().await?;
+        Ok(Self {
+            cluster,
+            client,
+            status,
+            name: String::new(),
+        })
+    }
+
+    fn id(&self) -> u64 {
+        self.status.header().map_or(0, ResponseHeader::member_id)
+    }
+
+    fn is_leader(&self) -> bool {
+        self.status.leader() == self.id()
+    }
+}
+
+/// Compares all voters of a cluster, including those that are not among the endpoints of `primary`.
+pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
+    let (peers, unreachable) = Box::pin(peers(primary)).await?;
+    let voters = peers.len() + unreachable.len();
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let (revision, members) = match Box::pin(read(&peers, unreachable.is_empty())).await {
+            Ok(read) => read,
+            Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
+            Err(_) => {
+                tokio::time::sleep(WAIT).await;
+                continue;
+            }
+        };
+        let verdict = judge(&members, voters);
+        // Confirm a difference with a second attempt: users may have changed between two responses.
+        if verdict == Verdict::Same || attempts >= 2 {
+            return Ok(MembersReport {
+                revision,
+                members,
+                unreachable,
+                verdict,
+            });
+        }
+        tokio::time::sleep(WAIT).await;
+    }
+}
+
+/// Returns the reachable voters with the leader last, and a description of each unreachable voter.
+async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
+    let any = primary.connect(Role::PRIMARY).await?;
+    let listed = any.member_list().await?;
+    let mut found: Vec<Peer> = Vec::new();
+    for endpoint in &primary.endpoints {
+        // An unreachable voter is reported in the next loop.
+        if let Ok(peer) = Box::pin(Peer::connect(primary, endpoint)).await
+            && found.iter().all(|known| known.id() != peer.id())
+        {
+            found.push(peer);
+        }
+    }
+    let (mut peers, mut unreachable) = (Vec::new(), Vec::new());
+    for member in listed.into_iter().filter(|one| !one.is_learner) {
+        let at = found.iter().position(|peer| peer.id() == member.id.0);
+        let mut peer = at.map(|at| found.swap_remove(at));
+        let mut why = "it has no client URL".to_owned();
+        for url in &member.client_urls {
+            if peer.is_some() {
+                break;
+            }
+            match Box::pin(Peer::connect(primary, url)).await {
+                Ok(found) => peer = Some(found),
+                Err(error) => why = error.to_string(),
+            }
+        }
+        match peer {
+            Some(peer) => peers.push(Peer {
+                name: member.name,
+                ..peer
+            }),
+            None => unreachable.push(format!(
+                "member {} ({}): {why}",
+                member.id,
+                member.name.escaped()
+            )),
+        }
+    }
+    peers.sort_by_key(Peer::is_leader);
+    Ok((peers, unreachable))
+}
+
+/// Reads each member's digest at one common revision.
+async fn read(peers: &[Peer], are_all: bool) -> Result<(i64, Vec<Member>), Fatal> {
+    let mut revision = i64::MAX;
+    for peer in peers {
+        let status = peer.cluster.status().await?;
+        revision = revision.min(status.header().map_or(0, ResponseHeader::revision));
+    }
+    let is_older = |peer: &Peer| peer.status.version().starts_with("3.4.");
+    let tells_revision = are_all && !peers.iter().any(is_older);
+    let mut members = Vec::new();
+    let mut compacted = None;
+    for peer in peers {
+        let cluster = &peer.cluster;
+        let counted = GetOptions::new()
+            .with_from_key()
+            .with_count_only()
+            .with_serializable()
+            .with_revision(revision);
+        let keys = cluster.get(b"\0", counted).await;
+        let keys = keys.map_err(|failure| cluster.fatal("count the keys of", &failure))?;
+        let digest = cluster.digest(revision).await?;
+        if *compacted.get_or_insert(digest.compact_version()) != digest.compact_version() {
+            let message = "the primary is compacted faster than its members can be compared";
+            return Err(Fatal::new(Exit::CannotTell, message));
+        }
+        let (auth_revision, users_digest) = if tells_revision {
+            (Some(auth_revision(cluster).await?), None)
+        } else {
+            (None, Some(users_digest(&peer.client).await?))
+        };
+        members.push(Member {
+            id: MemberId(peer.id()).to_string(),
+            name: peer.name.clone(),
+            endpoint: peer.client.endpoints.concat(),
+            version: peer.status.version().to_owned(),
+            is_leader: peer.is_leader(),
+            keys: keys.count(),
+            digest: digest.hash(),
+            auth_revision,
+            users_digest,
+        });
+    }
+    Ok((revision, members))
+}
+
+/// The auth revision of the responding member. No member of the cluster may run etcd 3.4:
+/// AuthStatus goes through the raft log, and versions before 3.4.31 panic when they apply that
+/// entry.
+async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
+    let request = etcdpb::AuthStatusRequest {};
+    let asked = cluster.send(AUTH_STATUS, &request).await;
+    let answer: etcdpb::AuthStatusResponse =
+        asked.map_err(|failure| cluster.fatal("ask for the auth revision of", &failure))?;
+    Ok(answer.auth_revision)
+}
+
+async fn users_digest(member: &Client) -> Result<u64, Fatal> {
+    let mut member = Etcd::new(member.cluster(Role::PRIMARY, Duration::ZERO));
+    let users = Box::pin(read_users(&mut member)).await.map_err(|failure| {
+        let message = message![
+            "the users of the primary cannot be read: ",
+            failure.detail()
+        ];
+        Fatal::new(Exit::CannotTell, message)
+    })?;
+    Ok(xxh3_64(format!("{users:?}").as_bytes()))
+}
+
+/// `voters` is the total number of voters in the cluster, including unreachable ones.
+fn judge(members: &[Member], voters: usize) -> Verdict {
+    let holds = |one: &Member| (one.keys, one.digest, one.auth_revision, one.users_digest);
+    let groups = members.iter().counts_by(holds);
+    if groups.len() < 2 {
+        return Verdict::Same;
+    }
+    let Some((right, _)) = groups.into_iter().find(|(_, count)| count * 2 > voters) else {
+        return Verdict::Unclear;
+    };
+    let off = members.iter().filter(|member| holds(member) != right);
+    Verdict::Off(off.map(|member| member.id.clone()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: &str, digest: u32, auth_revision: u64) -> Member {
+        Member {
+            id: id.to_owned(),
+            name: String::new(),
+            endpoint: String::new(),
+            version: String::new(),
+            is_leader: false,
+            keys: 1,
+            digest,
+            auth_revision: Some(auth_revision),
+            users_digest: None,
+        }
+    }
+
+    #[test]
+    fn members_that_differ_from_the_majority_are_reported() {
+        let (a, b, c) = (member("a", 1, 1), member("b", 1, 1), member("c", 2, 1));
+        let d = member("d", 1, 2);
+        let off = |ids: &[&str]| Verdict::Off(ids.iter().map(ToString::to_string).collect());
+        for (members, voters, expected) in [
+            (vec![&a, &b], 3, Verdict::Same),
+            (vec![&a, &b, &c], 3, off(&["c"])),
+            (vec![&a, &d, &b], 3, off(&["d"])),
+            (vec![&a, &c, &d], 3, Verdict::Unclear),
+            (vec![&a, &c], 2, Verdict::Unclear),
+            (vec![&a, &b, &c], 5, Verdict::Unclear),
+        ] {
+            let members: Vec<Member> = members.into_iter().cloned().collect();
+            assert_eq!(judge(&members, voters), expected);
+        }
+    }
+}

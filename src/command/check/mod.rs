@@ -1,0 +1,360 @@
+//! Implements `etcd-syncer check`: compares the standby with the primary while clients write. The
+//! submodules read pages, classify differences, compare leases and users, and run `--quick` and
+//! `--repair`.
+//!
+//! Each page of the standby is read together with the checkpoint, which contains the primary's
+//! revision for that page. The same range of the primary is then read at that revision. Every
+//! mismatch is therefore a real difference, and neither cluster has to pause. Either cluster may
+//! compact at any time, so each page uses its own pair of revisions.
+//!
+//! A quick comparison reads no values from the primary. The ledger has a digest of each of the
+//! standby's values and the primary's revisions that wrote it, and the primary returns those
+//! revisions in a keys-only response.
+
+mod difference;
+mod leases_and_users;
+pub mod members;
+mod quick;
+mod reader;
+mod repair;
+mod shared_scope;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+pub use self::difference::{Differences, Kind};
+use self::reader::{PAGE_SIZE, Reader, Unread, bytes_of};
+use crate::client::{Role, Wait};
+use crate::command::primary_status::must_be_one;
+use crate::command::switchover::assessment::other_history;
+use crate::config::Client;
+use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::Pager;
+use crate::etcd::range::KeyRange;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::{Mode, Scope};
+use crate::replica::{RecordedState, Wanted, following, known};
+use crate::standby::shared::Copies;
+use crate::text::{Message, message};
+
+#[derive(Clone, Debug)]
+pub struct CheckOptions {
+    pub standby: Client,
+    pub primary: Client,
+    pub stream: String,
+    /// Read no values from the primary.
+    pub quick: bool,
+    /// The limit on the read rate, for each cluster.
+    pub bytes_per_second_max: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub struct CheckReport {
+    pub keys: u64,
+    /// The approximate total for the progress bar: the number of all keys in the primary.
+    #[serde(skip)]
+    pub expected: u64,
+    pub bytes: u64,
+    pub leases: usize,
+    /// The primary's revision at which the last page was compared.
+    pub revision: i64,
+    /// The primary's latest revision at that time.
+    pub latest_revision: i64,
+    pub differences: Differences,
+    /// The number of keys in a shared scope that another writer's key shadows.
+    pub shadowed: usize,
+    /// Descriptions of the users and roles that differ.
+    pub users: Vec<String>,
+    /// Descriptions of the differences between the ledger and the primary. Only a new snapshot
+    /// repairs them.
+    pub ledger: Vec<Message>,
+    /// The reason why leases and users were not compared, if they were not.
+    pub not_compared: Option<String>,
+    /// The differences from before the repair, if a repair ran.
+    pub repaired: Option<Repaired>,
+    pub seconds: f64,
+    #[serde(skip)]
+    quiet: Option<leases_and_users::Quiet>,
+}
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Repaired {
+    /// Who did the repair: the running instance, or this command.
+    pub by: &'static str,
+    pub differences: Differences,
+    pub users: Vec<String>,
+}
+
+/// Attempts for each page. The checkpoint's revision may be compacted in the primary, or the
+/// queried member may not have applied it yet.
+const ATTEMPTS_MAX: u32 = 20;
+const WAIT: Duration = Duration::from_millis(100);
+/// How long to wait for a large deletion to finish. While it runs, the keys of that entry may or
+/// may not exist in the standby.
+const DELETED_WITHIN: Duration = Duration::from_secs(60);
+const DELETION: &str = "the end of a large deletion";
+const UNDER_WAY: &str = "a running syncer finishes it";
+
+impl CheckReport {
+    #[must_use]
+    pub fn is_equal(&self) -> bool {
+        self.differences.is_empty() && self.users.is_empty() && self.ledger.is_empty()
+    }
+
+    /// True if the stream's writer can repair some of the differences.
+    #[must_use]
+    pub fn is_mendable(&self) -> bool {
+        self.differences.are_mendable() || !self.users.is_empty()
+    }
+
+    /// True if only a snapshot of the primary can repair the differences.
+    #[must_use]
+    pub fn needs_snapshot(&self) -> bool {
+        let mut kinds = self.differences.iter();
+        !self.ledger.is_empty() || kinds.any(|(kind, _, _)| kind == Kind::Ledger)
+    }
+}
+
+impl CheckOptions {
+    /// Compares all keys in the stream's scope, then leases, users and roles. `show` is called with
+    /// the progress after each page.
+    pub async fn check(&self, show: impl FnMut(&CheckReport)) -> Result<CheckReport, Fatal> {
+        Box::pin(self.check_after(None, show)).await
+    }
+
+    async fn check_after(
+        &self,
+        quiet: Option<leases_and_users::Quiet>,
+        mut show: impl FnMut(&CheckReport),
+    ) -> Result<CheckReport, Fatal> {
+        let began = Instant::now();
+        let mut report = CheckReport::default();
+        let mut both = Box::pin(Both::open(self, &mut report)).await?;
+        let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
+        for part in parts {
+            let mut pager = Pager::new(part, PAGE_SIZE);
+            while pager.rest().is_some() {
+                if self.quick {
+                    Box::pin(both.compare_known(&mut pager, &mut report)).await?;
+                } else {
+                    Box::pin(both.compare(&mut pager, &mut report)).await?;
+                }
+                report.seconds = began.elapsed().as_secs_f64();
+                show(&report);
+            }
+        }
+        Box::pin(both.compare_copies(&mut report)).await?;
+        drop(both);
+        match Box::pin(self.state(quiet)).await {
+            Ok(state) => {
+                report.quiet = state.quiet;
+                let texts = |found: BTreeSet<leases_and_users::Finding>| {
+                    found.into_iter().map(|one| one.text).collect::<Vec<_>>()
+                };
+                report.leases = state.leases;
+                report.users = texts(state.standby);
+                report
+                    .ledger
+                    .extend(texts(state.ledger).into_iter().map(Message::from));
+            }
+            // The damaged ledger is already in the report.
+            Err(error) if error.exit == Exit::CannotResume => {}
+            Err(error) if error.exit == Exit::CannotTell => {
+                report.not_compared = Some(error.to_string());
+            }
+            Err(error) => return Err(error),
+        }
+        report.seconds = began.elapsed().as_secs_f64();
+        Ok(report)
+    }
+
+    /// Repairs the differences in `found`, and compares again.
+    pub async fn repair(
+        &self,
+        found: CheckReport,
+        show: impl FnMut(&CheckReport),
+    ) -> Result<CheckReport, Fatal> {
+        let by = Box::pin(self.mend(found.bytes)).await?;
+        let report = Box::pin(self.check_after(found.quiet, show)).await?;
+        Ok(CheckReport {
+            repaired: Some(Repaired {
+                by,
+                differences: found.differences,
+                users: found.users,
+            }),
+            ..report
+        })
+    }
+}
+
+struct Both<'a> {
+    options: &'a CheckOptions,
+    primary: Reader,
+    standby: Reader,
+    scope: Scope,
+    /// The ledger's state. It includes keys without a lease only in a quick comparison. `None` if
+    /// the ledger is damaged.
+    known: Option<RecordedState>,
+    /// The encoded checkpoint at which the ledger was read. Cleared once a newer checkpoint is
+    /// seen.
+    latest: Option<Bytes>,
+}
+
+impl<'a> Both<'a> {
+    async fn open(options: &'a CheckOptions, report: &mut CheckReport) -> Result<Self, Fatal> {
+        let most = options.bytes_per_second_max;
+        let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
+        let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
+        // Only for the progress bar. This may fail: the user may lack permission for keys out of
+        // scope.
+        let (_, keys) = primary.cluster().size().await.unwrap_or_default();
+        report.expected = u64::try_from(keys).unwrap_or_default();
+        let key = reserved::checkpoint_key(&options.stream);
+        let mut pager = Pager::new(KeyRange::single(&key), PAGE_SIZE);
+        let read = standby.page_with(&mut pager, &key).await?;
+        let checkpoint = decode(read.and_then(|(_, record)| record))?;
+        if checkpoint.scope.mode == Mode::ZooKeeper {
+            let message = "this stream follows ZooKeeper: give --zookeeper-servers in the place of --primary-endpoints";
+            return Err(Fatal::new(Exit::Usage, message));
+        }
+        must_be_one(&options.primary, Some(checkpoint.primary)).await?;
+        if checkpoint.is_disowned() {
+            report.ledger.push(other_history());
+        }
+        let scope = checkpoint.checked_scope()?;
+        standby.copies = scope.is_shared().then(|| Copies::of(&options.stream));
+        let mut both = Self {
+            options,
+            primary,
+            standby,
+            scope,
+            known: None,
+            latest: None,
+        };
+        match both.load().await {
+            Ok(()) => {}
+            Err(error) if error.exit == Exit::CannotResume && !options.quick => {
+                report.ledger.push(error.message);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(both)
+    }
+
+    /// Reads the current ledger.
+    async fn load(&mut self) -> Result<(), Fatal> {
+        let wanted = if self.options.quick {
+            Wanted::Everything
+        } else {
+            Wanted::Leases
+        };
+        let mut standby = leases_and_users::etcd(&self.options.standby).await?;
+        let mut wait = Wait::new(DELETED_WITHIN);
+        let known = loop {
+            let known = Box::pin(known(&mut standby, &self.options.stream, wanted)).await?;
+            if known.checkpoint.deletion.is_none() || !wait.again(DELETION, &UNDER_WAY).await {
+                break known;
+            }
+        };
+        check_whole(&known.checkpoint)?;
+        self.latest = Some(known.record.clone());
+        self.known = Some(known);
+        Ok(())
+    }
+
+    /// Compares the next page of the standby.
+    async fn compare(&mut self, pager: &mut Pager, report: &mut CheckReport) -> Result<(), Fatal> {
+        let key = reserved::checkpoint_key(&self.options.stream);
+        let mut attempts = 0;
+        let mut wait = Wait::new(DELETED_WITHIN);
+        loop {
+            let Some((page, record)) = self.standby.page_with(pager, &key).await? else {
+                return Ok(());
+            };
+            let checkpoint = decode(record)?;
+            check_whole(&checkpoint)?;
+            if checkpoint.deletion.is_some() && wait.again(DELETION, &UNDER_WAY).await {
+                pager.seek(page.range.start());
+                continue;
+            }
+            attempts += 1;
+            let scope = &self.scope;
+            let rows = self
+                .primary
+                .rows(scope, &page, checkpoint.revision, true)
+                .await;
+            let rows = match rows {
+                Ok(rows) => rows,
+                Err(Unread::Revision(_)) if attempts < ATTEMPTS_MAX => {
+                    tokio::time::sleep(WAIT).await;
+                    pager.seek(page.range.start());
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            report.keys += rows.len() as u64;
+            report.bytes += bytes_of(&page.keys) as u64;
+            report.revision = checkpoint.revision.0;
+            report.latest_revision = self.primary.latest.0;
+            report.differences.compare(&rows, &page.keys);
+            if let Some(known) = &self.known {
+                // Leases are compared only for keys that have not changed since the ledger was
+                // read.
+                let old = rows
+                    .iter()
+                    .filter(|row| row.modified <= known.checkpoint.revision);
+                for row in old {
+                    if Some(lease_of(scope, &known.state, &row.name)) != row.lease {
+                        report.differences.note(Kind::Ledger, &row.name);
+                    }
+                }
+            }
+            return Ok(());
+        }
+    }
+}
+
+/// The lease of a key according to the ledger.
+fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
+    let key = scope.to_primary(name);
+    let meta = key.and_then(|key| state.key(&key));
+    meta.map_or(LeaseId(0), |meta| meta.lease)
+}
+
+fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {
+    let Some(record) = record else {
+        let message = "the standby has no such stream: name it with --stream";
+        return Err(Fatal::new(Exit::CannotTell, message));
+    };
+    following(&record, Exit::CannotTell)
+}
+
+fn check_whole(checkpoint: &Checkpoint) -> Result<(), Fatal> {
+    if checkpoint.phase == Phase::Streaming {
+        return Ok(());
+    }
+    let message = "the standby is between two states of the primary, as a snapshot is being \
+                   installed: compare them afterwards";
+    Err(Fatal::new(Exit::CannotTell, message))
+}
+
+impl From<Unread> for Fatal {
+    fn from(unread: Unread) -> Self {
+        match unread {
+            Unread::Revision(why) => {
+                let message = message![
+                    "cannot read the primary at the revision that the standby holds ({why}). Unless \
+                     the stream or this member is only behind, ",
+                    other_history()
+                ];
+                Self::new(Exit::CannotTell, message)
+            }
+            Unread::Failed(fatal) => fatal,
+        }
+    }
+}

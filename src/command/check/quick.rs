@@ -1,0 +1,82 @@
+//! Implements `check --quick`, which reads no values from the primary: it compares the standby with
+//! the ledger, and the ledger with the primary.
+//!
+//! Both clusters are read at the revisions that correspond to the ledger. If either revision is
+//! compacted, the ledger is reloaded and the remaining keys are compared with the new ledger.
+
+use super::reader::{Page, Unread, bytes_of};
+use super::{ATTEMPTS_MAX, Both, CheckReport, WAIT};
+use crate::etcd::pager::Pager;
+use crate::exit::Fatal;
+use crate::pipeline::reserved;
+use crate::replica::audit::diff;
+
+impl Both<'_> {
+    /// Compares the next page of the standby.
+    pub(super) async fn compare_known(
+        &mut self,
+        pager: &mut Pager,
+        report: &mut CheckReport,
+    ) -> Result<(), Fatal> {
+        let (before, mut attempts) = (pager.clone(), 0);
+        loop {
+            attempts += 1;
+            match self.try_compare_known(pager, report).await {
+                Ok(()) => return Ok(()),
+                Err(Unread::Revision(_)) if attempts < ATTEMPTS_MAX => {
+                    tokio::time::sleep(WAIT).await;
+                    self.load().await?;
+                    pager.clone_from(&before);
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    async fn try_compare_known(
+        &mut self,
+        pager: &mut Pager,
+        report: &mut CheckReport,
+    ) -> Result<(), Unread> {
+        let mut page = self.newest(pager).await?;
+        let Some(known) = &self.known else {
+            return Err(Unread::Revision("the ledger was not read".to_owned()));
+        };
+        if page.is_none() {
+            page = self.standby.page_at(pager, known.written_at).await?;
+        }
+        let Some(page) = page else {
+            return Ok(());
+        };
+        let (scope, revision) = (&self.scope, known.checkpoint.revision);
+        let rows = self.primary.rows(scope, &page, revision, false).await?;
+        report.keys += rows.len() as u64;
+        report.bytes += bytes_of(&page.keys) as u64;
+        report.revision = revision.0;
+        report.latest_revision = self.primary.latest.0;
+        let listed: Vec<_> = diff::known(scope, &known.state, &page.range).collect();
+        report.differences.compare_known(&listed, &rows);
+        let differing = diff::differences(scope, &known.state, &page.range, page.keys);
+        report.differences.add(&differing);
+        Ok(())
+    }
+
+    /// Reads the next page at the current revision, provided that the checkpoint has not changed
+    /// since the ledger was read: any newer write in that page is then another client's. Otherwise
+    /// returns `None` and leaves the pager unchanged.
+    async fn newest(&mut self, pager: &mut Pager) -> Result<Option<Page>, Unread> {
+        let Some(latest) = &self.latest else {
+            return Ok(None);
+        };
+        let key = reserved::checkpoint_key(&self.options.stream);
+        let Some((page, record)) = self.standby.page_with(pager, &key).await? else {
+            return Ok(None);
+        };
+        if record.is_some_and(|record| record == *latest) {
+            return Ok(Some(page));
+        }
+        self.latest = None;
+        pager.seek(page.range.start());
+        Ok(None)
+    }
+}

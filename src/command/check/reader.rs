@@ -1,0 +1,259 @@
+//! Reads a cluster page by page for `check`, with retries and a rate limit. If a member fails, the
+//! read continues on another member.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use etcd_client::{GetOptions, GetResponse, Txn, TxnOp, TxnOpResponse};
+
+use super::difference::Row;
+use crate::client::{Cluster, Failure, Role, Wait};
+use crate::config::Client;
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::pager::{PageRequest, PageSize, PageSummary, Pager};
+use crate::etcd::range::KeyRange;
+use crate::exit::Fatal;
+use crate::pipeline::scope::Scope;
+use crate::standby::KeyValue;
+use crate::standby::shared::Copies;
+
+pub(super) const PAGE_SIZE: PageSize = PageSize::adaptive(64);
+/// How long one request is retried.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A rate-limited reader of one cluster.
+pub(super) struct Reader {
+    cluster: Cluster,
+    pace: Pace,
+    /// Set for a shared scope: the stream's private copies are read instead of the keys themselves.
+    pub(super) copies: Option<Copies>,
+    /// The cluster's revision in the last response.
+    pub(super) latest: Revision,
+}
+
+pub(super) enum Unread {
+    /// The revision is compacted or still in the future. A read at another revision may succeed.
+    Revision(String),
+    Failed(Fatal),
+}
+
+pub(super) struct Page {
+    pub(super) keys: Vec<KeyValue>,
+    /// The range that this page covers completely.
+    pub(super) range: KeyRange,
+    /// The key limit of the request for this page.
+    limit: usize,
+}
+
+impl Reader {
+    pub(super) async fn open(
+        role: Role,
+        client: &Client,
+        bytes_per_second_max: Option<u64>,
+    ) -> Result<Self, Fatal> {
+        Ok(Self {
+            // The client must not retry: `ask` does, with a smaller limit each time.
+            cluster: Box::pin(client.cluster(role, Duration::ZERO).connected()).await?,
+            pace: Pace {
+                bytes_per_second_max,
+                since: Instant::now(),
+                bytes: 0,
+            },
+            latest: Revision(0),
+            copies: None,
+        })
+    }
+
+    pub(super) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// Sends the pager's next request, and retries with a lower limit after each failure. Returns
+    /// `None` after the last page.
+    async fn ask<T>(
+        &mut self,
+        pager: &mut Pager,
+        question: impl AsyncFn(&Cluster, &[u8], GetOptions) -> Result<T, Failure>,
+    ) -> Result<Option<(PageRequest, T)>, Unread> {
+        let mut wait = Wait::new(PATIENCE);
+        while let Some(request) = pager.request() {
+            let range = self.stored(&request.range);
+            let options = GetOptions::new()
+                .with_range(range.request_end())
+                .with_limit(request.api_limit());
+            let asked = question(&self.cluster, range.start(), options);
+            let failure = match Box::pin(asked).await {
+                Ok(answer) => return Ok(Some((request, answer))),
+                Err(failure) => failure,
+            };
+            let texts = ["has been compacted", "is a future revision"];
+            if texts.iter().any(|text| failure.reason().contains(text)) {
+                return Err(Unread::Revision(failure.reason().to_owned()));
+            }
+            // Shrink after any failure: the response may have been too large for the network.
+            let is_too_large = pager.shrink() && matches!(failure, Failure::TooLarge(_));
+            let helps = is_too_large || failure.suggests_another_endpoint();
+            let what = format!("keys of the {}", self.cluster.role().name);
+            if !helps || !wait.again(&what, &failure).await {
+                return Err(Unread::Failed(self.cluster.fatal("read", &failure)));
+            }
+            if !is_too_large {
+                self.cluster.leave_endpoint();
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the next page at the current revision, and the value of the key `other` in the same
+    /// transaction. Returns `None` after the last page.
+    pub(super) async fn page_with(
+        &mut self,
+        pager: &mut Pager,
+        other: &Bytes,
+    ) -> Result<Option<(Page, Option<Bytes>)>, Unread> {
+        let asked = self.ask(pager, async |cluster, start, options| {
+            let txn = Txn::new().and_then([
+                TxnOp::get(other.as_ref(), None),
+                TxnOp::get(start, Some(options)),
+            ]);
+            match <[_; 2]>::try_from(cluster.txn(&txn).await?.op_responses()) {
+                Ok([TxnOpResponse::Get(other), TxnOpResponse::Get(page)]) => Ok((other, page)),
+                _ => Err(Failure::Unknown("a response without its keys".to_owned())),
+            }
+        });
+        let Some((request, (mut other, answer))) = asked.await? else {
+            return Ok(None);
+        };
+        let other = other.take_kvs().into_iter().next();
+        let other = other.map(|found| found.into_key_value().1.into());
+        Ok(Some((self.page(pager, &request, answer).await, other)))
+    }
+
+    /// Reads the next page at `revision`. Returns `None` after the last page.
+    pub(super) async fn page_at(
+        &mut self,
+        pager: &mut Pager,
+        revision: i64,
+    ) -> Result<Option<Page>, Unread> {
+        let asked = self.ask(pager, async |cluster, start, options| {
+            cluster.get(start, options.with_revision(revision)).await
+        });
+        Ok(match asked.await? {
+            Some((request, answer)) => Some(self.page(pager, &request, answer).await),
+            None => None,
+        })
+    }
+
+    /// Reads the primary's keys for a page of the standby at `revision`, and maps them to their
+    /// names in the standby. Values are read only if `has_values` is set.
+    pub(super) async fn rows(
+        &mut self,
+        scope: &Scope,
+        page: &Page,
+        revision: Revision,
+        has_values: bool,
+    ) -> Result<Vec<Row>, Unread> {
+        let mut rows = Vec::new();
+        let Some(range) = scope.range_to_primary(&page.range) else {
+            return Ok(rows);
+        };
+        // One request, unless the standby is missing keys.
+        let mut pager = Pager::new(range, PageSize::adaptive(page.limit));
+        loop {
+            let asked = self.ask(&mut pager, async |cluster, start, mut options| {
+                if !has_values {
+                    options = options.with_keys_only();
+                }
+                cluster.get(start, options.with_revision(revision.0)).await
+            });
+            let Some((request, mut answer)) = asked.await? else {
+                return Ok(rows);
+            };
+            if let Some(header) = answer.header() {
+                self.latest = Revision(header.revision());
+            }
+            let (mut last, mut bytes, keys) = (None, 0, answer.kvs().len());
+            for kv in answer.take_kvs() {
+                let (created, modified) = (kv.create_revision(), kv.mod_revision());
+                let (version, lease) = (kv.version(), LeaseId(kv.lease()));
+                let (key, value) = kv.into_key_value();
+                bytes += key.len() + value.len();
+                let key = Bytes::from(key);
+                rows.extend(scope.to_standby(&key).map(|name| Row {
+                    name,
+                    value: value.into(),
+                    created: Revision(created),
+                    modified: Revision(modified),
+                    version,
+                    lease: has_values.then_some(lease),
+                }));
+                last = Some(key);
+            }
+            let summary = PageSummary {
+                keys,
+                bytes,
+                continues_after: last.as_deref().filter(|_| answer.more()),
+            };
+            pager.advance(&request, summary);
+            self.pace.took(bytes).await;
+        }
+    }
+
+    fn stored(&self, range: &KeyRange) -> KeyRange {
+        self.copies
+            .as_ref()
+            .map_or_else(|| range.clone(), |copies| copies.range(range))
+    }
+
+    /// Advances the pager past a response, and waits as the rate limit requires.
+    async fn page(
+        &mut self,
+        pager: &mut Pager,
+        request: &PageRequest,
+        mut answer: GetResponse,
+    ) -> Page {
+        let keys = answer.take_kvs().into_iter().map(KeyValue::from);
+        let keys = keys.map(|kv| match &self.copies {
+            Some(copies) => KeyValue {
+                key: copies.original(&request.range, kv.key),
+                ..kv
+            },
+            None => kv,
+        });
+        let keys: Vec<KeyValue> = keys.collect();
+        let last = keys.last().filter(|_| answer.more());
+        let summary = PageSummary {
+            keys: keys.len(),
+            bytes: bytes_of(&keys),
+            continues_after: last.map(|last| last.key.as_ref()),
+        };
+        self.pace.took(summary.bytes).await;
+        Page {
+            range: pager.advance(request, summary),
+            limit: request.limit,
+            keys,
+        }
+    }
+}
+
+pub(super) fn bytes_of(keys: &[KeyValue]) -> usize {
+    keys.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
+}
+
+/// Limits the read rate.
+struct Pace {
+    bytes_per_second_max: Option<u64>,
+    since: Instant,
+    bytes: u64,
+}
+
+impl Pace {
+    async fn took(&mut self, bytes: usize) {
+        let Some(most) = self.bytes_per_second_max else {
+            return;
+        };
+        self.bytes += u64::try_from(bytes).unwrap_or(u64::MAX);
+        let due = Duration::from_secs_f64(self.bytes as f64 / most.max(1) as f64);
+        tokio::time::sleep(due.saturating_sub(self.since.elapsed())).await;
+    }
+}

@@ -1,0 +1,145 @@
+//! Implements `check --repair`: asks the running instance to repair the standby, or takes the
+//! stream's lock and does the repair itself if no instance is running.
+//!
+//! Only the stream's writer may repair. The correct value of a key changes with each batch, and
+//! only the writer knows the standby's state at the moment its own transaction is applied.
+
+use std::time::{Duration, Instant};
+
+use etcd_client::{Txn, TxnOp};
+use tokio_util::sync::CancellationToken;
+
+use super::CheckOptions;
+use super::leases_and_users::etcd;
+use crate::client::{Members, Role};
+use crate::command::stream;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Holder;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::Rules;
+use crate::replica::lock::{self, Lock, Shortcut, lease_of};
+use crate::replica::{Claimable, Shown, temporary_stray_file};
+use crate::standby::shared::Copies;
+use crate::standby::{Etcd, Leases, Standby};
+
+/// How long a running instance may take, in addition to the time for reading all keys.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+const READ_BYTES_PER_SECOND: u64 = 5 << 20;
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LOCK_TTL: Duration = Duration::from_secs(10);
+
+impl CheckOptions {
+    /// Repairs the standby, and returns a description of who did the repair. `bytes` is the size of
+    /// the compared data, which extends the timeout.
+    pub(super) async fn mend(&self, bytes: u64) -> Result<&'static str, Fatal> {
+        let mut standby = etcd(&self.standby).await?;
+        let is_running = standby.is_granted(lease_of(&self.stream)).await;
+        if is_running? {
+            Box::pin(self.ask_writer(&mut standby, bytes)).await?;
+            return Ok("the running syncer");
+        }
+        Box::pin(self.write()).await?;
+        Ok("this command, as no syncer was running")
+    }
+
+    /// Requests a repair by writing the repair key, and waits until the running instance deletes
+    /// it.
+    async fn ask_writer(&self, standby: &mut Etcd, bytes: u64) -> Result<(), Fatal> {
+        let key = reserved::repair_key(&self.stream);
+        let cluster = self.standby.connect(Role::STANDBY).await?;
+        let asking = Txn::new().and_then([TxnOp::put(key.as_ref(), "", None)]);
+        cluster.txn(&asking).await?;
+        let within = ANSWER_MAX + Duration::from_secs(bytes / READ_BYTES_PER_SECOND);
+        let began = Instant::now();
+        while began.elapsed() < within {
+            tokio::time::sleep(LOOK_EVERY).await;
+            if standby.read(&key).await?.is_none() {
+                return Ok(());
+            }
+        }
+        let calling_off = Txn::new().and_then([TxnOp::delete(key.as_ref(), None)]);
+        cluster.txn(&calling_off).await?;
+        let message = format!(
+            "the running syncer has not mended the standby within {within:?}: see `etcd-syncer \
+             status`. With --check-every=0s it never does: stop it then, and run this again"
+        );
+        Err(Fatal::new(Exit::Failed, message))
+    }
+
+    /// Takes the stream's lock like an instance of `run`, and holds it during the repair.
+    async fn write(&self) -> Result<(), Fatal> {
+        let stop = CancellationToken::new();
+        let wanted = lock::Wanted {
+            stream: self.stream.clone(),
+            replica: fastrand::u64(1..),
+            url: "etcd-syncer check --repair".to_owned(),
+            is_first: false,
+            shortcut: Shortcut::PeerPorts,
+            ttl: LOCK_TTL,
+        };
+        let taking = Lock::take(etcd(&self.standby).await?, &wanted, &stop, |_| {});
+        let taken = tokio::time::timeout(2 * LOCK_TTL, Box::pin(taking)).await;
+        let taken = taken.map_err(|_| {
+            let message = "a syncer has started meanwhile: run this again";
+            Fatal::new(Exit::Failed, message)
+        })?;
+        let Some(mut lock) = taken? else {
+            return Err(Fatal::new(Exit::Failed, "stopped"));
+        };
+        let holder = lock.holder().clone();
+        let mending = Box::pin(self.write_as(holder, &stop));
+        let mended = tokio::select! {
+            mended = mending => mended,
+            lost = lock.keep() => {
+                let message = format!("the lock of the stream is lost: {lost}");
+                Err(Fatal::new(Exit::Failed, message))
+            }
+        };
+        lock.release().await;
+        mended
+    }
+
+    async fn write_as(&self, holder: Holder, stop: &CancellationToken) -> Result<(), Fatal> {
+        let mut standby = etcd(&self.standby).await?;
+        let (checkpoint, _) = stream::checkpoint(&mut standby, &self.stream).await?;
+        let mut options = stream::options(&self.standby, &self.stream, &checkpoint)?;
+        let file = temporary_stray_file();
+        options.stray_file = Some(file.clone());
+        let shown = Shown::default();
+        if options.scope.is_shared() {
+            let survey = Copies::of(&self.stream)
+                .survey(standby.cluster(), options.scope.standby_ranges())
+                .await?;
+            shown
+                .neighbours
+                .deleted
+                .send_modify(|keys| keys.extend(survey.vacated));
+        }
+        let strays = shown.strays.subscribe();
+        let primary = (checkpoint.primary, Rules::newest());
+        let stopped = || Fatal::new(Exit::Failed, "stopped");
+        let found = Claimable::search(standby, options, primary, stop, |_| {});
+        let found = Box::pin(found).await?.ok_or_else(stopped)?;
+        if !found.checkpoint().is_whole() {
+            let message = "the ledger is damaged, so nobody knows what the standby should hold: start \
+                           the syncer, which compares a snapshot of the primary with it";
+            return Err(Fatal::new(Exit::CannotResume, message));
+        }
+        let taking = found.held_by(holder).take(shown, stop);
+        let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
+        let primary = Members::new(self.primary.endpoints.clone(), &self.primary.session);
+        let mended = Box::pin(replica.mend_all(&primary)).await;
+        mended.map_err(|error| Fatal::new(error.exit(), error))?;
+        let strays = strays.borrow().clone();
+        if let Some(error) = strays.save_error {
+            let message = format!(
+                "stray writes cannot be saved, so they are not repaired: {error}; see TMPDIR"
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        if strays.total > 0 {
+            tracing::warn!(file = %file.display(), "saved the stray writes before their repair");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! The extra step of `check` for a shared scope. The main pass compares the primary with the
+//! stream's private copies; this step compares those copies with the keys that clients see.
+
+use std::time::Duration;
+
+use super::{Both, CheckReport, Kind};
+use crate::client::Wait;
+use crate::exit::Fatal;
+use crate::standby::shared::{Detail, Standing};
+
+const PUT_BACK_WITHIN: Duration = Duration::from_secs(3);
+
+impl Both<'_> {
+    pub(super) async fn compare_copies(&self, report: &mut CheckReport) -> Result<(), Fatal> {
+        let (Some(copies), cluster) = (&self.standby.copies, self.standby.cluster()) else {
+            return Ok(());
+        };
+        let survey = copies.survey(cluster, self.scope.standby_ranges()).await?;
+        report.shadowed = survey.shadowed.len();
+        let (mut vacated, mut wait) = (survey.vacated, Wait::new(PUT_BACK_WITHIN));
+        while !vacated.is_empty()
+            && wait
+                .again("deleted keys", &"a running syncer puts them back")
+                .await
+        {
+            let pairs = copies.pairs(cluster, &vacated, Detail::Revisions).await?;
+            vacated.retain(|key| {
+                pairs
+                    .get(key)
+                    .is_some_and(|it| it.standing() == Standing::Vacated)
+            });
+        }
+        for key in &vacated {
+            report.differences.note(Kind::Missing, key);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,329 @@
+//! Queries each member of the primary at its client URL for its status, quorum and freeze. The
+//! commands use this to find out whether a primary is lost, frozen or accepting writes.
+//!
+//! A member without a quorum responds to `Status` at once, but serves no linearizable read.
+//!
+//! # Source
+//! etcd `server/etcdserver/v3_server.go` Range: `linearizableReadNotify` comes before the check of
+//! the user's permissions.
+
+use std::time::Duration;
+
+use etcd_client::GetOptions;
+use futures_util::future;
+
+use super::switchover::freeze_alarms::{can_thaw, stopped_by};
+use crate::client::{Cluster, Failure, Members, Role, alarm_of};
+use crate::config::Client;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::freeze;
+
+/// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct SurveyAnswer {
+    /// `None` if the member refuses the login.
+    pub status: Option<Status>,
+    /// True if a linearizable read through this member reached a quorum.
+    pub has_quorum: bool,
+}
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Status {
+    pub cluster: ClusterId,
+    /// The commit index as this member knows it.
+    pub index: RaftIndex,
+    pub revision: i64,
+    pub version: String,
+    pub database_bytes: i64,
+    /// The member ids whose alarms make the primary reject writes, as after a switchover.
+    pub frozen_by: Vec<MemberId>,
+}
+
+impl Status {
+    pub(crate) fn is_of_other_history(&self, held: &Checkpoint) -> bool {
+        held.is_other_history(self.index, Revision(self.revision))
+    }
+
+    /// The number of entries that the member has beyond a checkpoint. `None` if the member is
+    /// behind or has a different history. For a watch source, only entries with a revision can be
+    /// counted.
+    pub(crate) fn ahead_of(&self, held: &Checkpoint) -> Option<u64> {
+        match held.is_watched() {
+            _ if self.is_of_other_history(held) => None,
+            true => u64::try_from(self.revision - held.revision.0).ok(),
+            false => self.index.0.checked_sub(held.index.0),
+        }
+    }
+}
+
+impl SurveyAnswer {
+    /// True if an alarm makes the primary reject writes.
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
+        let status = self.status.as_ref();
+        status.is_some_and(|status| !status.frozen_by.is_empty())
+    }
+}
+
+/// Each queried endpoint, with its response or error.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub struct Survey {
+    pub members: Vec<(String, Result<SurveyAnswer, String>)>,
+}
+
+impl Survey {
+    /// Queries all endpoints concurrently.
+    pub async fn ask(primary: Option<&Client>) -> Self {
+        let Some(primary) = primary else {
+            return Self::default();
+        };
+        Self {
+            members: ask_all(primary, 2 * PATIENCE).await,
+        }
+    }
+
+    fn answers(&self) -> impl Iterator<Item = &SurveyAnswer> {
+        let members = self.members.iter();
+        members.filter_map(|(_, answer)| answer.as_ref().ok())
+    }
+
+    /// The statuses of the members that accepted the login.
+    pub fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.answers().filter_map(|answer| answer.status.as_ref())
+    }
+
+    /// False if no member responded. The cause may be a network partition as well as a lost
+    /// primary.
+    #[must_use]
+    pub fn has_response(&self) -> bool {
+        self.answers().next().is_some()
+    }
+
+    #[must_use]
+    pub fn has_quorum(&self) -> bool {
+        self.answers().any(|answer| answer.has_quorum)
+    }
+
+    #[must_use]
+    pub fn takes_writes(&self) -> bool {
+        let mut answers = self.answers();
+        answers.any(|answer| answer.has_quorum && !answer.is_frozen())
+    }
+
+    /// True if the member with the highest commit index still has the alarms of this freeze.
+    #[must_use]
+    pub fn is_frozen_by(&self, member: MemberId) -> bool {
+        let furthest = self.furthest();
+        furthest.is_some_and(|(_, status)| status.frozen_by.contains(&member))
+    }
+
+    /// True if the primary is frozen for a different standby or stream.
+    #[must_use]
+    pub fn is_frozen_for_another(&self, standby: ClusterId, stream: &str) -> bool {
+        let mut members = self.statuses().flat_map(|status| &status.frozen_by);
+        members.any(|by| freeze::is_member(*by) && !freeze::is_for(*by, standby, stream))
+    }
+
+    /// The highest commit index that any member reports.
+    #[must_use]
+    pub fn index(&self) -> Option<RaftIndex> {
+        self.statuses().map(|status| status.index).max()
+    }
+
+    /// The endpoint and status of the member with the highest commit index.
+    #[must_use]
+    pub fn furthest(&self) -> Option<(&str, &Status)> {
+        let members = self.members.iter().filter_map(|(endpoint, answer)| {
+            let status = answer.as_ref().ok()?.status.as_ref()?;
+            Some((endpoint.as_str(), status))
+        });
+        members.max_by_key(|(_, status)| status.index)
+    }
+
+    /// The highest revision that any member reports.
+    #[must_use]
+    pub fn revision(&self) -> Option<i64> {
+        self.statuses().map(|status| status.revision).max()
+    }
+}
+
+/// Fails unless all endpoints belong to one cluster, and to `expected` if that is set. Unreachable
+/// endpoints are ignored.
+pub async fn must_be_one(primary: &Client, expected: Option<ClusterId>) -> Result<(), Fatal> {
+    let members = Members::new(primary.endpoints.clone(), &primary.session);
+    let mut first = expected;
+    for (endpoint, cluster) in members.clusters(PATIENCE).await {
+        let other = *first.get_or_insert(cluster);
+        if cluster != other {
+            let message = match expected {
+                Some(_) => format!(
+                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but the stream's \
+                     primary is {other}"
+                ),
+                None => format!(
+                    "--primary-endpoints belong to different clusters, {endpoint} to {cluster} and \
+                     another one to {other}: name one cluster only"
+                ),
+            };
+            return Err(Fatal::new(Exit::ClusterMismatch, message));
+        }
+    }
+    Ok(())
+}
+
+/// Moves unresponsive endpoints to the end, because requests try the endpoints in order.
+pub(crate) async fn sort_endpoints(cluster: &mut Client) {
+    let mut members = ask_all(cluster, PATIENCE).await;
+    members.sort_by_key(|(_, answer)| answer.is_err());
+    cluster.endpoints = members.into_iter().map(|(endpoint, _)| endpoint).collect();
+}
+
+/// Queries all endpoints concurrently, with `patience` as the timeout for each.
+async fn ask_all(
+    cluster: &Client,
+    patience: Duration,
+) -> Vec<(String, Result<SurveyAnswer, String>)> {
+    let asking = cluster.endpoints.iter().map(|endpoint| async move {
+        let member = cluster.cluster(Role::PRIMARY, Duration::ZERO);
+        let member = member.member(endpoint);
+        let asking = Box::pin(ask(&member));
+        let asked = tokio::time::timeout(patience, asking);
+        let answer = asked.await.unwrap_or_else(|_| Err("no answer".to_owned()));
+        (endpoint.clone(), answer)
+    });
+    future::join_all(asking).await
+}
+
+async fn ask(member: &Cluster) -> Result<SurveyAnswer, String> {
+    // Run both concurrently: without a quorum, the login and the read each block until the timeout.
+    let has_quorum = async { Ok(has_quorum(member).await) };
+    let asking = future::try_join(status(member), has_quorum);
+    let (status, has_quorum) = asking.await?;
+    Ok(SurveyAnswer { status, has_quorum })
+}
+
+/// The member's status, or `None` if the member refuses the login.
+async fn status(member: &Cluster) -> Result<Option<Status>, String> {
+    let silent = |failure: Failure| format!("does not answer: {}", failure.reason());
+    let connection = member.link().await.map_err(silent)?;
+    let asked = || async {
+        let mut client = connection.client.maintenance_client();
+        member.attempt(client.status()).await
+    };
+    let mut answer = asked().await;
+    if answer
+        .as_ref()
+        .is_err_and(|failure| failure.wants_login() || failure.is_denied())
+    {
+        // A password login needs a quorum.
+        if !member.session().is_somebody() || member.log_in(&connection).await.is_err() {
+            return Ok(None);
+        }
+        answer = asked().await;
+    }
+    let answer = match answer {
+        Err(failure) if failure.wants_login() || failure.is_denied() => return Ok(None),
+        answer => answer.map_err(silent)?,
+    };
+    let header = answer.header().ok_or("an answer without a header")?;
+    Ok(Some(Status {
+        cluster: ClusterId(header.cluster_id()),
+        index: RaftIndex(answer.raft_index()),
+        revision: header.revision(),
+        version: answer.version().to_owned(),
+        database_bytes: answer.db_size(),
+        frozen_by: stopped_by_errors(answer.errors(), answer.version()),
+    }))
+}
+
+/// etcd lists the active alarms in the `errors` field of a status response.
+fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
+    let alarms: Vec<_> = errors.iter().filter_map(|error| alarm_of(error)).collect();
+    stopped_by(&alarms, can_thaw(version))
+}
+
+async fn has_quorum(member: &Cluster) -> bool {
+    let Ok(connection) = member.link().await else {
+        return false;
+    };
+    let mut client = connection.client.kv_client();
+    let read = client.get("\0", Some(GetOptions::new().with_count_only()));
+    match member.attempt(read).await {
+        Ok(_) => true,
+        // etcd confirms the quorum before it checks permissions, so an auth error proves a quorum.
+        Err(failure) => failure.wants_login() || failure.is_denied(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FROZEN: [&str; 2] = ["NOSPACE", "CORRUPT"];
+
+    #[test]
+    fn the_errors_of_a_member_show_whether_it_accepts_writes() {
+        let ours = freeze::member(ClusterId(1), "s", 1);
+        let [no_space, corrupt] = FROZEN.map(|kind| format!("memberID:{} alarm:{kind} ", ours.0));
+        let damage = "memberID:7  alarm:CORRUPT".to_owned();
+        for (errors, is_stopped) in [
+            (vec![no_space.clone(), corrupt.clone()], [true, true]),
+            (vec![corrupt], [false, true]),
+            (
+                vec![no_space, "etcdserver: no leader".to_owned()],
+                [false, false],
+            ),
+            (vec![damage], [true, true]),
+            (vec![], [false, false]),
+        ] {
+            let found = ["3.5.36", "3.6.17"].map(|it| !stopped_by_errors(&errors, it).is_empty());
+            assert_eq!(found, is_stopped, "{errors:?}");
+        }
+    }
+
+    fn answer(
+        index: u64,
+        member: MemberId,
+        alarms: &[&str],
+    ) -> (String, Result<SurveyAnswer, String>) {
+        let errors = alarms
+            .iter()
+            .map(|alarm| format!("memberID:{} alarm:{alarm} ", member.0));
+        let status = Status {
+            cluster: ClusterId(1),
+            index: RaftIndex(index),
+            revision: 1,
+            version: String::new(),
+            database_bytes: 0,
+            frozen_by: stopped_by_errors(&errors.collect::<Vec<_>>(), "3.5.36"),
+        };
+        let answer = SurveyAnswer {
+            status: Some(status),
+            has_quorum: false,
+        };
+        (String::new(), Ok(answer))
+    }
+
+    #[test]
+    fn member_with_highest_index_decides_whether_primary_is_frozen() {
+        let [ours, other] = [1, 2].map(|random| freeze::member(ClusterId(1), "s", random));
+        let by = |members: &[_]| {
+            let members = members.to_vec();
+            Survey { members }.is_frozen_by(ours)
+        };
+        assert!(by(&[answer(5, ours, &FROZEN)]));
+        assert!(by(&[answer(5, ours, &FROZEN), answer(4, ours, &[])]));
+        assert!(!by(&[answer(5, ours, &FROZEN), answer(6, ours, &[])]));
+        assert!(!by(&[answer(5, ours, &FROZEN[..1])]), "it takes deletes");
+        assert!(!by(&[answer(5, other, &FROZEN)]));
+        let members = vec![answer(5, ours, &FROZEN)];
+        let survey = Survey { members };
+        assert!(!survey.is_frozen_for_another(ClusterId(1), "s"));
+        assert!(survey.is_frozen_for_another(ClusterId(2), "s"));
+        assert!(!by(&[]));
+    }
+}

@@ -1,0 +1,207 @@
+//! Implements `etcd-syncer seed`: builds a database from which an aligned standby is restored, with
+//! the primary's keys and revisions. The submodule writes the output file.
+//!
+//! ```text
+//! primary --snapshot--+
+//!                     +--> keys, checkpoint, ledger --> file --`snapshot restore`--> standby
+//! saved snapshot -----+
+//! ```
+//!
+//! The file contains a checkpoint, so the restored cluster is a standby from its first start, and
+//! `run` resumes from that checkpoint without any further step.
+
+mod output_file;
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+
+use crate::command::primary_status::must_be_one;
+use crate::config::{Client, SourceKind};
+use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
+use crate::exit::{Exit, Fatal, with_causes};
+use crate::ledger;
+use crate::ledger::checkpoint::{Checkpoint, Numbering, RecordedSource};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::{
+    DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
+};
+use crate::pipeline::scope::{Prefixes, Scope};
+use crate::replica::unix_now;
+use crate::snapshot::{self, Contents, DbFile};
+use crate::source::raft::fetch_snapshot::{self, DatabaseOrigin};
+use crate::source::watch::{self, WatchedPrimary};
+
+#[derive(Clone, Debug)]
+pub struct SeedOptions {
+    pub from: From,
+    pub source: SourceKind,
+    pub stream: String,
+    pub output: PathBuf,
+    /// Overwrite `output` if it exists.
+    pub overwrite: bool,
+}
+
+/// The source of the primary's state.
+#[derive(Clone, Debug)]
+pub enum From {
+    /// A new snapshot of the running primary.
+    Primary(Box<Client>),
+    /// A saved snapshot. The file does not record its cluster id.
+    Saved { file: PathBuf, cluster: ClusterId },
+}
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct SeedReport {
+    pub file: PathBuf,
+    pub bytes: u64,
+    pub stream: String,
+    #[serde(serialize_with = "as_text")]
+    pub primary: ClusterId,
+    /// The position in the primary's log from which the stream resumes.
+    pub index: RaftIndex,
+    pub term: Term,
+    /// The revision of both the primary and the standby at that position.
+    pub revision: Revision,
+    pub keys: usize,
+    pub leases: usize,
+    pub users: usize,
+    /// The peer URLs and the client URLs of the primary's voters.
+    pub primary_peer_urls: Vec<String>,
+    pub primary_endpoints: Vec<String>,
+}
+
+impl SeedOptions {
+    /// Writes the database.
+    ///
+    /// # Errors
+    /// [`Fatal`]; no file is created then, and an existing file is left unchanged.
+    pub async fn seed(&self) -> Result<SeedReport, Fatal> {
+        output_file::check(&self.output, self.overwrite)?;
+        let (source, origin) = match &self.from {
+            From::Primary(primary) => {
+                must_be_one(primary, None).await?;
+                let file = output_file::unnamed(&self.output)?;
+                let origin = match self.source {
+                    SourceKind::Raft => {
+                        Box::pin(fetch_snapshot::fetch(primary, &file, None)).await?
+                    }
+                    SourceKind::Watch => Box::pin(self.copy(primary, &file)).await?,
+                };
+                let source = DbFile::of(file);
+                let source = source.map_err(|error| output_file::failed(&self.output, &error))?;
+                (source, origin)
+            }
+            From::Saved { file, cluster } => {
+                let source = DbFile::open(file);
+                let failed = |error| Fatal::new(Exit::Failed, with_causes(&error));
+                let source = source.map_err(failed)?;
+                (source, DatabaseOrigin::of(*cluster))
+            }
+        };
+        tokio::task::block_in_place(|| self.write(&source, &origin))
+    }
+
+    async fn copy(&self, client: &Client, file: &std::fs::File) -> Result<DatabaseOrigin, Fatal> {
+        let primary = WatchedPrimary::meet(client, &Scope::all()).await?;
+        let attempt = watch::Attempt {
+            folder: output_file::folder(&self.output),
+            held: Revision(0),
+            is_last: true,
+            on_received: &|| (),
+        };
+        if let Some(why) = primary.copy(file, attempt).await?.no_snapshot {
+            tracing::warn!(
+                "the keys were read in pages, so the file has no users and no history: {why}"
+            );
+        }
+        Ok(DatabaseOrigin::of(primary.id))
+    }
+
+    /// A watch source keeps the configured endpoints, because a managed service may advertise
+    /// others.
+    fn endpoints(&self, advertised: Vec<String>) -> Vec<String> {
+        match (&self.from, self.source) {
+            (From::Primary(client), SourceKind::Watch) => client.endpoints.clone(),
+            _ => advertised,
+        }
+    }
+
+    fn write(&self, source: &DbFile, origin: &DatabaseOrigin) -> Result<SeedReport, Fatal> {
+        let unreadable = |error: snapshot::DatabaseError| {
+            let causes = with_causes(&error);
+            let message = format!("cannot read the primary's database: {causes}");
+            Fatal::new(Exit::Failed, message)
+        };
+        snapshot::check_hash(source).map_err(unreadable)?;
+        let mut contents = snapshot::read(source).map_err(unreadable)?;
+        let (kind, term) = match self.source {
+            SourceKind::Raft => (RecordedSource::Raft, origin.term_of(&contents.raft)?),
+            SourceKind::Watch => {
+                contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
+                let lead = contents.raft.index.0.cast_signed() - contents.revision.0;
+                (RecordedSource::Watch(Some(lead)), Term(0))
+            }
+        };
+        let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
+        let (mut own, place) = ledger::whole(&self.stream, &state);
+        let (voters, learners) = origin.conf_state(&contents);
+        let (cluster, every_key) = (origin.cluster, Prefixes::default());
+        let beginning = Checkpoint::beginning(cluster, place.digest_key, every_key);
+        let checkpoint = Checkpoint {
+            index: contents.raft.index,
+            term,
+            voters,
+            learners,
+            revision: contents.revision,
+            compact_revision: contents.compaction.revision(),
+            ledger: place,
+            time: unix_now(),
+            frozen: state.alarms().frozen_by(),
+            numbering: Numbering::new(true),
+            source: kind,
+            ..beginning
+        };
+        let users = state.auth().users().len();
+        drop(state);
+        let key = reserved::checkpoint_key(&self.stream);
+        own.push((key, Bytes::from(checkpoint.encode())));
+        let bytes = output_file::write(&self.output, self.overwrite, source, &contents, &own)?;
+        let voters = || origin.voters(&contents);
+        Ok(SeedReport {
+            file: self.output.clone(),
+            bytes,
+            stream: self.stream.clone(),
+            primary: cluster,
+            index: checkpoint.index,
+            term,
+            revision: contents.revision,
+            keys: contents.keys.len(),
+            leases: contents.leases.len(),
+            users,
+            primary_peer_urls: voters().flat_map(|one| one.peer_urls.clone()).collect(),
+            primary_endpoints: self
+                .endpoints(voters().flat_map(|one| one.client_urls.clone()).collect()),
+        })
+    }
+}
+
+/// The state to store in the ledger.
+fn state(
+    source: &DbFile,
+    contents: &Contents,
+) -> Result<PrimaryState, snapshot::bbolt::BboltError> {
+    let digest_key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
+    let digests = snapshot::digests(source, &contents.keys, &digest_key)?;
+    let settings = ResolverSettings {
+        digest_key,
+        // The remaining settings are not stored in the ledger.
+        lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
+        rules: Rules::newest(),
+        voters: 1,
+    };
+    let none = Digest::from_bytes([0; 16]);
+    Ok(contents.primary_state(settings, |place, _| {
+        digests.get(place).copied().unwrap_or(none)
+    }))
+}

@@ -1,0 +1,136 @@
+//! Stream helpers for `check`, `promote` and `switch`: read the checkpoint, wait until a running
+//! instance reaches a position, and build the options for writing to the stream briefly.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::client::Cluster;
+use crate::config::Client;
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::pipeline::plan::CompactionPolicy;
+use crate::pipeline::{HistoryPolicy, liveness_probe, reserved};
+use crate::replica::{self, Revisions};
+use crate::standby::{Etcd, Leases as _, Standby as _};
+
+/// How long the checkpoint may stay unchanged before the standby has reached the goal.
+const STILL_MAX: Duration = Duration::from_secs(10);
+/// The time limit for reaching the goal while the checkpoint keeps changing.
+const BEHIND_MAX: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// Reads the checkpoint of an existing stream, and the mod revision of its key.
+pub(crate) async fn checkpoint(
+    standby: &mut Etcd,
+    stream: &str,
+) -> Result<(Checkpoint, i64), Fatal> {
+    let stored = standby.read(&reserved::checkpoint_key(stream)).await;
+    let gone = || {
+        let message = "another process has promoted this standby just now";
+        Fatal::new(Exit::Fenced, message)
+    };
+    let stored = stored?.ok_or_else(gone)?;
+    let checkpoint = replica::following(&stored.value, Exit::Fenced)?;
+    Ok((checkpoint, stored.mod_revision))
+}
+
+/// A position in the primary's history that the standby must reach.
+#[derive(Clone, Copy)]
+pub(crate) enum Goal {
+    /// Reached when the checkpoint is at this index, or when the instance has acknowledged the
+    /// liveness probe with this member id. In the second case, the standby is missing only entries
+    /// without a revision.
+    Entry(MemberId, RaftIndex),
+    Revision(Revision),
+}
+
+impl Goal {
+    /// The primary's current revision.
+    pub(crate) async fn revision_of(primary: &Cluster) -> Result<Self, Fatal> {
+        let about = primary
+            .about()
+            .await
+            .map_err(|failure| primary.fatal("ask", &failure))?;
+        Ok(Self::Revision(Revision(about.revision)))
+    }
+}
+
+/// Waits until the standby has reached the goal. Returns the reason if that takes too long.
+pub(crate) async fn follows(
+    standby: &mut Etcd,
+    stream: &str,
+    goal: Goal,
+) -> Result<Option<String>, Fatal> {
+    let began = Instant::now();
+    let mut written = (0, began);
+    loop {
+        let (checkpoint, revision) = checkpoint(standby, stream).await?;
+        let is_reached = match goal {
+            Goal::Entry(question, index) => {
+                checkpoint.index >= index
+                    || standby.is_granted(liveness_probe::answer(question)).await?
+            }
+            Goal::Revision(revision) => {
+                checkpoint.phase == Phase::Streaming && checkpoint.revision >= revision
+            }
+        };
+        if is_reached {
+            return Ok(None);
+        }
+        // During a snapshot installation the index is constant, but the checkpoint is rewritten.
+        if revision > written.0 {
+            written = (revision, Instant::now());
+        }
+        if written.1.elapsed() > STILL_MAX || began.elapsed() > BEHIND_MAX {
+            return Ok(Some(late(&checkpoint, goal)));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+fn late(checkpoint: &Checkpoint, goal: Goal) -> String {
+    let places = match goal {
+        Goal::Entry(_, index) => format!("index {}, and the primary at {index}", checkpoint.index),
+        Goal::Revision(revision) => format!(
+            "revision {}, and the primary at {revision}",
+            checkpoint.revision
+        ),
+    };
+    match checkpoint.phase {
+        Phase::Streaming => format!(
+            "the standby does not follow: it is at {places}. Is a \
+             syncer running? See `etcd-syncer status`"
+        ),
+        Phase::Installing { .. } => {
+            "the standby does not follow yet: a snapshot of the primary is being \
+             installed. See `etcd-syncer status`"
+                .to_owned()
+        }
+    }
+}
+
+/// Options for writing to an existing stream, with its scope and revision numbering unchanged and
+/// the default batch size.
+pub(crate) fn options(
+    standby: &Client,
+    stream: &str,
+    checkpoint: &Checkpoint,
+) -> Result<replica::ReplicaOptions, Fatal> {
+    let scope = checkpoint.checked_scope()?;
+    Ok(replica::ReplicaOptions {
+        stream: stream.to_owned(),
+        scope: Arc::new(scope),
+        history: HistoryPolicy::Last,
+        batch_ops_max: 1_000,
+        batch_bytes_max: 1 << 20,
+        compaction: CompactionPolicy::None,
+        revisions: Revisions::Same,
+        exact_replay_max: replica::FILES_REPLAY_LIMIT,
+        check_every: None,
+        stray_file: None,
+        obeys_resync: false,
+        user: standby.user.clone(),
+        access: standby.access,
+    })
+}

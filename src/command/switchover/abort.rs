@@ -1,0 +1,141 @@
+//! Implements `promote --abort` and `switch --abort`: restores the standby's checkpoint and
+//! unfreezes the primary. This is possible only until the standby is open for clients.
+
+use super::clusters::{Clusters, disarm};
+use super::steps::{Done, Steps};
+use super::thaw_lock::begin_thaw;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::pipeline::freeze;
+use crate::replica::Promoting;
+use crate::standby::{Etcd, Guard};
+use crate::text::{ToMessage as _, message};
+
+/// Aborts a switchover or a failover, unless the standby is already open for clients.
+///
+/// # Errors
+/// [`Fatal`]; running the same command again resumes the abort.
+pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
+    let mut steps = Steps::new(&mut show);
+    // After any failure in the standby, the operator still needs a way to unfreeze the primary.
+    let in_standby = |error: Fatal| without_standby(clusters, &error);
+    loop {
+        let undone = Box::pin(undo_in_standby(clusters, &mut steps)).await;
+        let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
+            let message = "the standby is open for clients, who may have written to it: it cannot \
+                           be taken back";
+            return Err(Fatal::new(Exit::Failed, message));
+        };
+        if clusters.primary.is_none() {
+            if was_frozen {
+                let message =
+                    "THE PRIMARY MAY STILL BE FROZEN: run this again with --primary-endpoints";
+                return Err(Fatal::new(Exit::Failed, message));
+            }
+            return Ok(());
+        }
+        let thaw = begin_thaw(clusters).await;
+        let thaw = thaw.map_err(|failure| in_standby(failure.into()))?;
+        let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
+        if Box::pin(thawing).await? {
+            return Ok(());
+        }
+    }
+}
+
+/// Restores the checkpoint from before the promotion. Returns the standby's cluster id and whether
+/// the primary was frozen for this standby, or `None` if the standby is already open.
+async fn undo_in_standby(
+    clusters: &Clusters,
+    steps: &mut Steps<'_>,
+) -> Result<Option<(ClusterId, bool)>, Fatal> {
+    let (mut standby, cluster) = clusters.standby().await?;
+    let record = clusters.record(&mut standby).await?;
+    let was_frozen = match record.ok_or_else(|| clusters.nothing(cluster))? {
+        (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
+        (StreamRecord::Promoted(begun), guard) => {
+            let was_frozen = begun.checkpoint.frozen.is_some();
+            Box::pin(abandon(clusters, standby, (begun, guard), steps)).await?;
+            was_frozen
+        }
+        (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
+    };
+    Ok(Some((cluster, was_frozen)))
+}
+
+/// Unfreezes the primary. Returns false instead if another command has fenced the standby since the
+/// caller read its record.
+async fn thaw_unless_fenced(
+    clusters: &Clusters,
+    cluster: ClusterId,
+    steps: &mut Steps<'_>,
+) -> Result<bool, Fatal> {
+    let reading = async {
+        let (mut standby, _) = clusters.standby().await?;
+        clusters.promotion(&mut standby).await
+    };
+    let promotion = reading.await;
+    if promotion
+        .map_err(|error| without_standby(clusters, &error))?
+        .is_some()
+    {
+        return Ok(false);
+    }
+    thaw(clusters, cluster, steps).await?;
+    Ok(true)
+}
+
+async fn abandon(
+    clusters: &Clusters,
+    standby: Etcd,
+    begun: (Promotion, Guard),
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let promoting = Box::pin(Promoting::resume(standby, &clusters.stream, begun)).await?;
+    let needs_snapshot = promoting.abandon(clusters.user()).await?;
+    steps.done("put the checkpoint back: replication resumes if etcd-syncer runs".to_owned());
+    if needs_snapshot {
+        steps.done(
+            "some keys ran out with their leases: remove the learner from the primary and add it \
+             again, and a snapshot brings them back"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Clears the alarms of all switchovers to this standby, including freezes of which only one of the
+/// two alarms remains.
+async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+    let primary = clusters.connect().await?;
+    let members = primary.half_frozen_by().await?.into_iter();
+    let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &clusters.stream);
+    let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
+    primary.thaw(&ours).await?;
+    if !others.is_empty() {
+        return Err(Clusters::frozen_for_another());
+    }
+    steps.done(if ours.is_empty() {
+        "the primary was not frozen".to_owned()
+    } else {
+        "the primary takes writes again: see that the syncer still runs".to_owned()
+    });
+    Ok(())
+}
+
+/// Extends an error from the standby with instructions for unfreezing the primary manually. Only
+/// the standby records whether it is open for clients, so etcd-syncer cannot decide this safely.
+fn without_standby(clusters: &Clusters, error: &Fatal) -> Fatal {
+    let message = match &clusters.primary {
+        // Another command is running this promotion and may open the standby.
+        Some(_) if error.exit == Exit::Fenced => error.to_message(),
+        Some(_) => message![
+            error,
+            ". If the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for clients, ",
+            disarm()
+        ],
+        None => error.to_message(),
+    };
+    Fatal::new(error.exit, message)
+}

@@ -1,0 +1,107 @@
+//! `Assessment`, the state of both clusters that `promote` and `switch` start from, and the errors
+//! for a standby that cannot be promoted. Only `check_room` does I/O.
+
+use etcd_client::AlarmType;
+
+use super::clusters::{Clusters, replay_unfinished};
+use crate::command::primary_status::Survey;
+use crate::etcd::ids::ClusterId;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
+use crate::standby::{Guard, Leases};
+use crate::text::{Command, Escape as _, Message, Side, message};
+
+/// The facts gathered before anything is changed.
+#[derive(Debug)]
+pub struct Assessment {
+    pub cluster: ClusterId,
+    /// Its `frozen` field is cleared if the primary is no longer frozen, unless the standby is
+    /// open.
+    pub checkpoint: Checkpoint,
+    /// A promotion that has already started, and the guard for writing its record.
+    pub promotion: Option<(Promotion, Guard)>,
+    pub primary: Survey,
+}
+
+impl Assessment {
+    /// The number of entries that a surviving member has and the standby is missing.
+    #[must_use]
+    pub fn missing(&self) -> Option<u64> {
+        self.missing_after(&self.checkpoint)
+    }
+
+    /// The number of entries by which the primary was ahead when the checkpoint was written.
+    #[must_use]
+    pub fn backlog(&self) -> Option<u64> {
+        backlog(&self.checkpoint)
+    }
+
+    /// True if a raft source was installing a snapshot when the checkpoint was written.
+    #[must_use]
+    pub fn has_unfinished_snapshot(&self) -> bool {
+        self.checkpoint.phase != Phase::Streaming && !self.checkpoint.is_watched()
+    }
+
+    pub(super) fn missing_after(&self, held: &Checkpoint) -> Option<u64> {
+        if self.promotion.is_some() || self.checkpoint.frozen.is_some() {
+            return None;
+        }
+        let ahead = self
+            .primary
+            .statuses()
+            .map(|status| status.ahead_of(held).unwrap_or_default());
+        ahead.max()
+    }
+}
+
+/// `None` if the checkpoint records no backlog, or if the primary is frozen: entries after the
+/// freeze have no effect.
+pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
+    (held.frozen.is_none() && held.backlog > 0).then_some(held.backlog)
+}
+
+/// The error for a checkpoint that [is disowned](Checkpoint::is_disowned) or ahead of the primary.
+pub(crate) fn other_history() -> Message {
+    message![
+        "the primary has another history than the standby, as after a restore from a backup. The \
+         standby may hold the only copy of later writes: promote it, or give them up with ",
+        Command::syncer("resync")
+    ]
+}
+
+/// The warning for a standby that is promoted with a half-installed snapshot.
+pub(super) const BETWEEN_STATES: &str =
+    "A SNAPSHOT IS HALF INSTALLED: some keys are older than others, and leases may be missing";
+
+/// Fails if the standby is out of space. Nothing can be written then, and a running instance may
+/// still have buffered entries that did not fit.
+pub(super) async fn check_room<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
+    let alarms = standby.alarms().await?;
+    let Some((member, _)) = alarms
+        .iter()
+        .find(|(_, alarm)| *alarm == AlarmType::Nospace)
+    else {
+        return Ok(());
+    };
+    let message = message![
+        "member {member} of the standby is out of space. Compact and defragment it or raise \
+         --quota-backend-bytes, then clear the alarm there with ",
+        Command::etcdctl(Side::Standby, "alarm disarm"),
+        ". If a syncer runs, wait until it has written what it holds (`etcd-syncer status`), and run \
+         this again"
+    ];
+    Err(Fatal::new(Exit::StandbyRefuses, message))
+}
+
+pub(super) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
+    let (index, stream) = (checkpoint.index, clusters.stream.in_quotes());
+    let message = message![
+        "the standby is between two states of the primary (index {index}): a snapshot is half \
+         installed. Finish it with a running syncer, or with what is left of the primary: name \
+         members that answer with --primary-endpoints, or disks of members that do not with \
+         --data-dir (stream {stream}). If the --data-dir of a syncer has unfinished.db, run there ",
+        replay_unfinished(checkpoint.primary),
+        " (etcd 3.5 or later). If nothing is left, --accept-loss promotes the standby as it is"
+    ];
+    Fatal::new(Exit::CannotResume, message)
+}

@@ -1,0 +1,363 @@
+//! The first phase of `switch --back`: inspects the old primary, and saves any writes that never
+//! reached the new primary, before the operator confirms.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use tempfile::NamedTempFile;
+
+use super::lost_writes::Surplus;
+use super::options::RejoinOptions;
+use crate::client::{Cluster, Role};
+use crate::command::switchover::steps::Steps;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
+use crate::exit::{Exit, Fatal, with_causes};
+use crate::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase, Promotion, StreamRecord};
+use crate::pipeline::freeze;
+use crate::pipeline::resolve::{Digest, KeyMeta, Lease, PrimaryState};
+use crate::pipeline::scope::Scope;
+use crate::replica::{Claim, ContactError, Wanted, check_no_overlap, promoted_user, state_at};
+use crate::snapshot::{self, DbFile};
+use crate::standby::Etcd;
+
+/// The result of the inspection. Nothing has been overwritten yet.
+#[derive(Debug)]
+pub struct OldPrimary {
+    pub old: ClusterId,
+    pub new: ClusterId,
+    pub old_revision: i64,
+    pub new_revision: i64,
+    /// The data that only the old primary has. Empty if no such data can exist, or if an earlier
+    /// run has already dealt with it.
+    pub surplus: Surplus,
+    /// The path of the old primary's saved database, if it has such data.
+    pub saved: Option<PathBuf>,
+    pub(super) task: Task,
+}
+
+#[derive(Debug)]
+pub(super) enum Task {
+    /// The old primary is already a standby, with this checkpoint.
+    Nothing(Box<Checkpoint>),
+    /// Finish an interrupted snapshot installation.
+    Install,
+    Rejoin(Box<OldPrimaryState>),
+}
+
+/// The old primary's state, and the checkpoint that it will get as a standby.
+#[derive(Debug)]
+pub(super) struct OldPrimaryState {
+    pub(super) state: PrimaryState,
+    pub(super) leased: Vec<Bytes>,
+    pub(super) checkpoint: Checkpoint,
+}
+
+struct Both {
+    old: Cluster,
+    old_keys: Etcd,
+    old_id: ClusterId,
+    new: Cluster,
+    new_keys: Etcd,
+    new_id: ClusterId,
+}
+
+const TURNED: &str = "--standby-endpoints is the old primary, which will be overwritten, and \
+                      --primary-endpoints the cluster that clients use now";
+
+impl OldPrimary {
+    /// True if the old primary is already a standby.
+    #[must_use]
+    pub fn is_standby(&self) -> bool {
+        matches!(self.task, Task::Nothing(_))
+    }
+}
+
+impl RejoinOptions {
+    /// Finds and saves the data that only the old primary has, and leaves the old primary frozen.
+    /// With `is_dry`, nothing is changed and no file is kept.
+    pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<OldPrimary, Fatal> {
+        let mut both = Box::pin(self.both()).await?;
+        let record = self.promotion(&mut both).await?;
+        let (old_revision, _) = both.old.size().await?;
+        let (new_revision, _) = both.new.size().await?;
+        let mut found = OldPrimary {
+            old: both.old_id,
+            new: both.new_id,
+            old_revision,
+            new_revision,
+            surplus: Surplus::default(),
+            saved: None,
+            task: Task::Install,
+        };
+        let begun = self.begun(&mut both).await?;
+        match begun {
+            Some(checkpoint) if checkpoint.phase == Phase::Streaming => {
+                found.task = Task::Nothing(Box::new(checkpoint));
+                return Ok(found);
+            }
+            Some(checkpoint) if !checkpoint.is_by_content() => return Ok(found),
+            Some(_) | None => {}
+        }
+        let is_new = begun.is_none();
+        let was = &record.checkpoint;
+        let scope = self.free_scope(was, &mut both).await?;
+        let wanted = Wanted::Everything;
+        let known = state_at(&mut both.new_keys, &self.stream, was, wanted).await?;
+        let frozen_by = both.old.frozen_by().await?;
+        let is_unchanged = is_new
+            && was.frozen.is_some_and(|member| frozen_by.contains(&member))
+            && was.revision.0 == old_revision
+            && !(known.auth().is_enabled() && both.old.lets_anybody_change_users().await?);
+        let old = if is_unchanged {
+            known
+        } else {
+            if frozen_by.is_empty() && !is_dry && is_new {
+                let member = freeze::member(both.new_id, &self.stream, fastrand::u16(..));
+                both.old.freeze_again(member).await?;
+                steps.done("froze the old primary: nobody can change it any more".to_owned());
+                found.old_revision = both.old.size().await?.0;
+            }
+            let (file, old) = Box::pin(self.save(&both.old, &known)).await?;
+            // Client writes made after an earlier run began the rejoin are not saved.
+            if is_new {
+                let user = &self.standby.user;
+                let ours = [user.clone(), promoted_user(user)];
+                found.surplus = Surplus::of(&old, &known, &scope, &ours);
+            }
+            if !found.surplus.is_empty() && !is_dry {
+                found.saved = Some(self.keep(file, &found)?);
+                steps.done("saved its database, as only it has some of that".to_owned());
+            }
+            old
+        };
+        found.task = Task::Rejoin(Box::new(held(old, &found, was, &scope, is_unchanged)));
+        Ok(found)
+    }
+
+    async fn both(&self) -> Result<Both, Fatal> {
+        const NEW: &str = "cluster at --primary-endpoints";
+        let (client, new_keys, new_id) = match self.of(&self.primary).let_in().await {
+            Ok(found) => found,
+            Err(error) => {
+                // Connecting again yields an error that specifies which cluster refuses the login.
+                self.primary.connect(Role::PRIMARY.called(NEW)).await?;
+                return Err(error.into());
+            }
+        };
+        let new = client.connect(Role::PRIMARY.called(NEW)).await?;
+        let (client, old_keys, old_id) = self.of(&self.standby).let_in().await?;
+        let old = client.connect(Role::STANDBY.called("old primary")).await?;
+        if old_id == new_id {
+            let message = format!("both are cluster {old_id}: {TURNED}");
+            return Err(Fatal::new(Exit::SameCluster, message));
+        }
+        let is_ours = |member: &MemberId| freeze::is_member(*member);
+        let alarms = old.alarms().await?;
+        if let Some((member, alarm)) = alarms.iter().find(|(member, _)| !is_ours(member)) {
+            let message = format!(
+                "the old primary has an alarm ({alarm:?} on member {member}): clear that one first, \
+                 with free space if it is about that"
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        Ok(Both {
+            old,
+            old_keys,
+            old_id,
+            new,
+            new_keys,
+            new_id,
+        })
+    }
+
+    /// Reads and validates the record of the promotion in which the new primary replaced the old
+    /// one.
+    async fn promotion(&self, both: &mut Both) -> Result<Promotion, Fatal> {
+        let (old, new) = (both.old_id, both.new_id);
+        let failed = |what: String| Fatal::new(Exit::Failed, format!("{what}: {TURNED}"));
+        let record = self.of(&self.primary).promotion(&mut both.new_keys).await?;
+        let Some((record, _)) = record else {
+            return Err(failed(format!(
+                "cluster {new} does not say that it took the place of {old} (stream {:?}). If it has \
+                 forgotten that, give it a new, empty cluster as its standby. Else",
+                self.stream
+            )));
+        };
+        if record.checkpoint.primary != old {
+            let primary = record.checkpoint.primary;
+            let what = format!("cluster {new} took the place of {primary}, and not of {old}");
+            return Err(failed(what));
+        }
+        if !record.is_open() {
+            let message =
+                "its promotion is not finished: do that first, with the same command again";
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        // The clusters may have swapped roles several times; only the latest promotion counts.
+        let theirs = self.of(&self.standby).promotion(&mut both.old_keys).await?;
+        let is_later = theirs.is_some_and(|(it, _)| it.fenced_at > record.checkpoint.revision.0);
+        if is_later || !both.new.frozen_by().await?.is_empty() {
+            let what = format!("cluster {old} took the place of {new} later");
+            return Err(failed(what));
+        }
+        Ok(record)
+    }
+
+    /// Returns the stream's scope. Fails if another stream writes to that scope in the old primary.
+    async fn free_scope(&self, was: &Checkpoint, both: &mut Both) -> Result<Scope, Fatal> {
+        let scope = scope(was)?;
+        let claim = Claim {
+            stream: &self.stream,
+            primary: both.new_id,
+            scope: &scope,
+        };
+        match Box::pin(check_no_overlap(&mut both.old_keys, &claim)).await {
+            Ok(()) => Ok(scope),
+            Err(ContactError::OtherStream { other, .. }) => {
+                let message = format!(
+                    "stream {other:?} writes to the same keys of the old primary {}, which cannot be a \
+                     standby beside it: begin a new stream into an empty cluster instead",
+                    both.old_id
+                );
+                Err(Fatal::new(Exit::StandbyNotEmpty, message))
+            }
+            Err(error) => Err(Fatal::new(Exit::Failed, error)),
+        }
+    }
+
+    /// The old primary's checkpoint, if an earlier run has already made it a standby.
+    async fn begun(&self, both: &mut Both) -> Result<Option<Checkpoint>, Fatal> {
+        let record = self.of(&self.standby).record(&mut both.old_keys).await?;
+        let Some((StreamRecord::Following(checkpoint), _)) = record else {
+            return Ok(None);
+        };
+        if checkpoint.primary != both.new_id {
+            let (old, primary) = (both.old_id, checkpoint.primary);
+            let message = format!("the old primary {old} is the standby of {primary} by now");
+            return Err(Fatal::new(Exit::ForeignCheckpoint, message));
+        }
+        Ok(Some(checkpoint))
+    }
+
+    /// Saves the old primary's database and reads its state. Value digests use the digest key of
+    /// `known`, so that the two states can be compared.
+    async fn save(
+        &self,
+        old: &Cluster,
+        known: &PrimaryState,
+    ) -> Result<(NamedTempFile, PrimaryState), Fatal> {
+        let file = self.file()?;
+        let copy = file.reopen().map_err(|error| self.unwritable(&error))?;
+        old.save(copy).await?;
+        let unreadable = |error: &dyn std::error::Error| {
+            let message = format!(
+                "cannot read the old primary's database: {}",
+                with_causes(error)
+            );
+            Fatal::new(Exit::Failed, message)
+        };
+        let state = tokio::task::block_in_place(|| {
+            let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
+            snapshot::check_hash(&source).map_err(|error| unreadable(&error))?;
+            let contents = snapshot::read(&source).map_err(|error| unreadable(&error))?;
+            let digests = snapshot::digests(&source, &contents.keys, known.digest_key());
+            let digests = digests.map_err(|error| unreadable(&error))?;
+            let none = Digest::from_bytes([0; 16]);
+            let digest = |place: usize| digests.get(place).copied().unwrap_or(none);
+            let settings = known.settings().clone();
+            Ok::<_, Fatal>(contents.primary_state(settings, |place, _| digest(place)))
+        })?;
+        Ok((file, state))
+    }
+
+    /// Creates a temporary file that only its owner can read.
+    pub(super) fn file(&self) -> Result<NamedTempFile, Fatal> {
+        let file = NamedTempFile::with_prefix_in(".etcd-syncer-back-", &self.folder);
+        file.map_err(|error| self.unwritable(&error))
+    }
+
+    fn unwritable(&self, error: &std::io::Error) -> Fatal {
+        let folder = self.folder.display();
+        let message = format!("cannot write to {folder}: {error}; name another folder with --dir");
+        Fatal::new(Exit::Failed, message)
+    }
+
+    fn keep(&self, file: NamedTempFile, found: &OldPrimary) -> Result<PathBuf, Fatal> {
+        let name = format!("old-primary-{}-{}.db", found.old, found.old_revision);
+        let path = self.folder.join(name);
+        let kept = file.persist(&path);
+        kept.map_err(|error| self.unwritable(&error.error))?;
+        Ok(path)
+    }
+}
+
+fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
+    if !was.scope.rewrite.is_empty() {
+        let message =
+            "the stream renamed keys (--rewrite-prefix), and there is no way back from that";
+        return Err(Fatal::new(Exit::ForeignCheckpoint, message));
+    }
+    if was.scope.mode.is_shared() {
+        let message = "the stream shared its keys (--shared), and a way back would take those of the \
+                       other writers along: begin a new stream into an empty cluster instead";
+        return Err(Fatal::new(Exit::ForeignCheckpoint, message));
+    }
+    was.checked_scope()
+}
+
+/// Builds the ledger state and the checkpoint for the old primary. Its revisions are trusted only
+/// if it is unchanged and the new primary is aligned with it; otherwise values are compared by
+/// digest.
+fn held(
+    old: PrimaryState,
+    found: &OldPrimary,
+    was: &Checkpoint,
+    scope: &Scope,
+    is_unchanged: bool,
+) -> OldPrimaryState {
+    let leases = old.leases().flat_map(|(_, lease)| Lease::keys(lease));
+    let leased = leases.filter(|key| scope.contains(key));
+    let leased = leased.map(Bytes::copy_from_slice).collect();
+    let aligned = was.is_aligned() && found.old_revision <= found.new_revision;
+    let (state, basis) = if is_unchanged && aligned {
+        (old, Basis::Revisions)
+    } else {
+        (by_value(&old), Basis::Ledger)
+    };
+    let beginning = Checkpoint::beginning(
+        found.new,
+        *state.digest_key().random(),
+        scope.prefixes().clone(),
+    );
+    let checkpoint = Checkpoint {
+        // The position in the new primary's log is unknown, so use the first index.
+        index: RaftIndex(1),
+        revision: if aligned {
+            Revision(found.old_revision)
+        } else {
+            beginning.revision
+        },
+        phase: Phase::Installing {
+            index: RaftIndex(0),
+            term: Term(0),
+            basis,
+        },
+        numbering: Numbering::new(aligned),
+        ..beginning
+    };
+    OldPrimaryState {
+        state,
+        leased,
+        checkpoint,
+    }
+}
+
+/// Copies the state with revisions that match no real key, which forces a comparison by value.
+fn by_value(old: &PrimaryState) -> PrimaryState {
+    let mut state = PrimaryState::new(old.settings().clone(), old.position());
+    for (key, meta) in old.keys() {
+        state.restore_key(key, KeyMeta::of_value(meta.digest));
+    }
+    state.restore_auth(old.auth().clone());
+    state
+}

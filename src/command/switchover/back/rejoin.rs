@@ -1,0 +1,220 @@
+//! The second phase of `switch --back`: unfreezes the old primary, makes it a standby, and installs
+//! a snapshot of the new primary in it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use etcd_client::{Txn, TxnOp};
+use tempfile::NamedTempFile;
+
+use super::inspect::{OldPrimary, OldPrimaryState, Task};
+use super::lost_writes::Surplus;
+use super::options::RejoinOptions;
+use crate::client::Role;
+use crate::command::switchover::steps::{Done, Steps};
+use crate::config::Client;
+use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
+use crate::etcd::plural::counted;
+use crate::etcd::range::KeyRange;
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::{Change, Rules};
+use crate::replica::install::Target;
+use crate::replica::{Rejoining, Shown, read_record, take_user_back};
+use crate::source::raft::fetch_snapshot;
+use crate::standby::shared::stream_names;
+use crate::standby::{Etcd, Standby as _};
+
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub struct RejoinReport {
+    pub stream: String,
+    /// The old primary.
+    #[serde(serialize_with = "as_text")]
+    pub standby: ClusterId,
+    #[serde(serialize_with = "as_text")]
+    pub primary: ClusterId,
+    /// The index in the primary's log up to which the standby is complete.
+    pub index: RaftIndex,
+    pub revision: Revision,
+    /// The data that only the old primary had.
+    pub lost: Surplus,
+    /// The path of the saved database that contains the `lost` data.
+    pub saved: Option<PathBuf>,
+    /// The number of the primary's revisions that were replayed one by one.
+    pub revisions: usize,
+    pub keys_written: usize,
+    pub keys_deleted: usize,
+    /// The standby keeps the primary's revisions.
+    pub is_aligned: bool,
+    pub users_without_password: Vec<String>,
+    /// True if another client still writes to the standby.
+    pub has_other_writers: bool,
+    pub steps: Vec<Done>,
+}
+
+/// How long to watch for writes of other clients. Clients that were not moved retry continuously,
+/// so a short time is enough.
+const OTHERS_WRITE_WITHIN: Duration = Duration::from_secs(1);
+
+impl RejoinOptions {
+    /// Makes the old primary the standby of the new one. Data that only the old primary has is
+    /// lost.
+    ///
+    /// # Errors
+    /// [`Fatal`]; running the same command again resumes the rejoin.
+    pub async fn rejoin(
+        &self,
+        found: OldPrimary,
+        mut steps: Steps<'_>,
+    ) -> Result<RejoinReport, Fatal> {
+        let mut report = RejoinReport {
+            stream: self.stream.clone(),
+            standby: found.old,
+            primary: found.new,
+            lost: found.surplus,
+            saved: found.saved,
+            ..RejoinReport::default()
+        };
+        Box::pin(self.release_guards(found.old)).await?;
+        if let Task::Nothing(checkpoint) = found.task {
+            steps.done("it is a standby already".to_owned());
+            report.note(&checkpoint);
+            report.steps = steps.into_done();
+            return Ok(report);
+        }
+        // Do the slow step first, so that clients have little time to write to the old primary.
+        let (file, target) = Box::pin(self.fetch()).await?;
+        let index = target.index;
+        steps.done(format!(
+            "fetched the new primary's database, up to index {index}"
+        ));
+        Box::pin(self.open(found.task, &mut steps)).await?;
+        Box::pin(self.install(target, &mut report, &mut steps)).await?;
+        drop(file);
+        let (_, mut keys, _) = self.of(&self.standby).let_in().await?;
+        report.has_other_writers = self.has_other_writers(&mut keys).await?;
+        report.steps = steps.into_done();
+        Ok(report)
+    }
+
+    /// Deletes the guard key of every stream promoted from the old primary, so that running
+    /// instances do not freeze the old primary again.
+    async fn release_guards(&self, old: ClusterId) -> Result<(), Fatal> {
+        let (_, mut new, _) = self.of(&self.primary).let_in().await?;
+        for stream in stream_names(new.cluster()).await? {
+            let record = read_record(&mut new, &stream).await?;
+            if let Some((Ok(StreamRecord::Promoted(promotion)), _)) = record
+                && promotion.checkpoint.primary == old
+            {
+                let delete = TxnOp::delete(reserved::guard_key(&stream), None);
+                new.cluster().txn(&Txn::new().and_then([delete])).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn fetch(&self) -> Result<(NamedTempFile, Target), Fatal> {
+        let (primary, _, _) = self.of(&self.primary).let_in().await?;
+        let file = self.file()?;
+        let ours = reserved::padding_key(&self.stream);
+        let target = fetch_snapshot::fetch_target(&primary, &file, Some(&ours)).await?;
+        Ok((file, target))
+    }
+
+    /// Unfreezes the old primary, and immediately records in it that it is a standby.
+    async fn open(&self, task: Task, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+        let (client, keys) = self.as_ourselves().await?;
+        let old = client.connect(Role::STANDBY.called("old primary")).await?;
+        let frozen_by = old.half_frozen_by().await?;
+        let Task::Rejoin(held) = task else {
+            return old.thaw(&frozen_by).await;
+        };
+        let OldPrimaryState {
+            mut state,
+            leased,
+            checkpoint,
+        } = *held;
+        let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint).await?;
+        old.thaw(&frozen_by).await?;
+        steps.done("opened the old primary: it takes writes again".to_owned());
+        let count = leased.len();
+        let gone = rejoining.detach(leased).await?;
+        let count = count - gone.len();
+        steps.done(format!(
+            "took {} off leases that nobody renews there",
+            counted(count, "key")
+        ));
+        state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
+        rejoining.finish(&state).await?;
+        steps.done("it is a standby now, and knows what it holds".to_owned());
+        Ok(())
+    }
+
+    /// Logs in to the old primary as the user that `run` will use. An earlier promotion may have
+    /// replaced that user, in which case it is restored first.
+    async fn as_ourselves(&self) -> Result<(Client, Etcd), Fatal> {
+        let old = self.of(&self.standby);
+        let (client, mut keys, _) = old.let_in().await?;
+        let Some(user) = old.user() else {
+            return Ok((client, keys));
+        };
+        take_user_back(&mut keys, user).await?;
+        let (client, keys, _) = old.let_in().await?;
+        Ok((client, keys))
+    }
+
+    async fn install(
+        &self,
+        target: Target,
+        report: &mut RejoinReport,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Fatal> {
+        let old = self.of(&self.standby);
+        let (standby, _) = old.standby().await?;
+        let shown = Shown::default();
+        let mut replica = Box::pin(old.replica(standby, shown.clone())).await?;
+        let installed = Box::pin(replica.install(target, Rules::newest())).await;
+        installed.map_err(|error| {
+            let halt = error.halt();
+            Fatal::new(halt.exit, halt.reason)
+        })?;
+        let tally = shown.install.borrow().as_ref().map(|it| it.tally);
+        let tally = tally.unwrap_or_default();
+        let (revisions, puts, deletes) = (tally.revisions, tally.puts, tally.deletes);
+        (report.revisions, report.keys_written) = (revisions, puts);
+        report.keys_deleted = deletes;
+        report.note(replica.checkpoint());
+        let without = replica.ledger().not_carried().iter().cloned();
+        report.users_without_password = without.collect();
+        steps.done(format!(
+            "brought it to the new primary's revision {}: {} one by one, then {} written and \
+             {deletes} deleted",
+            report.revision,
+            counted(revisions, "revision"),
+            counted(puts, "key")
+        ));
+        Ok(())
+    }
+
+    async fn has_other_writers(&self, keys: &mut Etcd) -> Result<bool, Fatal> {
+        let checkpoint = reserved::checkpoint_key(&self.stream);
+        let mut looks = Vec::new();
+        for wait in [Duration::ZERO, OTHERS_WRITE_WITHIN] {
+            tokio::time::sleep(wait).await;
+            let revision = keys.about().await?.revision;
+            let stored = keys.read(&checkpoint).await?;
+            looks.push((revision, stored.map(|stored| stored.mod_revision)));
+        }
+        // If the checkpoint changed too, the writer is an etcd-syncer instance that already runs.
+        Ok(matches!(looks.as_slice(), [before, after] if before.0 < after.0 && before.1 == after.1))
+    }
+}
+
+impl RejoinReport {
+    fn note(&mut self, checkpoint: &Checkpoint) {
+        self.index = checkpoint.index;
+        self.revision = checkpoint.revision;
+        self.is_aligned = checkpoint.is_aligned();
+    }
+}

@@ -1,0 +1,231 @@
+//! `Clusters`, the input of `promote`, `switch` and `drill`: the primary, the standby and the
+//! options, with helpers to log in, read the stream's record and take over the stream.
+
+use crate::client::{Cluster, Role};
+use crate::command::primary_status::sort_endpoints;
+use crate::command::stream;
+use crate::config::{Client, Hook};
+use crate::etcd::command_hints::Connections;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
+use crate::pipeline::freeze;
+use crate::pipeline::resolve::Rules;
+use crate::pipeline::scope::Mode;
+use crate::replica::{self, Claimable, Shown, if_unreadable, promoted_user};
+use crate::standby::{Etcd, Failure, Guard};
+use crate::text::{Command, Message, Side, message};
+use futures_util::future;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+#[derive(Clone, Debug)]
+pub struct Clusters {
+    pub standby: Client,
+    pub stream: String,
+    /// `None` without `--primary-endpoints`. In a failover, its members may be unreachable.
+    pub primary: Option<Client>,
+    pub remains: Remains,
+    /// Continue even if the primary accepts writes.
+    pub force: bool,
+    pub handover: Handover,
+}
+
+/// The actions that accompany the opening of the standby.
+#[derive(Clone, Debug, Default)]
+pub struct Handover {
+    pub on_open: Option<Hook>,
+    /// Freeze the primary if it accepts writes, now or later.
+    pub fences_primary: bool,
+}
+
+/// How a failover recovers unreplicated entries from a lost primary.
+#[derive(Clone, Debug, Default)]
+pub struct Remains {
+    /// Data directories of stopped members.
+    pub data_dirs: Vec<PathBuf>,
+    /// Promote without the entries that only the reachable members of the primary have.
+    pub accepts_loss: bool,
+}
+
+/// The timeout for the first writes to the standby when a command takes over the stream.
+const TAKEN_WITHIN: Duration = Duration::from_secs(120);
+
+impl Clusters {
+    /// For operations that involve only the standby.
+    #[must_use]
+    pub fn of_standby(standby: Client, stream: String) -> Self {
+        Self {
+            standby,
+            stream,
+            primary: None,
+            remains: Remains::default(),
+            force: false,
+            handover: Handover::default(),
+        }
+    }
+
+    /// Moves unresponsive endpoints to the end of each list. A member that hangs would otherwise
+    /// cost a timeout at each step, even while the primary is frozen.
+    pub async fn find_members(&mut self) {
+        let standby = sort_endpoints(&mut self.standby);
+        match &mut self.primary {
+            Some(primary) => drop(future::join(standby, sort_endpoints(primary)).await),
+            None => standby.await,
+        }
+    }
+
+    pub(super) async fn standby(&self) -> Result<(Etcd, ClusterId), Failure> {
+        let (_, standby, cluster) = self.let_in().await?;
+        Ok((standby, cluster))
+    }
+
+    /// Connects to the standby as the stream's user, or else as the user that replaces it in a
+    /// promotion: an unfinished promotion may already have removed the stream's user.
+    pub async fn let_in(&self) -> Result<(Client, Etcd, ClusterId), Failure> {
+        let user = &self.standby.user;
+        let mut first = None;
+        for name in [user.clone(), promoted_user(user)] {
+            let client = Client {
+                session: self.standby.session.as_user(&name),
+                ..self.standby.clone()
+            };
+            let standby = client.open();
+            match standby.cluster().reach().await {
+                Ok(about) => return Ok((client, standby, about.cluster)),
+                Err(failure) => first = first.or(Some(failure)),
+            }
+        }
+        Err(first.unwrap_or(Failure::Unknown("no user".to_owned())))
+    }
+
+    /// The stream's user, if it logs in with a password that a replacement user can share. With
+    /// certificate login, the common name fixes the user's name, so the user cannot be replaced.
+    pub(super) fn user(&self) -> Option<&str> {
+        let has_password = self.standby.session.credentials().is_some();
+        has_password.then_some(self.standby.user.as_str())
+    }
+
+    pub(super) fn nothing(&self, cluster: ClusterId) -> Fatal {
+        let message = format!(
+            "cluster {cluster} has no stream {:?}: name the stream with --stream, and the standby's \
+             client URLs with --standby-endpoints",
+            self.stream
+        );
+        Fatal::new(Exit::Failed, message)
+    }
+
+    /// Reads the checkpoint and the mod revision of its key.
+    pub(super) async fn checkpoint(&self, standby: &mut Etcd) -> Result<(Checkpoint, i64), Fatal> {
+        stream::checkpoint(standby, &self.stream).await
+    }
+
+    /// Takes over the stream from its current writer.
+    pub(super) async fn replica(
+        &self,
+        mut standby: Etcd,
+        shown: Shown,
+    ) -> Result<replica::Replica<Etcd>, Fatal> {
+        let (checkpoint, _) = self.checkpoint(&mut standby).await?;
+        let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
+        let stop = CancellationToken::new();
+        let primary = (checkpoint.primary, Rules::newest());
+        let searching = Claimable::search(standby, options, primary, &stop, |_| {});
+        let stopped = || Fatal::new(Exit::Failed, "stopped");
+        let found = Box::pin(searching).await?.ok_or_else(stopped)?;
+        let taking = timeout(TAKEN_WITHIN, Box::pin(found.take(shown.clone(), &stop)));
+        let why = || shown.trouble.borrow().clone().unwrap_or_default();
+        let replica = taking.await.map_err(|_| {
+            let message = message!["nothing was written within {TAKEN_WITHIN:?}: ", why()];
+            Fatal::new(Exit::StandbyRefuses, message)
+        })?;
+        replica?.ok_or_else(stopped)
+    }
+
+    pub(super) async fn connect(&self) -> Result<Cluster, Fatal> {
+        let Some(primary) = &self.primary else {
+            let message = "--primary-endpoints is missing: the primary is frozen through them";
+            return Err(Fatal::new(Exit::Usage, message));
+        };
+        primary.connect(Role::PRIMARY).await
+    }
+
+    /// The member ids of the alarms that freeze the primary for this standby.
+    ///
+    /// # Errors
+    /// If the primary is frozen for another standby.
+    pub(super) async fn frozen_for(
+        &self,
+        primary: &Cluster,
+        standby: ClusterId,
+    ) -> Result<Vec<MemberId>, Fatal> {
+        let members = primary.frozen_by().await?;
+        let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &self.stream);
+        match members.iter().all(is_ours) {
+            true => Ok(members),
+            false => Err(Self::frozen_for_another()),
+        }
+    }
+
+    /// The error for a primary that is frozen for another standby. Continuing could let clients
+    /// write to two clusters.
+    pub(super) fn frozen_for_another() -> Fatal {
+        let message = message![
+            "the primary is frozen for another standby, which clients may use by now: go on with that \
+             one's --standby-endpoints and --stream. ONLY IF NO STANDBY WAS EVER OPEN for clients, ",
+            disarm()
+        ];
+        Fatal::new(Exit::Failed, message)
+    }
+
+    /// The connection options for the commands that messages suggest.
+    #[must_use]
+    pub fn connections(&self) -> Connections {
+        self.standby
+            .connections(self.primary.as_ref(), &self.stream)
+    }
+
+    pub(super) async fn record(
+        &self,
+        standby: &mut Etcd,
+    ) -> Result<Option<(StreamRecord, Guard)>, Fatal> {
+        match replica::read_record(standby, &self.stream).await? {
+            None => Ok(None),
+            Some((Ok(StreamRecord::Following(it)), _)) if it.scope.mode == Mode::ZooKeeper => {
+                let message = format!(
+                    "stream {:?} follows ZooKeeper, which has no leases, users or revisions to move: clients \
+                     use this cluster already, so stop the process when the migration is over",
+                    self.stream
+                );
+                Err(Fatal::new(Exit::Usage, message))
+            }
+            Some((Ok(record), guard)) => Ok(Some((record, guard))),
+            Some((Err(why), _)) => {
+                let message = format!("{why}; {}", if_unreadable(&self.stream));
+                Err(Fatal::new(Exit::ForeignCheckpoint, message))
+            }
+        }
+    }
+
+    pub(super) async fn promotion(
+        &self,
+        standby: &mut Etcd,
+    ) -> Result<Option<(Promotion, Guard)>, Fatal> {
+        let record = self.record(standby).await?;
+        Ok(record.and_then(|(record, guard)| Some((record.promotion()?, guard))))
+    }
+}
+
+/// Tells the operator how to unfreeze the primary without involving any standby.
+pub(super) fn disarm() -> Message {
+    let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
+    message![disarm, " lets the primary take writes again"]
+}
+
+/// The command that installs the snapshot that an interrupted instance has left.
+#[must_use]
+pub fn replay_unfinished(primary: ClusterId) -> Command {
+    Command::syncer("replay --snapshot unfinished.db --primary-cluster-id").arg(primary)
+}

@@ -1,0 +1,226 @@
+//! Implements `etcd-syncer drill`: rehearses a promotion on a temporary local copy of the standby.
+//!
+//! ```text
+//! standby --snapshot--> etcd on this machine --promote--> report
+//! ```
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rcgen::{CertificateParams, DnType, KeyPair};
+use tempfile::TempDir;
+
+use super::clusters::Clusters;
+use super::preflight::look;
+use super::promote::promote;
+use super::report::PromotionReport;
+use super::steps::Done;
+use crate::client::Role;
+use crate::config::Client;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline::plan::auth::Access;
+use crate::tls::{Link, Pair, Tls, TlsSettings};
+
+/// The directories in which the drill finds etcd and stores the copy.
+#[derive(Clone, Debug)]
+pub struct DrillSite {
+    /// The directory with `etcd` and `etcdutl` (`etcdctl` for 3.4). `None` searches `PATH`.
+    pub programs: Option<PathBuf>,
+    /// The directory for the copy, which is as large as the standby's database.
+    pub folder: PathBuf,
+}
+
+/// The time limit, from the start of the drill, for the copy to respond.
+const START_MAX: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const HOST: &str = "127.0.0.1";
+
+/// Promotes a copy of the standby. Neither the standby nor the primary is changed.
+pub async fn drill(
+    clusters: &Clusters,
+    place: &DrillSite,
+    mut show: impl FnMut(&Done),
+) -> Result<PromotionReport, Fatal> {
+    let began = Instant::now();
+    let folder = TempDir::with_prefix_in("etcd-syncer-drill-", &place.folder);
+    let folder = folder.map_err(|error| failed("make a folder", &error))?;
+    let snapshot = folder.path().join("snapshot.db");
+    let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
+    let standby = clusters.standby.connect(Role::STANDBY).await?;
+    // Check the record now: on the copy, a refusal would be retried like a slow start.
+    let (mut records, cluster) = clusters.standby().await?;
+    let record = clusters.record(&mut records).await?;
+    record.ok_or_else(|| clusters.nothing(cluster))?;
+    let bytes = standby.save(file).await?;
+    let user = &clusters.standby.user;
+    let certified = match clusters.standby.access {
+        Access::Certificate => Some(certificate(folder.path(), user)?),
+        // The copy has the same password, and a loopback connection needs no TLS.
+        Access::Password | Access::NoPassword => None,
+    };
+    let (pair, tls) = certified.unzip();
+    let copy = Copy::start(place, &folder, &snapshot, pair.as_ref())?;
+    let standby = Client {
+        endpoints: vec![copy.url.clone()],
+        session: clusters.standby.session.as_user(user).over(tls),
+        // The configured peer URLs belong to the real standby.
+        peer_port: None,
+        ..clusters.standby.clone()
+    };
+    let rehearsal = Clusters {
+        force: true,
+        ..Clusters::of_standby(standby, clusters.stream.clone())
+    };
+    let known = loop {
+        match Box::pin(look(&rehearsal)).await {
+            Ok(known) => break known,
+            Err(error) if began.elapsed() > START_MAX => return Err(copy.explain(&error)),
+            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+        }
+    };
+    show(&Done {
+        what: format!("copied the standby, {bytes} bytes"),
+        seconds: began.elapsed().as_secs_f64(),
+    });
+    Box::pin(promote(&rehearsal, &known, show)).await
+}
+
+/// Creates a self-signed certificate that logs in `user`. The copy also uses it as its server
+/// certificate and as its only trusted CA.
+fn certificate(folder: &Path, user: &str) -> Result<(Pair, Tls), Fatal> {
+    let unmade = |error: rcgen::Error| failed("make a certificate", &error);
+    let mut wanted = CertificateParams::new([HOST.to_owned()]).map_err(unmade)?;
+    wanted.distinguished_name.push(DnType::CommonName, user);
+    let key = KeyPair::generate().map_err(unmade)?;
+    let made = wanted.self_signed(&key).map_err(unmade)?;
+    let pair = Pair {
+        cert: folder.join("copy.crt"),
+        key: folder.join("copy.key"),
+    };
+    for (file, text) in [(&pair.cert, made.pem()), (&pair.key, key.serialize_pem())] {
+        std::fs::write(file, text).map_err(|error| failed("write a certificate", &error))?;
+    }
+    let tls = Tls::load(TlsSettings {
+        trusted_ca: Some(pair.cert.clone()),
+        pair: Some(pair.clone()),
+        ..TlsSettings::new(Link::Standby)
+    });
+    let tls = tls.map_err(|error| failed("use a certificate", &error))?;
+    Ok((pair, tls))
+}
+
+fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
+    Fatal::new(Exit::Failed, format!("cannot {what}: {error}"))
+}
+
+/// A local single-member etcd, which is killed on drop.
+struct Copy {
+    url: String,
+    process: Child,
+    log: PathBuf,
+}
+
+impl Copy {
+    /// Restores the snapshot and starts etcd. With `pair`, etcd accepts that certificate as a
+    /// login.
+    fn start(
+        place: &DrillSite,
+        folder: &TempDir,
+        snapshot: &Path,
+        pair: Option<&Pair>,
+    ) -> Result<Self, Fatal> {
+        let data = folder.path().join("data");
+        let scheme = pair.map_or("http", |_| "https");
+        let client = format!("{scheme}://{HOST}:{}", free_port()?);
+        let peer = format!("http://{HOST}:{}", free_port()?);
+        restore(place, snapshot, &data, &peer)?;
+        let log = folder.path().join("etcd.log");
+        let output = File::create(&log).map_err(|error| failed("write a log", &error))?;
+        let mut etcd = program(place, "etcd");
+        if let Some(Pair { cert, key }) = pair {
+            etcd.arg("--client-cert-auth");
+            etcd.arg("--cert-file").arg(cert).arg("--key-file").arg(key);
+            etcd.arg("--trusted-ca-file").arg(cert);
+        }
+        let process = etcd
+            .arg("--data-dir")
+            .arg(&data)
+            .args(["--listen-client-urls", &client])
+            .args(["--advertise-client-urls", &client])
+            .args(["--listen-peer-urls", &peer])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(output)
+            .spawn()
+            .map_err(|error| failed("run etcd (see --etcd-dir)", &error))?;
+        Ok(Self {
+            url: client,
+            process,
+            log,
+        })
+    }
+
+    /// Appends the last lines of the copy's log to an error.
+    fn explain(&self, error: &Fatal) -> Fatal {
+        let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        let last = lines[lines.len().saturating_sub(5)..].join("\n");
+        let message = format!("{error}; the last lines of the copy's log:\n{last}");
+        Fatal::new(error.exit, message)
+    }
+}
+
+impl Drop for Copy {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ended = self.process.kill();
+        let _ended = self.process.wait();
+    }
+}
+
+/// Restores a snapshot into a data directory, for a member with the peer URL `peer`.
+fn restore(place: &DrillSite, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
+    let mut restore = ["etcdutl", "etcdctl"].into_iter().map(|name| {
+        let mut command = program(place, name);
+        command
+            .env("ETCDCTL_API", "3")
+            .args(["snapshot", "restore"])
+            .arg(snapshot)
+            .arg("--data-dir")
+            .arg(data)
+            .args(["--initial-cluster", &format!("default={peer}")])
+            .args(["--initial-advertise-peer-urls", peer]);
+        command.output()
+    });
+    let missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+    let restored = restore.find(|output| !output.as_ref().is_err_and(missing));
+    let restored = restored.ok_or_else(|| {
+        let message = "neither etcdutl nor etcdctl is there: name their folder with --etcd-dir";
+        Fatal::new(Exit::Usage, message)
+    })?;
+    let restored = restored.map_err(|error| failed("restore the snapshot", &error))?;
+    if !restored.status.success() {
+        let said = String::from_utf8_lossy(&restored.stderr);
+        let message = format!("the snapshot cannot be restored: {said}");
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    Ok(())
+}
+
+fn program(place: &DrillSite, name: &str) -> Command {
+    match &place.programs {
+        Some(folder) => Command::new(folder.join(name)),
+        None => Command::new(OsStr::new(name)),
+    }
+}
+
+fn free_port() -> Result<u16, Fatal> {
+    let listener = TcpListener::bind((HOST, 0));
+    let address = listener.and_then(|listener| listener.local_addr());
+    let address = address.map_err(|error| failed("find a free port", &error))?;
+    Ok(address.port())
+}

@@ -1,0 +1,64 @@
+//! Detects a user that would have more permissions in the promoted standby than on the primary.
+//! `promote` and `switch` warn about it before and after the promotion.
+
+use itertools::Itertools as _;
+
+use super::assessment::Assessment;
+use super::clusters::Clusters;
+use crate::exit::Fatal;
+use crate::pipeline::plan::auth::{Access, ROOT};
+use crate::pipeline::resolve::AuthState;
+use crate::replica::{Wanted, known};
+use crate::standby::Auth as _;
+use crate::text::Escape as _;
+
+/// A user of the primary whose name is also the common name of etcd-syncer's certificate. In the
+/// standby that user has role root, and a promotion cannot replace it, so an application with the
+/// same certificate gains root access.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct ElevatedUser {
+    pub name: String,
+    /// The user's roles on the primary.
+    pub roles: Vec<String>,
+}
+
+impl ElevatedUser {
+    pub(super) fn find(primary: &AuthState, name: &str, access: Access) -> Option<Self> {
+        let user = primary.users().get(name)?;
+        let is_root = user.roles.iter().any(|role| role == ROOT);
+        (access == Access::Certificate && primary.is_enabled() && !is_root).then(|| Self {
+            name: name.to_owned(),
+            roles: user.roles.clone(),
+        })
+    }
+
+    #[must_use]
+    pub fn warning(&self) -> String {
+        let roles = self.roles.iter().map(|role| role.in_quotes()).join(", ");
+        format!(
+            "user {} has role root in the standby, because --standby-cert has its name; on the \
+             primary its roles are [{roles}]. Once etcd-syncer has exited, grant the user those \
+             roles and revoke root. To avoid this, give etcd-syncer a certificate of its own",
+            self.name.in_quotes()
+        )
+    }
+}
+
+/// Finds the elevated user before a promotion, using the ledger of the running stream.
+pub async fn elevated_user(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<Option<ElevatedUser>, Fatal> {
+    let (ours, checkpoint) = (&clusters.standby, &assessment.checkpoint);
+    let has_users = checkpoint.is_whole() && !checkpoint.scope.mode.is_shared();
+    if ours.access != Access::Certificate || assessment.promotion.is_some() || !has_users {
+        return Ok(None);
+    }
+    let (mut standby, _) = clusters.standby().await?;
+    if !standby.is_auth_enabled().await? {
+        return Ok(None);
+    }
+    let recorded = known(&mut standby, &clusters.stream, Wanted::Leases).await?;
+    let primary = recorded.state.auth();
+    Ok(ElevatedUser::find(primary, &ours.user, ours.access))
+}

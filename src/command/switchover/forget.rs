@@ -1,0 +1,145 @@
+//! Implements `promote --forget`: removes etcd-syncer's keys and user from a promoted cluster.
+
+use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
+
+use super::clusters::Clusters;
+use super::steps::{Done, Steps};
+use crate::client::{Cluster, Role};
+use crate::etcd::plural::counted;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline::plan::auth::{AuthCall, ROOT};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::User;
+use crate::replica::{Promoting, is_replaceable, promoted_user};
+use crate::standby::{Auth as _, Etcd, Guard};
+use crate::text::{Command, Escape as _, Side, message};
+
+/// Removes the stream's records and etcd-syncer's user. Without the records, `switch --back` can no
+/// longer make the old primary a standby by writing only the differences.
+pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
+    let mut steps = Steps::new(&mut show);
+    let (client, mut standby, _) = clusters.let_in().await?;
+    let (record, guard) = clusters.promotion(&mut standby).await?.unzip();
+    if record.as_ref().is_some_and(|record| !record.is_open()) {
+        let message = message![
+            "the promotion is not finished: run ",
+            Command::syncer("promote"),
+            " again, or take it back with --abort"
+        ];
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    let noted = record.map(|record| record.user);
+    let noted = noted.filter(|user| !user.is_empty());
+    let user = noted.or_else(|| clusters.user().map(promoted_user));
+    let us = client.session.credentials().map(|ours| &ours.name);
+    let is_us = us == user.as_ref();
+    // A user that deletes itself can send no further requests, so in that case it is deleted last.
+    if !is_us {
+        remove_user(&mut standby, user.as_deref(), &mut steps).await?;
+    }
+    let cluster = client
+        .connect(Role::STANDBY.called("promoted cluster"))
+        .await?;
+    let count = delete_records(clusters, &cluster, guard).await?;
+    steps.done(format!("deleted {} of ours", counted(count, "key")));
+    if is_us {
+        remove_user(&mut standby, user.as_deref(), &mut steps).await?;
+    }
+    Ok(())
+}
+
+/// Fails if etcd-syncer's user may be the only one with role root that can log in.
+pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let promotion = clusters.promotion(&mut standby).await?;
+    let Some(open) = promotion.filter(|(record, _)| record.is_open() && !clusters.force) else {
+        return Ok(());
+    };
+    if open.0.user.is_empty() {
+        return Ok(());
+    }
+    // Resuming a finished promotion only reads.
+    let promoted = Box::pin(Promoting::resume(standby, &clusters.stream, open)).await?;
+    let mut admins = promoted.state().auth().users().iter();
+    let locked_out = promoted.not_carried();
+    let can_log_in = |(name, user): (&String, &User)| {
+        let is_ours = *name == clusters.standby.user;
+        user.roles.iter().any(|role| role == ROOT) && !locked_out.contains(name) && !is_ours
+    };
+    if !locked_out.contains(ROOT) || admins.any(can_log_in) {
+        return Ok(());
+    }
+    let us = &clusters.standby.user;
+    let change = Command::etcdctl(Side::Standby, "user passwd root");
+    let message = message![
+        "the password of user root was not replicated, and this removes the only other user with \
+         role root. First run ",
+        clusters.standby.reached.connect_as(Some(us), change),
+        "; then run this again with --force"
+    ];
+    Err(Fatal::new(Exit::Failed, message))
+}
+
+async fn delete_records(
+    clusters: &Clusters,
+    cluster: &Cluster,
+    promotion: Option<Guard>,
+) -> Result<i64, Fatal> {
+    // A missing key has mod revision 0.
+    let written = match promotion {
+        Some(Guard::WrittenAt(revision)) => revision,
+        Some(_) | None => 0,
+    };
+    let checkpoint = reserved::checkpoint_key(&clusters.stream);
+    let all = DeleteOptions::new().with_prefix();
+    let delete = Txn::new()
+        .when([Compare::mod_revision(
+            checkpoint.as_ref(),
+            CompareOp::Equal,
+            written,
+        )])
+        .and_then([TxnOp::delete(
+            reserved::stream_prefix(&clusters.stream),
+            Some(all),
+        )]);
+    let answer = cluster.txn(&delete).await;
+    let answer = answer.map_err(|failure| cluster.fatal("delete our keys from", &failure))?;
+    if !answer.succeeded() {
+        let message = format!(
+            "stream {:?} goes on: this cluster is a standby, and not promoted",
+            clusters.stream
+        );
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    let deleted = answer
+        .op_responses()
+        .into_iter()
+        .map(|answer| match answer {
+            TxnOpResponse::Delete(answer) => answer.deleted(),
+            TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Txn(_) => 0,
+        });
+    Ok(deleted.sum())
+}
+
+async fn remove_user(
+    standby: &mut Etcd,
+    name: Option<&str>,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let Some(name) = name else {
+        return Ok(());
+    };
+    if !is_replaceable(standby, name).await? {
+        return Ok(());
+    }
+    let remove = AuthCall::DeleteUser {
+        name: name.to_owned(),
+    };
+    match standby.change_auth(&[remove]).await.pop() {
+        Some(Err(failure)) => Err(failure.into()),
+        Some(Ok(())) | None => {
+            steps.done(format!("removed our user {}", name.in_quotes()));
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The commands that move clients to the standby: `promote` (failover), `switch` (planned
+//! switchover), `switch --back` and `drill`. This directory contains their preflight checks, steps
+//! and reports; the command line calls them.
+//!
+//! All writes to the standby's data go through [`crate::replica`]. This module recovers entries
+//! from a lost primary, freezes a running one, decides whether it is safe to continue, and reports
+//! the impact on clients.
+
+mod abort;
+pub(super) mod assessment;
+pub mod back;
+mod caveats;
+mod client_impact;
+mod clusters;
+pub mod drill;
+mod elevated_user;
+mod forget;
+pub(super) mod freeze_alarms;
+mod hold_leases;
+mod hook;
+pub mod open_standby;
+mod preflight;
+mod prepare_switch;
+mod promote;
+mod promotion_signal;
+mod quiesce;
+mod recover_entries;
+mod report;
+mod split_brain;
+pub mod steps;
+mod stray_writes;
+mod switch;
+mod thaw_lock;
+pub(super) mod watch_steps;
+
+pub use super::primary_status::{Status, Survey, SurveyAnswer, must_be_one};
+pub use crate::source::raft::fetch_snapshot::fetch_target;
+pub use abort::call_off;
+pub use assessment::Assessment;
+pub use caveats::{Caveat, caveats};
+pub use client_impact::Advice;
+pub use clusters::{Clusters, Handover, Remains, replay_unfinished};
+pub use drill::drill;
+pub use elevated_user::{ElevatedUser, elevated_user};
+pub use forget::{check_forget, forget};
+pub use freeze_alarms::{can_thaw, stopped_by};
+pub use hold_leases::hold_leases;
+pub use hook::HookReport;
+pub use preflight::look;
+pub use prepare_switch::{Course, clients, ready_to_switch};
+pub use promote::{clients_after_loss, promote};
+pub use promotion_signal::Presence;
+pub use report::{Forecast, PromotionReport};
+pub use switch::switch;

@@ -1,0 +1,159 @@
+//! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
+//! standby may be promoted. Changes nothing.
+
+use super::assessment::{Assessment, check_room, half_installed};
+use super::clusters::Clusters;
+use super::recover_entries::{can_complete, check_survivor};
+use super::split_brain::check_primary_is_lost;
+use super::{hook, quiesce};
+use crate::command::primary_status::Survey;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::StreamRecord;
+use crate::pipeline::freeze::{self, GuardPolicy};
+use crate::replica::read_guard_policy;
+use crate::standby::{Etcd, Leases as _, Standby as _};
+use crate::text::{Command, message};
+
+/// Inspects the standby and the primary, and fails if the standby must not be promoted.
+pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
+    if let Some(on_open) = &clusters.handover.on_open {
+        hook::check(on_open).await?;
+    }
+    let (mut standby, cluster) = clusters.standby().await?;
+    let record = clusters.record(&mut standby).await?;
+    let (mut checkpoint, promotion) = match record.ok_or_else(|| clusters.nothing(cluster))? {
+        (StreamRecord::Following(checkpoint), _) => (checkpoint, None),
+        (StreamRecord::Promoted(begun), guard) => (begun.checkpoint.clone(), Some((begun, guard))),
+    };
+    let primary = Survey::ask(clusters.primary.as_ref()).await;
+    let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
+    // The primary may have been unfrozen since, which the checkpoint does not show.
+    let frozen = checkpoint.frozen;
+    checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
+    let known = Assessment {
+        cluster,
+        checkpoint,
+        promotion,
+        primary,
+    };
+    let will_be_whole = known.promotion.is_some()
+        || known.checkpoint.is_whole()
+        || can_complete(clusters, &known)
+        || quiesce::is_being_completed(&mut standby, &clusters.stream).await?;
+    check(clusters, &known, will_be_whole)?;
+    match is_open {
+        true => {
+            check_not_replaced(&mut standby).await?;
+            check_still_frozen(clusters, &known, &mut standby).await?;
+        }
+        false => check_primary_is_lost(clusters, &known.primary, &mut standby).await?,
+    }
+    if clusters.handover.fences_primary && known.primary.takes_writes() {
+        let primary = clusters.connect().await?;
+        primary.must_be_root().await.map_err(|error| {
+            error.followed_by("; --fence-primary needs a --primary-user with role root")
+        })?;
+    }
+    if known.promotion.is_none() {
+        check_emptied(clusters, &known)?;
+        check_survivor(clusters, &known)?;
+        check_room(&mut standby).await?;
+        check_may_compact(&mut standby).await?;
+    }
+    Ok(known)
+}
+
+/// Fails for a promoted cluster that a later switchover has frozen, as happens when an old command
+/// is repeated from the shell's history.
+async fn check_not_replaced(standby: &mut Etcd) -> Result<(), Fatal> {
+    let alarms = standby.alarms().await?;
+    if !alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
+        return Ok(());
+    }
+    let message = "the cluster at --standby-endpoints was promoted earlier, and a later switchover \
+                   froze it: DO NOT CLEAR ITS ALARMS. To move clients to it again, first make it a \
+                   standby with `etcd-syncer switch --back`";
+    Err(Fatal::new(Exit::Failed, message))
+}
+
+/// Fails if an old primary that is meant to stay frozen accepts writes.
+async fn check_still_frozen(
+    clusters: &Clusters,
+    known: &Assessment,
+    standby: &mut Etcd,
+) -> Result<(), Fatal> {
+    if clusters.handover.fences_primary || !known.primary.takes_writes() {
+        return Ok(());
+    }
+    if read_guard_policy(standby, &clusters.stream).await? != Some(GuardPolicy::Freeze) {
+        return Ok(());
+    }
+    let message = message![
+        "SPLIT BRAIN: the standby is open, and the old primary accepts writes again. Stop its \
+         members, or freeze it with ",
+        Command::syncer("promote --fence-primary")
+    ];
+    Err(Fatal::new(Exit::Failed, message))
+}
+
+/// Newer etcd versions allow only role root to compact. A promotion compacts after it has fenced
+/// the stream, so the permission is checked in advance.
+async fn check_may_compact(standby: &mut Etcd) -> Result<(), Fatal> {
+    // This compacts nothing: etcd rejects a future revision even for a user with permission.
+    match standby.compact(i64::MAX).await {
+        Err(failure) if failure.is_denied() => {
+            let message = message!["a promotion compacts the standby: ", failure];
+            Err(Fatal::new(Exit::StandbyRefuses, message))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Fails if the standby was emptied and has not caught up with its earlier index, and neither a
+/// member nor a data directory can supply the rest.
+fn check_emptied(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
+    let (index, before) = (known.checkpoint.index, known.checkpoint.held_before);
+    let is_missing = index < before && known.primary.index().is_none_or(|there| there < before);
+    if is_missing && clusters.remains.data_dirs.is_empty() && !clusters.remains.accepts_loss {
+        let message = format!(
+            "the standby was emptied and is filled anew from the primary's first entry: it holds \
+             entries up to {index}, and before that up to {before}. Name members of the primary that \
+             answer with --primary-endpoints, or disks of members that do not with --data-dir; or \
+             use --accept-loss, and the rest is lost"
+        );
+        return Err(Fatal::new(Exit::CannotResume, message));
+    }
+    Ok(())
+}
+
+/// Fails if the primary is the wrong cluster or is frozen for another standby, or if a
+/// half-installed snapshot cannot be completed.
+fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
+    let ours = known.checkpoint.primary;
+    if let Some(other) = known
+        .primary
+        .statuses()
+        .find(|status| status.cluster != ours)
+    {
+        let message = format!(
+            "--primary-endpoints belong to cluster {}, but the stream's primary is {ours}",
+            other.cluster
+        );
+        return Err(Fatal::new(Exit::ClusterMismatch, message));
+    }
+    let promotion = known.promotion.as_ref();
+    if promotion.is_some_and(|(record, _)| record.is_open()) {
+        return Ok(());
+    }
+    if !will_be_whole && !clusters.remains.accepts_loss {
+        return Err(half_installed(&known.checkpoint, clusters));
+    }
+    let is_for_another = known
+        .primary
+        .is_frozen_for_another(known.cluster, &clusters.stream);
+    if is_for_another && !clusters.force {
+        let error = Clusters::frozen_for_another();
+        return Err(error.followed_by(". If that standby is lost, too, use --force"));
+    }
+    Ok(())
+}

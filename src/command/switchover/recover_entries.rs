@@ -1,0 +1,210 @@
+//! Recovers the entries that a lost primary still has and the standby is missing. `promote` calls
+//! this before it fences the stream.
+//!
+//! ```text
+//! data directories of stopped members --+
+//!                                       +--replay--> standby
+//! snapshot of a reachable member -------+
+//! ```
+//!
+//! A member without a quorum still serves a snapshot, which can be replayed from etcd 3.5 on: a
+//! database of 3.4 does not record the term. Such a member accepts no password login, but it does
+//! accept a client certificate.
+
+use std::time::Duration;
+
+use tempfile::NamedTempFile;
+use tokio_util::sync::CancellationToken;
+
+use super::assessment::Assessment;
+use super::clusters::Clusters;
+use super::steps::Steps;
+use super::watch_steps;
+use crate::client::Role;
+use crate::command::primary_status::Status;
+use crate::command::stream;
+use crate::config::Client;
+use crate::etcd::plural::counted;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::replica;
+use crate::source::files;
+
+/// The remedy for entries that cannot be fetched.
+const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
+                      entries with --accept-loss";
+
+/// Writes all recoverable entries to the standby, and returns their number.
+pub(super) async fn drain(
+    clusters: &Clusters,
+    known: &Assessment,
+    steps: &mut Steps<'_>,
+) -> Result<u64, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (mut held, _) = clusters.checkpoint(&mut standby).await?;
+    let mut brought = 0;
+    if !clusters.remains.data_dirs.is_empty() {
+        let from = files::ReplayFrom::DataDirs(clusters.remains.data_dirs.clone());
+        let report = Box::pin(replay(clusters, from, &held)).await?;
+        steps.done(describe("the disks", &held, &report));
+        brought = entries(&held, &report);
+        held = clusters.checkpoint(&mut standby).await?.0;
+    }
+    let Some((endpoint, status)) = survivor(clusters, known, &held) else {
+        return Ok(brought);
+    };
+    let (primary, missing) = (
+        clusters.primary.as_ref(),
+        status.ahead_of(&held).unwrap_or_default(),
+    );
+    let Some(primary) = primary else {
+        return Ok(brought);
+    };
+    let fetched = Box::pin(fetch(primary, endpoint, &held)).await;
+    if let Err(error) = &fetched
+        && missing == 0
+        && held.is_whole()
+    {
+        steps.done(format!(
+            "users, and leases without keys, stay as last polled: {error}"
+        ));
+        return Ok(brought);
+    }
+    let fetched = fetched.map_err(|error| {
+        let message = format!(
+            "entries are missing that {endpoint} has ({missing}), and it does not give them \
+             ({error}): {REMEDY}"
+        );
+        Fatal::new(error.exit, message)
+    })?;
+    if held.is_watched() {
+        Box::pin(watch_steps::install(clusters, fetched.path())).await?;
+        steps.done(format!(
+            "brought users, leases and {} over from {endpoint}",
+            counted(missing, "revision")
+        ));
+        return Ok(missing);
+    }
+    let from = files::ReplayFrom::Snapshot {
+        file: fetched.path().to_owned(),
+        wal: None,
+    };
+    let report = Box::pin(replay(clusters, from, &held)).await?;
+    steps.done(describe(endpoint, &held, &report));
+    Ok(brought + entries(&held, &report))
+}
+
+/// The member from which to recover missing entries, if there is one.
+fn survivor<'a>(
+    clusters: &Clusters,
+    known: &'a Assessment,
+    held: &Checkpoint,
+) -> Option<(&'a str, &'a Status)> {
+    let (endpoint, status) = known.primary.furthest()?;
+    // Users and leases change without a revision, and a watch has them only as of its last poll.
+    let may_lack_polls = held.is_watched() && status.ahead_of(held) == Some(0);
+    // A primary that accepts writes is always ahead, and the operator has accepted that by --force.
+    if clusters.remains.accepts_loss || (known.primary.takes_writes() && !may_lack_polls) {
+        return None;
+    }
+    let (ahead, completes) = (status.ahead_of(held)?, !held.is_whole());
+    // After the freeze, the log contains only rejected writes.
+    let has_more = known.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
+    (completes || has_more).then_some((endpoint, status))
+}
+
+/// True if there is a source from which a half-installed snapshot can be completed.
+pub(super) fn can_complete(clusters: &Clusters, known: &Assessment) -> bool {
+    !clusters.remains.data_dirs.is_empty() || survivor(clusters, known, &known.checkpoint).is_some()
+}
+
+/// Fails before the confirmation prompt if the recovery would fail after it.
+pub(super) fn check_survivor(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
+    match survivor(clusters, known, &known.checkpoint) {
+        Some((endpoint, status))
+            if clusters.remains.data_dirs.is_empty()
+                && !known.checkpoint.is_watched()
+                && status.version.starts_with("3.4.") =>
+        {
+            let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
+            let message = format!(
+                "entries are missing that {endpoint} has ({missing}), and etcd 3.4 gives them to \
+                 nobody: {REMEDY}"
+            );
+            Err(Fatal::new(Exit::Failed, message))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+async fn replay(
+    clusters: &Clusters,
+    from: files::ReplayFrom,
+    held: &Checkpoint,
+) -> Result<files::ReplayReport, Fatal> {
+    let releases = held.releases.filter(|span| span.lowest == span.highest);
+    let options = files::ReplayOptions {
+        from,
+        primary_version: releases.map(|span| span.lowest),
+        primary_cluster: Some(held.primary),
+        include_undetermined: false,
+        until_index: None,
+        until_revision: None,
+        replica: replica::ReplicaOptions {
+            // Merge revisions early, because clients are waiting.
+            exact_replay_max: replica::ReplayLimit::Fixed(replica::HURRIED_REPLAY_MAX),
+            ..stream::options(&clusters.standby, &clusters.stream, held)?
+        },
+        dump_state: None,
+    };
+    Box::pin(files::run(
+        clusters.standby.open(),
+        options,
+        CancellationToken::new(),
+    ))
+    .await
+}
+
+/// Saves a snapshot from a member that may have no quorum.
+async fn fetch(
+    primary: &Client,
+    endpoint: &str,
+    held: &Checkpoint,
+) -> Result<NamedTempFile, Fatal> {
+    let failed = |error: std::io::Error| {
+        let folder = std::env::temp_dir();
+        let message = format!("cannot write to {} (see TMPDIR): {error}", folder.display());
+        Fatal::new(Exit::Failed, message)
+    };
+    let file = NamedTempFile::with_prefix("etcd-syncer-").map_err(failed)?;
+    let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
+    let member = member.member(endpoint);
+    let out = file.as_file().try_clone().map_err(failed)?;
+    member.save(out).await?;
+    if held.is_watched() {
+        Box::pin(crate::source::watch::verify_saved(&member, file.as_file())).await?;
+    }
+    Ok(file)
+}
+
+/// The number of recovered entries. For a watch source, only entries with a revision can be
+/// counted.
+fn entries(held: &Checkpoint, report: &files::ReplayReport) -> u64 {
+    match held.is_watched() {
+        true => report.revision.0.abs_diff(held.revision.0),
+        false => held.index.distance_to(report.to),
+    }
+}
+
+fn describe(source: &str, held: &Checkpoint, report: &files::ReplayReport) -> String {
+    let (entries, revision) = (entries(held, report), report.revision);
+    let doubtful: u64 = report.undetermined.iter().map(|tail| tail.count).sum();
+    let left = match doubtful {
+        0 => String::new(),
+        _ => format!(
+            "; left out {doubtful} that may never have been committed, see `etcd-syncer dump wal`"
+        ),
+    };
+    let entries = counted(entries, "entry");
+    format!("brought {entries} over from {source}, up to revision {revision}{left}")
+}

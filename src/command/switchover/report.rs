@@ -1,0 +1,65 @@
+//! The report of a promotion and the result of `--dry-run`, which the command line prints as text
+//! or JSON. Pure.
+
+use super::caveats::Caveat;
+use super::client_impact::Advice;
+use super::elevated_user::ElevatedUser;
+use super::hook::HookReport;
+use super::steps::Done;
+use crate::etcd::ids::ClusterId;
+use crate::replica::Attached;
+
+/// The findings and steps of a promotion, suitable as an audit record.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct PromotionReport {
+    pub stream: String,
+    pub standby: ClusterId,
+    pub primary: ClusterId,
+    /// The last entry of the primary that the standby contains, and the revision after that entry.
+    pub index: u64,
+    pub revision: i64,
+    /// When the checkpoint was written, in seconds since the Unix epoch.
+    pub written_at: u64,
+    /// The number of entries recovered from surviving members and data directories.
+    pub brought_over: u64,
+    /// Committed entries that the standby is missing, according to a surviving member or to the
+    /// checkpoint; None if neither knows. The real loss may be larger.
+    pub missing_at_least: Option<u64>,
+    /// The missing entries according to the checkpoint alone; None if it records no backlog.
+    pub missing_about: Option<u64>,
+    pub leases: Attached,
+    /// Users that need a new password.
+    pub users_without_password: Vec<String>,
+    pub alarms: Vec<String>,
+    /// etcd-syncer's user in the promoted cluster, if auth is enabled.
+    pub user: Option<String>,
+    /// True if auth was enabled on the primary and is disabled in this cluster.
+    pub is_open_to_anybody: bool,
+    pub elevated_user: Option<ElevatedUser>,
+    /// False if no member of the primary responded, so that it may still accept writes.
+    pub is_primary_checked: bool,
+    /// True if a running instance will freeze the old primary whenever it accepts writes.
+    pub is_primary_fenced: bool,
+    /// None without `--on-open`.
+    pub on_open: Option<HookReport>,
+    pub standby_revision: i64,
+    pub clients: Advice,
+    /// A watch that has seen no revision after this one is cancelled with a "compacted" error.
+    pub told_up_to: Option<i64>,
+    /// True if the primary was frozen, so that its last revision is known.
+    pub is_planned: bool,
+    /// From the freeze of the primary until clients can write again; None if it was not frozen.
+    pub seconds_without_writes: Option<f64>,
+    pub steps: Vec<Done>,
+}
+
+/// The result of `--dry-run`.
+#[derive(Debug, serde::Serialize)]
+pub struct Forecast {
+    /// For a failover, the worst case. None if the promotion has already started.
+    pub clients: Option<Advice>,
+    pub missing_at_least: Option<u64>,
+    pub missing_about: Option<u64>,
+    pub caveats: Vec<Caveat>,
+    pub is_primary_checked: bool,
+}

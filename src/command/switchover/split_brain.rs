@@ -1,0 +1,64 @@
+//! Prevents split brain: `promote` calls this to refuse a failover while there is evidence that the
+//! primary accepts writes.
+
+use std::time::{Duration, Instant};
+
+use super::clusters::Clusters;
+use crate::command::primary_status::Survey;
+use crate::exit::{Exit, Fatal};
+use crate::replica::Signal;
+use crate::standby::{Etcd, Leases as _};
+use crate::text::{Command, message};
+
+const POLL_EVERY: Duration = Duration::from_millis(50);
+/// Added to the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
+/// has lost its quorum keeps sending heartbeats for up to two election timeouts.
+const MARGIN: Duration = Duration::from_secs(2);
+
+const WRITABLE: &str = "the primary takes writes: clients would write to both clusters. Stop its \
+                        members, or use --force, and what is written there from now on is lost";
+
+/// Fails if a member accepts writes, or a running instance stays in contact with a leader.
+pub(super) async fn check_primary_is_lost(
+    clusters: &Clusters,
+    survey: &Survey,
+    standby: &mut Etcd,
+) -> Result<(), Fatal> {
+    if clusters.force {
+        return Ok(());
+    }
+    if survey.takes_writes() {
+        return Err(Fatal::new(Exit::Failed, WRITABLE));
+    }
+    // A primary with a quorum that rejects writes is frozen, and its leader still sends heartbeats.
+    if survey.has_quorum() || !has_leader_contact(standby, &clusters.stream).await? {
+        return Ok(());
+    }
+    let endpoints = match survey.members.is_empty() {
+        true => "",
+        false => {
+            ", although no member with a quorum responds at --primary-endpoints (are those \
+                  URLs outdated?)"
+        }
+    };
+    let message = message![
+        "the primary takes writes: a running etcd-syncer is in contact with its leader{endpoints}. \
+         Clients would write to both clusters (split brain). For a planned move use ",
+        Command::syncer("switch"),
+        ". Otherwise stop the primary's members, or use --force, and later writes to the primary \
+         are lost"
+    ];
+    Err(Fatal::new(Exit::Failed, message))
+}
+
+/// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.
+async fn has_leader_contact(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
+    let (started, lease) = (Instant::now(), Signal::LeaderContact.lease(stream));
+    while let Some(Some(signal)) = standby.look(&[lease]).await?.pop() {
+        if started.elapsed() > Duration::from_secs(signal.ttl.unsigned_abs()) + MARGIN {
+            return Ok(true);
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+    Ok(false)
+}

@@ -1,0 +1,156 @@
+//! Keeps `switch` and `promote` from silently opening a standby that has stray writes: changes that
+//! other clients made to replicated keys.
+//!
+//! ```text
+//! before the freeze   switch waits until the running instance has repaired them
+//! after the fence     the command repairs later ones, and any that no instance has seen
+//! after the opening   the command lists those made during the promotion
+//! ```
+
+use std::time::{Duration, Instant};
+
+use super::assessment::Assessment;
+use super::clusters::Clusters;
+use super::steps::Steps;
+use crate::client::{Members, aloud};
+use crate::exit::{Exit, Fatal};
+use crate::replica::{Promoting, Reading, Watermark, temporary_stray_file, unverified_keys};
+use crate::standby::shared::Sample;
+use crate::standby::{Etcd, Standby};
+use crate::text::{Command, message};
+
+const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The timeout for listing late stray writes. It is short because the standby is already open and
+/// the command has steps left.
+const NAMED_WITHIN: Duration = Duration::from_secs(3);
+
+async fn unverified(
+    clusters: &Clusters,
+    standby: &mut Etcd,
+) -> Result<(Sample, Option<Watermark>), Fatal> {
+    let (checkpoint, _) = clusters.checkpoint(standby).await?;
+    let scope = checkpoint.checked_scope()?;
+    let (keys, until) = Box::pin(unverified_keys(standby, &clusters.stream, &scope)).await?;
+    Ok((Sample::of(keys.iter()), until))
+}
+
+/// Waits until the running instance has repaired all stray writes, and returns the point up to
+/// which the standby is verified.
+pub(super) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Watermark>, Fatal> {
+    let ((mut standby, _), began) = (clusters.standby().await?, Instant::now());
+    loop {
+        let (keys, until) = unverified(clusters, &mut standby).await?;
+        if keys.count == 0 {
+            return Ok(until);
+        }
+        if began.elapsed() > REPAIRED_WITHIN {
+            let message = format!(
+                "another client wrote to {keys} in the standby, and the repair has not finished \
+                 within {REPAIRED_WITHIN:?}. The primary was not frozen. Stop that client, see \
+                 `etcd-syncer status` for what blocks the repair, and run this again"
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// The caveat about stray writes that are not repaired yet. A failure does not block a failover.
+pub(super) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    Ok(match unverified(clusters, &mut standby).await {
+        Ok((keys, _)) => (keys.count > 0).then(|| {
+            format!(
+                "ANOTHER CLIENT WROTE TO THE STANDBY: {keys}. Its writes will be saved to a file \
+                 and reverted where the primary's value is still available"
+            )
+        }),
+        Err(error) => Some(format!("could not check for stray writes: {error}")),
+    })
+}
+
+/// Saves and repairs the stray writes in a fenced standby, and lists the keys in `steps`.
+///
+/// # Errors
+/// If some remain unrepaired while clients can still return to the frozen primary.
+pub(super) async fn repair(
+    clusters: &Clusters,
+    known: &Assessment,
+    promoting: &mut Promoting<Etcd>,
+    since: Option<Watermark>,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    // Skip a lost primary, where each request would wait for its timeout.
+    let primary = clusters.primary.as_ref();
+    let primary = primary.filter(|_| known.primary.has_quorum());
+    let primary = primary.map(|it| Members::new(it.endpoints.clone(), &it.session));
+    let path = temporary_stray_file();
+    let repairing = Box::pin(promoting.repair_strays(since, primary.as_ref(), &path));
+    let report = aloud("checking for stray writes", repairing).await?;
+    let (repaired, left) = (report.repaired.iter(), report.left.iter());
+    let (repaired, left, file) = (Sample::of(repaired), Sample::of(left), path.display());
+    if repaired.count > 0 {
+        steps.done(format!(
+            "repaired stray writes to {repaired}; they are saved in {file}"
+        ));
+    }
+    if left.count == 0 {
+        return Ok(());
+    }
+    let why = match report.save_error {
+        Some(error) => format!("they cannot be saved ({error}; see TMPDIR)"),
+        None => format!("the primary's values are not available; they are saved in {file}"),
+    };
+    let message = format!("STRAY WRITES ARE NOT REPAIRED in {left}: {why}");
+    let is_frozen = promoting.record().checkpoint.frozen.is_some();
+    if is_frozen && primary.is_some() && !clusters.remains.accepts_loss {
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    steps.done(message);
+    Ok(())
+}
+
+/// Like `repair`, for a caller that cannot abort the promotion itself: the error lists the
+/// operator's choices.
+pub(super) async fn repair_or_explain(
+    clusters: &Clusters,
+    known: &Assessment,
+    promoting: &mut Promoting<Etcd>,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let repaired = repair(clusters, known, promoting, None, steps).await;
+    repaired.map_err(|error| match error.exit == Exit::Failed {
+        true => error.followed_by(message![
+            ". Return to the primary with ",
+            Command::syncer("switch --abort"),
+            ", or open the standby as it is with ",
+            Command::syncer("promote --accept-loss")
+        ]),
+        false => error,
+    })
+}
+
+/// The step that reports stray writes made between the repair and `until`, which was read right
+/// before the opening.
+pub(super) async fn late_step<S: Standby>(
+    promoting: &mut Promoting<S>,
+    until: &Reading,
+) -> Option<String> {
+    let naming = tokio::time::timeout(NAMED_WITHIN, Box::pin(promoting.late_strays(until)));
+    let why = match naming.await {
+        Ok(Ok(Some(keys))) => {
+            let keys = Sample::of(keys.iter());
+            return (keys.count > 0).then(|| {
+                format!("STRAY WRITES WERE KEPT: {keys} changed before the standby was open")
+            });
+        }
+        Ok(Ok(None)) => "its history is compacted".to_owned(),
+        Ok(Err(failure)) => failure.reason().to_owned(),
+        Err(_) => format!("no result within {NAMED_WITHIN:?}"),
+    };
+    Some(format!(
+        "other clients wrote to the standby during the promotion, and it is unknown whether to \
+         replicated keys: {why}"
+    ))
+}

@@ -1,0 +1,306 @@
+//! Implements `etcd-syncer switch`, the planned switchover: freezes a healthy primary and opens the
+//! standby for its clients, without losing a write.
+//!
+//! ```text
+//! grant leases, raise the revision                       clients still write
+//! freeze --> standby catches up --> fence --> open       clients wait
+//! ```
+//!
+//! Each run freezes the primary with alarms under its own member id, and clears only those. A
+//! failed run can therefore clear its alarms safely: a primary that another run has also frozen
+//! stays frozen.
+
+use std::time::{Duration, Instant};
+
+use super::assessment::Assessment;
+use super::clusters::Clusters;
+use super::hold_leases::keep_leases;
+use super::prepare_switch::{Course, INDEX_RAISED_MAX, prepare};
+use super::promote::{finish, promote_alone, raise_index, take, told};
+use super::report::PromotionReport;
+use super::steps::{Done, Steps};
+use super::stray_writes;
+use super::thaw_lock::{begin_thaw, wait_for_thaw};
+use super::watch_steps::LastPoll;
+use crate::client::Cluster;
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::pipeline::freeze;
+use crate::replica::{Kept, Replica, Watermark};
+use crate::standby::{Etcd, Failure, Leases as _};
+use crate::text::{Command, Message, Side, message};
+
+/// How long the primary stays frozen while the standby is missing its last entries.
+const FROZEN_MAX: Duration = Duration::from_secs(10);
+/// How long the primary stays frozen until the stream is taken over. This is enough to load a
+/// ledger of ten million keys.
+const TAKEN_MAX: Duration = Duration::from_secs(30);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// What still keeps the primary frozen after an attempt to clear this run's alarms.
+enum Left {
+    Nothing,
+    /// Another switchover, to this or another standby, has its own alarms.
+    Frozen,
+    /// A promotion has started, so clients may already use the standby.
+    Promotion,
+}
+
+/// Moves clients from the primary to the standby. On success the primary stays frozen.
+///
+/// # Errors
+/// [`Fatal`]. After an error before the standby is fenced, the primary is unfrozen. After a later
+/// error, running the same command again resumes the switchover, or [`super::call_off`] aborts it.
+pub async fn switch(
+    clusters: &Clusters,
+    known: &Assessment,
+    course: Course,
+    mut show: impl FnMut(&Done),
+) -> Result<PromotionReport, Fatal> {
+    let switching = switch_alone(clusters, known, course, Steps::new(&mut show));
+    let mut report = match Box::pin(switching).await {
+        Err(error) if error.exit == Exit::Fenced => {
+            return Err(told(clusters).await.unwrap_or(error));
+        }
+        done => done?,
+    };
+    // Clients may have written more than expected between the preparation and the freeze.
+    let mut steps = Steps::new(&mut show);
+    let index = RaftIndex(report.index);
+    steps.done(raise_index(clusters, index, INDEX_RAISED_MAX).await);
+    report.steps.extend(steps.into_done());
+    Ok(report)
+}
+
+async fn switch_alone(
+    clusters: &Clusters,
+    known: &Assessment,
+    course: Course,
+    mut steps: Steps<'_>,
+) -> Result<PromotionReport, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let promotion = clusters.promotion(&mut standby).await?;
+    if promotion.is_some() != known.promotion.is_some() {
+        let message = "somebody else is promoting this standby, or has done so just now";
+        return Err(Fatal::new(Exit::Fenced, message));
+    }
+    if matches!(&promotion, Some((record, _)) if record.is_open()) {
+        return Box::pin(promote_alone(clusters, known, steps)).await;
+    }
+    let primary = clusters.connect().await?;
+    if promotion.is_some() {
+        wait_for_thaw(clusters).await?;
+    }
+    let before = clusters.frozen_for(&primary, known.cluster).await?;
+    if let Some((record, _)) = promotion {
+        if !is_last(&record.checkpoint, &before) {
+            let message = "the standby was fenced, and the primary takes writes that it will never \
+                           get: take that back with --abort, and switch again";
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        let promoting = Box::pin(promote_alone(clusters, known, steps));
+        return promoting.await.map_err(stays_frozen);
+    }
+    let last_poll = Box::pin(LastPoll::prepare(clusters, &mut standby)).await?;
+    let kept = Kept::default();
+    let _renewing = keep_leases(clusters, &kept);
+    let verified = match before.is_empty() {
+        true => Box::pin(prepare(clusters, &primary, course, &kept, &mut steps)).await?,
+        false => None,
+    };
+    let began = Instant::now();
+    let prepared = (kept, verified, steps);
+    let opening = freeze_and_open(clusters, &primary, &before, known, last_poll, prepared);
+    let mut report = Box::pin(opening).await?;
+    // The hook's time is not downtime: the standby is already open.
+    let hook = report.on_open.as_ref().map_or(0.0, |hook| hook.seconds);
+    let seconds = began.elapsed().as_secs_f64() - hook;
+    report.seconds_without_writes = before.is_empty().then_some(seconds);
+    Ok(report)
+}
+
+/// The part of the switchover during which clients cannot write. `before` lists the member ids of
+/// earlier freezes that are still active.
+async fn freeze_and_open(
+    clusters: &Clusters,
+    primary: &Cluster,
+    before: &[MemberId],
+    known: &Assessment,
+    last_poll: Option<LastPoll>,
+    (kept, verified, mut steps): (Kept, Option<Watermark>, Steps<'_>),
+) -> Result<PromotionReport, Fatal> {
+    let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
+    let members = [before, &[own]].concat();
+    let freezing = Box::pin(freeze(
+        clusters, primary, own, &members, last_poll, &mut steps,
+    ));
+    let frozen = tokio::time::timeout(TAKEN_MAX, freezing).await;
+    let replica = match frozen.unwrap_or_else(|_| Err(no_answer(TAKEN_MAX))) {
+        Ok(replica) => replica,
+        Err(error) => return Err(Box::pin(thawed(clusters, own, &error)).await),
+    };
+    // From here on, another run may resume the promotion and rely on this run's alarms.
+    let fencing = tokio::time::timeout(FROZEN_MAX, Box::pin(replica.fence())).await;
+    let fenced = fencing.map_err(|_| stays_frozen(no_answer(FROZEN_MAX)))?;
+    let mut promoting = fenced.map_err(stays_frozen)?;
+    promoting.keep(kept);
+    steps.done("fenced: no syncer or replay can write any more".to_owned());
+    let frozen_by = async {
+        wait_for_thaw(clusters).await?;
+        clusters.connect().await?.frozen_by().await
+    };
+    let mut frozen_by = Box::pin(frozen_by).await.map_err(stays_frozen)?;
+    frozen_by.retain(|member| members.contains(member));
+    if !is_last(&promoting.record().checkpoint, &frozen_by) {
+        let abandoned = promoting.abandon(clusters.user()).await;
+        abandoned.map_err(stays_frozen)?;
+        let message = "somebody let the primary take writes again: the standby was left as it was";
+        let error = Fatal::new(Exit::Failed, message);
+        return Err(Box::pin(thawed(clusters, own, &error)).await);
+    }
+    let repairing = stray_writes::repair(clusters, known, &mut promoting, verified, &mut steps);
+    if let Err(error) = Box::pin(repairing).await {
+        let abandoned = promoting.abandon(clusters.user()).await;
+        abandoned.map_err(|why| stays_frozen(Fatal::new(why.exit, message![error, "; ", why])))?;
+        return Err(Box::pin(thawed(clusters, own, &error)).await);
+    }
+    let resting = std::future::ready(Ok(()));
+    let finishing = Box::pin(finish(clusters, &mut promoting, known, resting, steps));
+    finishing.await.map_err(stays_frozen)
+}
+
+/// Freezes the primary with alarms for `own`, waits until the standby has every write, and takes
+/// over the stream.
+async fn freeze(
+    clusters: &Clusters,
+    primary: &Cluster,
+    own: MemberId,
+    members: &[MemberId],
+    last_poll: Option<LastPoll>,
+    steps: &mut Steps<'_>,
+) -> Result<Replica<Etcd>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    primary.freeze(own).await?;
+    steps.done("froze the primary: it takes no writes any more".to_owned());
+    let began = Instant::now();
+    let (revision, _) = primary.size().await?;
+    let checkpoint = loop {
+        let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+        let has_all = match last_poll {
+            Some(_) => checkpoint.phase == Phase::Streaming && checkpoint.revision.0 >= revision,
+            None => is_last(&checkpoint, members),
+        };
+        if has_all {
+            break checkpoint;
+        }
+        if began.elapsed() > FROZEN_MAX {
+            let why = why_late(primary, &mut standby, own).await;
+            let index = checkpoint.index;
+            let message = message![
+                "the standby is at index {index} and did not get all entries within {FROZEN_MAX:?}: ",
+                why
+            ];
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    };
+    if Revision(revision) != checkpoint.revision {
+        let message = format!(
+            "the primary is at revision {revision}, and the standby holds {}: they differ",
+            checkpoint.revision
+        );
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    steps.done(format!(
+        "the standby holds everything, up to revision {revision}"
+    ));
+    match last_poll {
+        Some(poll) => Box::pin(poll.finish(clusters, own, steps)).await,
+        None => Box::pin(take(clusters, standby, steps)).await,
+    }
+}
+
+/// Clears this run's alarms after an error, unless another run is promoting the standby. Returns
+/// the error, extended with the resulting state of the primary.
+async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
+    let abort = Command::syncer("switch --abort");
+    let now = match Box::pin(thaw_own(clusters, own)).await {
+        Ok(Left::Nothing) => {
+            "called off, and the primary takes writes again: see that the syncer still runs".into()
+        }
+        Ok(Left::Frozen) => message![
+            "called off, and the primary stays frozen, as somebody else froze it, too: run this \
+             again, or ",
+            abort
+        ],
+        Ok(Left::Promotion) => message![
+            "the primary stays frozen, as somebody else promotes this standby or has done so: run \
+             this again to see what came of it"
+        ],
+        Err(why) => message!["THE PRIMARY MAY STILL BE FROZEN (", why, "): run ", abort],
+    };
+    Fatal::new(error.exit, message![error, "; ", now])
+}
+
+async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
+    let clearing = async {
+        let primary = clusters.connect().await?;
+        primary.thaw(&[own]).await?;
+        Ok(match primary.half_frozen_by().await?.is_empty() {
+            true => Left::Nothing,
+            false => Left::Frozen,
+        })
+    };
+    let thaw = match begin_thaw(clusters).await {
+        Ok(thaw) => thaw,
+        // An unreachable standby cannot be promoted now, and must not keep the primary frozen.
+        Err(Failure::Unknown(_) | Failure::NotApplied(_)) => return clearing.await,
+        Err(failure) => return Err(failure.into()),
+    };
+    let looking = async {
+        let (mut standby, _) = clusters.standby().await?;
+        match clusters.promotion(&mut standby).await? {
+            Some(_) => Ok(Left::Promotion),
+            None => clearing.await,
+        }
+    };
+    Box::pin(thaw.finish(looking)).await
+}
+
+/// True if the standby's last entry is the one that froze the primary, for one of these member ids.
+fn is_last(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
+    let held = checkpoint.frozen;
+    held.is_some_and(|member| frozen_by.contains(&member))
+}
+
+/// Explains why the standby has not received the last entries of the frozen primary.
+async fn why_late(primary: &Cluster, standby: &mut Etcd, own: MemberId) -> Message {
+    if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
+        return message![
+            "somebody cleared the alarms that froze the primary, such as with `etcdctl alarm \
+             disarm`, so it takes writes again: run this again"
+        ];
+    }
+    match standby.alarms().await.as_deref() {
+        Ok([(member, alarm), ..]) => message![
+            "it has an alarm ({alarm:?} on member {member}): if it is full, compact and defragment it or \
+             raise --quota-backend-bytes, then clear the alarm there with ",
+            Command::etcdctl(Side::Standby, "alarm disarm")
+        ],
+        Ok([]) | Err(_) => "see `etcd-syncer status`".into(),
+    }
+}
+
+fn no_answer(within: Duration) -> Fatal {
+    let message = format!("the standby does not answer within {within:?}: has it a quorum?");
+    Fatal::new(Exit::StandbyRefuses, message)
+}
+
+/// Extends an error that occurred when the standby may already be fenced.
+fn stays_frozen(error: impl Into<Fatal>) -> Fatal {
+    error.into().followed_by(message![
+        "; THE PRIMARY STAYS FROZEN: run the same command again, or take it back with ",
+        Command::syncer("switch --abort")
+    ])
+}

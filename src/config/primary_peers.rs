@@ -1,0 +1,149 @@
+//! The options of the raft source: the peer URLs and TLS settings for connections to and from the
+//! primary's members. The TLS options have the same names as etcd's.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use super::ConfigError;
+use super::tls_options::Protection;
+use super::url::{self, Urls};
+use super::values::{Listen, REQUIRED, listed, required, required_list};
+use crate::tls::{Link, MinVersion, Target, Tls, TlsSettings};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Primary")]
+pub struct PeerArgs {
+    /// Peer URLs of the primary's members, separated by commas; one that answers is enough.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_PRIMARY_PEER_URLS",
+        help_heading = REQUIRED,
+        value_delimiter = ',',
+        value_parser = url::PEER,
+        value_name = "URL,.."
+    )]
+    primary_peer_urls: Vec<Urls>,
+
+    /// URL to serve the primary's members on, such as https://0.0.0.0:2390.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_LISTEN_PEER_URL",
+        help_heading = REQUIRED,
+        value_parser = url::LISTEN,
+        value_name = "URL"
+    )]
+    listen_peer_url: Option<Listen>,
+
+    /// URL under which the primary's members reach us; the one given to `etcdctl member add`.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ADVERTISE_PEER_URL",
+        help_heading = REQUIRED,
+        value_parser = url::ADVERTISED,
+        value_name = "URL"
+    )]
+    advertise_peer_url: Option<String>,
+
+    /// Our certificate for both directions. It needs serverAuth and clientAuth, and must name the
+    /// host of --advertise-peer-url and the address at which the members see us.
+    #[arg(long, env = "ETCD_SYNCER_PEER_CERT_FILE", value_name = "FILE")]
+    peer_cert_file: Option<PathBuf>,
+
+    /// Key of that certificate.
+    #[arg(long, env = "ETCD_SYNCER_PEER_KEY_FILE", value_name = "FILE")]
+    peer_key_file: Option<PathBuf>,
+
+    /// CAs that sign the members' certificates.
+    #[arg(long, env = "ETCD_SYNCER_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
+    peer_trusted_ca_file: Option<PathBuf>,
+
+    /// Accept only members' certificates with one of these common names.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_PEER_CERT_ALLOWED_CN",
+        value_delimiter = ',',
+        value_parser = listed,
+        value_name = "NAME,.."
+    )]
+    peer_cert_allowed_cn: Vec<Option<String>>,
+
+    /// Accept only members' certificates for one of these hosts.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_PEER_CERT_ALLOWED_HOSTNAME",
+        value_delimiter = ',',
+        value_parser = listed,
+        value_name = "HOST,.."
+    )]
+    peer_cert_allowed_hostname: Vec<Option<String>>,
+
+    /// Refuse a member whose certificate does not name the address that it connects from, as etcd
+    /// does. Without this a warning is logged. Leave it off behind NAT.
+    #[arg(long, env = "ETCD_SYNCER_PEER_VERIFY_CLIENT_SAN")]
+    peer_verify_client_san: bool,
+
+    /// Revocation list: a certificate whose serial number is in it is refused.
+    #[arg(long, env = "ETCD_SYNCER_PEER_CRL_FILE", value_name = "FILE")]
+    peer_crl_file: Option<PathBuf>,
+
+    /// Believe anybody to be a member of the primary; needed if its members run with
+    /// --peer-auto-tls. Whoever reaches the peer port can then write to the standby.
+    #[arg(long, env = "ETCD_SYNCER_PEER_INSECURE_SKIP_TLS_VERIFY")]
+    peer_insecure_skip_tls_verify: bool,
+}
+
+/// The validated settings of the raft source.
+#[derive(Clone, Debug)]
+pub struct Peers {
+    /// The peer URLs of the primary's members; never empty.
+    pub urls: Vec<String>,
+    pub listen: SocketAddr,
+    /// Whether the peer port is served with TLS.
+    pub listens_with_tls: bool,
+    /// The peer URL that identifies the learner in the primary's member list, in canonical form.
+    pub advertise: String,
+    /// None if no URL begins with `https://`.
+    pub tls: Option<Tls>,
+}
+
+impl PeerArgs {
+    pub(super) fn names_primary(&self) -> bool {
+        !self.primary_peer_urls.is_empty()
+    }
+
+    pub(super) fn check(self, min_version: MinVersion) -> Result<Peers, ConfigError> {
+        let urls = required_list("primary-peer-urls", self.primary_peer_urls)?;
+        let listen = required("listen-peer-url", self.listen_peer_url)?;
+        let advertise = required("advertise-peer-url", self.advertise_peer_url)?;
+        let protection = Protection {
+            link: Link::Peer,
+            cert: self.peer_cert_file,
+            key: self.peer_key_file,
+            trusted_ca: self.peer_trusted_ca_file,
+            skip_verify: self.peer_insecure_skip_tls_verify,
+            min_version,
+        };
+        let listens = listen.is_tls.then_some(&listen.url);
+        let protected = urls.iter().chain([&advertise]);
+        let protected = protected.filter(|url| url.starts_with("https:"));
+        let tls = protection.load(protected.chain(listens).next(), |settings| TlsSettings {
+            revoked: self.peer_crl_file,
+            allowed_names: self.peer_cert_allowed_cn.into_iter().flatten().collect(),
+            allowed_hosts: self
+                .peer_cert_allowed_hostname
+                .into_iter()
+                .flatten()
+                .collect(),
+            verifies_client_address: self.peer_verify_client_san,
+            our_host: Target::parse(&advertise).ok().map(|ours| ours.host),
+            ..settings
+        })?;
+        Ok(Peers {
+            urls,
+            listen: listen.address,
+            listens_with_tls: listen.is_tls,
+            advertise,
+            tls,
+        })
+    }
+}

@@ -1,0 +1,57 @@
+//! Ends a process whose standby was promoted while it wrote nothing: it has halted, or waits for a
+//! snapshot. One that writes finds its checkpoint gone. IO.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::config::{Client, Config};
+use crate::exit::{Exit, Fatal};
+use crate::replica::{ContactError, check_not_promoted, promoted_user};
+use crate::standby::Standby as _;
+use crate::status::{Board, Phase};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Each login costs the standby a bcrypt hash and a line in its log.
+const AFTER_REFUSAL: Duration = Duration::from_secs(20);
+
+/// Waits until such a process is to end.
+pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
+    let (mut standby, stream) = (config.standby_client(None), &config.replica.stream);
+    loop {
+        sleep(LOOK_EVERY).await;
+        let is_idle = matches!(
+            *board.phase.borrow(),
+            Phase::Halted(_) | Phase::Installing(Some(_))
+        );
+        // A primary that counts us as a voter still needs our acknowledgements.
+        if !is_idle || board.learner.borrow().is_voter {
+            continue;
+        }
+        let mut found = check_not_promoted(&mut standby, stream).await;
+        if let Err(ContactError::Refused(_)) = found {
+            found = check_as_promoted_user(config).await;
+        }
+        match found {
+            Ok(()) => {}
+            Err(why @ ContactError::Promoted { .. }) => return Fatal::new(Exit::Fenced, why),
+            Err(error) => {
+                tracing::debug!(%error, "cannot tell whether the standby was promoted");
+                standby.try_another_endpoint();
+                if matches!(error, ContactError::Refused(_)) {
+                    sleep(AFTER_REFUSAL).await;
+                }
+            }
+        }
+    }
+}
+
+/// A promotion removes our user, and leaves another one with the same password.
+pub(super) async fn check_as_promoted_user(config: &Config) -> Result<(), ContactError> {
+    let ours = &config.standby;
+    let client = Client {
+        session: ours.session.as_user(&promoted_user(&ours.user)),
+        ..ours.clone()
+    };
+    check_not_promoted(&mut client.open(), &config.replica.stream).await
+}

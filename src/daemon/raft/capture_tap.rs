@@ -1,0 +1,62 @@
+//! Passes committed entries to the capture log before they go to the standby, if `--capture` is
+//! set.
+
+use super::App;
+use super::replicate::StreamContext;
+use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::pb::raftpb::ConfState;
+use crate::etcd::wal::{Metadata, Snapshot};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::CommittedEntry;
+use crate::source::raft::capture::Capture;
+
+impl App {
+    /// Starts or repositions the capture, so that it continues after `checkpoint`.
+    pub(super) fn start_capture(
+        &self,
+        session: &mut StreamContext,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), Fatal> {
+        let Some(path) = &self.turn.config.capture else {
+            return Ok(());
+        };
+        if session.capture.is_none() {
+            let us = Metadata {
+                member: session.us,
+                cluster: checkpoint.primary,
+            };
+            let capture = Capture::start(path.clone(), us).map_err(|error| {
+                Fatal::new(Exit::Failed, format!("start the capturing thread: {error}"))
+            })?;
+            session.capture = Some(capture);
+        }
+        if let Some(capture) = &mut session.capture {
+            capture.go_to(place(checkpoint));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn record(&self, session: &mut StreamContext, entries: &[CommittedEntry]) {
+        if let Some(capture) = &mut session.capture {
+            // The lowest etcd version among the primary's voters, whose rules apply to the entries.
+            let release = self.transport.versions().map(|versions| versions.server);
+            capture.write(entries, release).await;
+        }
+    }
+}
+
+fn place(checkpoint: &Checkpoint) -> Snapshot {
+    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect();
+    Snapshot {
+        index: checkpoint.index,
+        term: checkpoint.term,
+        // A log that starts at index 1 defines the members through its own conf changes.
+        conf_state: (checkpoint.index > RaftIndex(0)).then(|| ConfState {
+            voters: ids(&checkpoint.voters),
+            learners: ids(&checkpoint.learners),
+            ..ConfState::default()
+        }),
+        release: None,
+    }
+}

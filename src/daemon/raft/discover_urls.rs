@@ -1,0 +1,75 @@
+//! Finds the primary's current peer and client URLs when its members were replaced and the
+//! configured URLs no longer respond. IO.
+
+use super::App;
+use super::join::JOIN_TIMEOUT;
+use crate::client::Members;
+use crate::config::Client;
+use crate::etcd::ids::ClusterId;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::peer::Transport;
+use crate::peer::member_lookup::{self, Enrollment, Lookup};
+use crate::pipeline::reserved;
+use crate::standby::Standby as _;
+
+impl App {
+    /// Queries the members that connect to this instance's peer port, which send their own peer
+    /// URLs. Only members of the checkpoint's primary are accepted, so a new stream never follows
+    /// an incoming connection.
+    pub(super) async fn find_through_callers(&self) -> Option<Enrollment> {
+        let mut callers = self.transport.callers();
+        callers.retain(|(_, url)| is_as_secure(url, &self.peers.urls));
+        if callers.is_empty() {
+            return None;
+        }
+        let key = reserved::checkpoint_key(&self.turn.config.replica.stream);
+        // Errors are ignored, as the next attempt follows within seconds.
+        let stored = self.turn.standby().read(&key).await.ok()??;
+        let primary = Checkpoint::decode(&stored.value).ok()?.primary;
+        let urls = callers.into_iter().filter(|(of, _)| *of == primary);
+        let urls: Vec<String> = urls.map(|(_, url)| url).collect();
+        let (tls, ours) = (self.peers.tls.as_ref(), &self.peers.advertise);
+        let found = match member_lookup::find_self(tls, &urls, ours, JOIN_TIMEOUT).await {
+            Ok(Lookup::Found(found)) => found,
+            Err(member_lookup::JoinError::Voter { found, .. }) => *found,
+            Ok(Lookup::NotListed { .. }) | Err(_) => return None,
+        };
+        if found.identity.cluster != primary || found.versions.is_none() {
+            return None;
+        }
+        let voters = found.members.iter().filter(|member| !member.is_learner);
+        let urls = voters.flat_map(|member| member.peer_urls.first());
+        tracing::warn!(
+            members = itertools::join(urls, ","),
+            "--primary-peer-urls is outdated: no member responds there, so set it to the members"
+        );
+        Some(found)
+    }
+}
+
+/// Returns the voters' client URLs from the member list, if any of them is not configured and a
+/// member responds.
+pub(super) async fn client_urls(
+    transport: &Transport,
+    configured: &Client,
+    primary: ClusterId,
+) -> Option<Vec<String>> {
+    let voters = transport.members().into_iter().filter(|it| !it.is_learner);
+    let urls = voters.flat_map(|member| member.client_urls);
+    let urls: Vec<String> = urls
+        .filter(|url| is_as_secure(url, &configured.endpoints))
+        .collect();
+    if urls.iter().all(|url| configured.endpoints.contains(url)) {
+        return None;
+    }
+    let members = Members::new(urls.clone(), &configured.session);
+    let readings = members.read(primary).await.unwrap_or_default();
+    (!readings.is_empty()).then_some(urls)
+}
+
+/// A discovered URL must use TLS exactly if the configured URLs do, because a password may be sent
+/// to it.
+pub(in crate::daemon) fn is_as_secure(url: &str, configured: &[String]) -> bool {
+    let is_tls = |url: &str| url.starts_with("https://");
+    is_tls(url) == configured.iter().any(|url| is_tls(url))
+}

@@ -1,0 +1,136 @@
+//! Builds the message that tells an operator how to add or update the learner, when the primary's
+//! member list lacks this instance's peer URL. Pure.
+
+use crate::etcd::command_hints::Reached;
+use crate::etcd::ids::ClusterId;
+use crate::etcd::member::Member;
+use crate::etcd::version::Version;
+use crate::text::{Escape as _, Message, ToMessage, message};
+
+/// No member of the primary has this instance's peer URL.
+#[derive(Debug)]
+pub(super) struct NotListed<'a> {
+    pub(super) cluster: ClusterId,
+    pub(super) members: &'a [Member],
+    /// This instance's peer URL.
+    pub(super) url: &'a str,
+    pub(super) stream: &'a str,
+    /// The primary's etcd version, if known.
+    pub(super) release: Option<Version>,
+    pub(super) primary: &'a Reached,
+    /// Another instance holds the lock, so the learner must keep that instance's URL.
+    pub(super) is_waiting: bool,
+}
+
+impl ToMessage for NotListed<'_> {
+    fn to_message(&self) -> Message {
+        let (cluster, url, stream) = (self.cluster, self.url, self.stream);
+        let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
+        let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
+            let add = self.primary.add_learner(stream, url);
+            return message![advice, ": waiting for ", add];
+        };
+        let (id, urls) = (learner.id, learner.peer_urls.join(",").escaped());
+        advice.push(&format!(
+            ", and learner {id} with {urls} holds the place for learners"
+        ));
+        if !self.is_waiting {
+            let replace = self.primary.set_urls(self.release, id, stream, url);
+            advice.push(&message!["; if it is this one, run ", replace]);
+        }
+        let add = self.primary.add_urls(self.release, learner, stream, url);
+        message![advice, "; if it is another replica of this stream, ", add]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::ids::MemberId;
+
+    fn member(id: u64, url: &str, is_learner: bool) -> Member {
+        Member {
+            id: MemberId(id),
+            peer_urls: vec![url.to_owned()],
+            name: String::new(),
+            client_urls: Vec::new(),
+            is_learner,
+        }
+    }
+
+    fn said(members: &[Member], release: &str, wants_user: bool) -> String {
+        advice(members, release, wants_user, false)
+    }
+
+    fn advice(members: &[Member], release: &str, wants_user: bool, is_waiting: bool) -> String {
+        let not_listed = NotListed {
+            cluster: ClusterId(0xc),
+            members,
+            url: "http://us:2390",
+            stream: "s",
+            is_waiting,
+            release: Version::parse(release),
+            primary: &Reached {
+                endpoints: vec!["http://a:2379".to_owned()],
+                user: wants_user.then(|| "root".to_owned()),
+                ..Reached::default()
+            },
+        };
+        not_listed.to_message().to_string()
+    }
+
+    #[test]
+    fn advice_is_to_add_a_learner_if_there_is_none() {
+        let members = [member(1, "http://a:2380", false)];
+        assert_eq!(
+            said(&members, "3.5.33", false),
+            "no member of the primary c has the peer URL http://us:2390: waiting for `etcdctl \
+             --endpoints=http://a:2379 member add etcd-syncer-s --learner --peer-urls=http://us:2390`"
+        );
+        let with_user = said(&members, "3.5.33", true);
+        let command = "`etcdctl --endpoints=http://a:2379 --user=root member add ";
+        assert!(with_user.contains(command), "{with_user}");
+    }
+
+    #[test]
+    fn member_update_is_advised_only_if_the_version_keeps_the_learner_flag() {
+        let members = [
+            member(1, "http://a:2380", false),
+            member(0xabc, "http://localhost:2390", true),
+        ];
+        let beginning = "no member of the primary c has the peer URL http://us:2390, and learner abc \
+                         with http://localhost:2390 holds the place for learners; if it is this one, \
+                         run `etcdctl --endpoints=http://a:2379 member ";
+        let end = "; if it is another replica of this stream, `etcdctl ";
+        let update = format!(
+            "{beginning}update abc --peer-urls=http://us:2390`; if it is another replica of this stream, \
+             `etcdctl --endpoints=http://a:2379 member update abc \
+             --peer-urls=http://localhost:2390,http://us:2390`"
+        );
+        for release in ["3.5.31", "3.6.12", "3.7.0"] {
+            assert_eq!(said(&members, release, false), update);
+        }
+        let remove = format!(
+            "{beginning}remove abc`, then `etcdctl --endpoints=http://a:2379 member add \
+             etcd-syncer-s --learner --peer-urls=http://us:2390`{end}"
+        );
+        for release in ["3.4.45", "3.5.30", "3.6.11", "unknown"] {
+            let said = said(&members, release, false);
+            assert!(said.starts_with(&remove), "{said}");
+        }
+    }
+
+    #[test]
+    fn advice_for_a_passive_instance_keeps_the_url_of_the_active_one() {
+        let members = [member(0xabc, "http://writer:2390", true)];
+        for (release, restarts) in [("3.4.45", true), ("3.7.0", false)] {
+            let said = advice(&members, release, false, true);
+            assert_eq!(said.matches("--peer-urls=").count(), 1, "{said}");
+            assert!(
+                said.contains("=http://writer:2390,http://us:2390`"),
+                "{said}"
+            );
+            assert_eq!(said.contains("start"), restarts, "{said}");
+        }
+    }
+}

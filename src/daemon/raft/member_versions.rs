@@ -1,0 +1,195 @@
+//! Tracks the etcd versions of the primary's members through upgrades and downgrades, and publishes
+//! them to the pipeline, which applies each entry under the rules of those versions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use itertools::Itertools as _;
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::etcd::ids::MemberId;
+use crate::exit::{Exit, Fatal};
+use crate::peer::Transport;
+use crate::peer::member_lookup::Enrollment;
+use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
+use crate::pipeline::{Judge, ReleaseAnswer, Seen, Span, Started};
+use crate::status::LearnerView;
+
+/// The primary's etcd version when the learner joined.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Release {
+    version: Version,
+    pub(super) rules: Rules,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Asking {
+    pub(super) transport: Transport,
+    pub(super) learner: watch::Receiver<LearnerView>,
+}
+
+/// How often the members' versions are checked for changes.
+const PERIOD: Duration = Duration::from_secs(2);
+/// Retry interval for a member that did not respond.
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// A changed version is accepted only if the member reports it again after this time. By then the
+/// log contains the start of the member that reported it first, and the leader has sent the commit
+/// index of that moment.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
+/// A member that does not respond for this long may be gone permanently.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How many responses are kept: more than the pending entries can be waiting for.
+const ANSWERS_MAX: usize = 1_000;
+
+impl Release {
+    pub(super) fn of(found: &Enrollment) -> Result<Self, Fatal> {
+        let Some(versions) = found.versions else {
+            let message = "no member of the primary says which release of etcd it runs";
+            return Err(Fatal::new(Exit::Failed, message));
+        };
+        let version = versions.server;
+        let rules = Rules::of(version).map_err(|error| Fatal::new(Exit::Failed, error))?;
+        tracing::info!(%version, "the primary's release");
+        warn_if_newer(version);
+        Ok(Self { version, rules })
+    }
+
+    /// The initial versions, before any member is queried again.
+    pub(super) fn seen(self) -> Seen {
+        Seen {
+            running: Span::one(self.version),
+            answers: Vec::new(),
+        }
+    }
+
+    /// Queries a member's version whenever it becomes unknown, until the replica drops the receiver
+    /// of `judge`.
+    pub(super) async fn follow(
+        self,
+        asking: Asking,
+        mut unknown: watch::Receiver<BTreeMap<MemberId, Started>>,
+        judge: watch::Sender<Result<Judge, UnknownVersion>>,
+    ) {
+        let (mut seen, mut known) = (self.seen(), BTreeSet::from([self.version]));
+        let (mut asked, mut questions) = (BTreeMap::new(), FuturesUnordered::new());
+        let mut ticks = interval(PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = judge.closed() => return,
+                Ok(()) = unknown.changed() => {
+                    for (member, started) in unknown.borrow_and_update().iter() {
+                        if asked.insert(*member, started.at) != Some(started.at) {
+                            questions.push(asking.clone().ask(*member, *started));
+                        }
+                    }
+                    continue;
+                }
+                Some(answer) = questions.next() => {
+                    seen.answers.push(answer);
+                    if seen.answers.len() > ANSWERS_MAX {
+                        seen.answers.remove(0);
+                    }
+                }
+                _ = ticks.tick() => {
+                    let releases = asking.transport.releases();
+                    let ends = releases.first().zip(releases.last());
+                    let Some((lowest, highest)) = ends.filter(|_| releases != known) else {
+                        continue;
+                    };
+                    tell_changed(&known, &releases);
+                    warn_if_newer(*highest);
+                    seen.running = Span { lowest: *lowest, highest: *highest };
+                    known = releases;
+                }
+            }
+            let unknown = rules_of_all(&seen).err();
+            let _before =
+                judge.send_replace(unknown.map_or_else(|| Ok(Judge::Seen(seen.clone())), Err));
+        }
+    }
+}
+
+/// Fails if a currently running version has no known rules.
+fn rules_of_all(seen: &Seen) -> Result<(), UnknownVersion> {
+    let answered = seen.answers.last().and_then(|answer| answer.runs);
+    let running = [seen.running.lowest, seen.running.highest];
+    let mut all = running.into_iter().chain(answered);
+    all.try_for_each(|version| Rules::of(version).map(drop))
+}
+
+impl Asking {
+    /// True if the primary has kept running under another leader while the member was unresponsive.
+    /// The other members then define the result of each entry. A member that comes back logs a new
+    /// start.
+    fn has_other_leader(&self, member: MemberId, asked: Instant) -> bool {
+        let learner = self.learner.borrow();
+        learner.leader.is_some_and(|leader| leader != member)
+            && learner
+                .last_heard
+                .is_some_and(|heard| heard > asked + PATIENCE / 2)
+    }
+
+    /// Queries a member's version until it is confirmed, or the member counts as gone.
+    async fn ask(mut self, member: MemberId, started: Started) -> ReleaseAnswer {
+        // Only a leader can report the commit index from before the query.
+        let heard = self.learner.wait_for(|view| view.leader.is_some()).await;
+        let _stopped = heard.map(drop);
+        let before = started.before.filter(|span| span.lowest == span.highest);
+        let mut last = before.map(|span| span.lowest);
+        let (began, mut is_told) = (Instant::now(), false);
+        loop {
+            let asked_at = self.learner.borrow().leader_commit.max(started.at);
+            let runs = self.transport.release_of(member).await;
+            let is_gone = runs.is_none() && began.elapsed() > PATIENCE;
+            let is_outvoted = !started.is_logged || self.has_other_leader(member, began);
+            if runs.is_some() && runs == last || is_gone && is_outvoted {
+                return ReleaseAnswer {
+                    member,
+                    runs,
+                    asked_at,
+                };
+            }
+            if is_gone && !std::mem::replace(&mut is_told, true) {
+                tracing::warn!(
+                    %member,
+                    "a member has started and does not say which release it runs: an entry that \
+                     releases apply differently waits for that"
+                );
+            }
+            last = runs.or(last);
+            sleep(if runs.is_some() {
+                CONFIRMED_AFTER
+            } else {
+                AGAIN_AFTER
+            })
+            .await;
+        }
+    }
+}
+
+fn tell_changed(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) {
+    let (from, to) = (before.iter().join(", "), releases.iter().join(", "));
+    if releases.len() > 1 {
+        tracing::warn!(
+            from,
+            to,
+            "the primary's members run several releases; an entry that these apply differently is \
+             looked up at --primary-endpoints, or halts the stream"
+        );
+    } else {
+        tracing::info!(from, to, "the primary's members run one release again");
+    }
+}
+
+fn warn_if_newer(version: Version) {
+    if version.is_beyond_known() {
+        tracing::warn!(
+            %version,
+            "this patch release is newer than the rules known here; an entry that it may apply \
+             differently is looked up at --primary-endpoints, or halts the stream"
+        );
+    }
+}

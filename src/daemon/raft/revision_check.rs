@@ -1,0 +1,111 @@
+//! Verifies that the standby has not diverged: every second, compares the revisions that the
+//! primary's members report at their client URLs with the replicated revision at the same index.
+//! IO.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{App, discover_urls};
+use crate::client::Members;
+use crate::config::Client;
+use crate::etcd::ids::ClusterId;
+use crate::exit::{Exit, Halt};
+use crate::peer::Transport;
+use crate::replica::Proof;
+use crate::status::Board;
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// A round takes longer only if this instance was suspended, and its readings are then stale.
+const ROUND_MAX: Duration = Duration::from_secs(4);
+
+/// How often to try the URLs in the member list while no known client URL responds.
+const SEARCH_EVERY: Duration = Duration::from_secs(10);
+/// The member logs a line for each denied request.
+const RETRY_DENIED_AFTER: Duration = Duration::from_secs(60);
+
+/// Runs until the future is dropped.
+pub(super) async fn watch(
+    client: Client,
+    primary: ClusterId,
+    transport: Transport,
+    board: Arc<Board>,
+) {
+    let mut members = Members::new(client.endpoints.clone(), &client.session);
+    let mut searched: Option<Instant> = None;
+    let mut ticks = tokio::time::interval(PERIOD);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut history = board.replica.history.subscribe();
+    let mut phase = board.phase.subscribe();
+    let mut proof = Proof::default();
+    loop {
+        ticks.tick().await;
+        let held = history.borrow().last();
+        let asked = Instant::now();
+        let readings = match members.read(primary).await {
+            Ok(readings) => readings,
+            Err(denied) => {
+                if board.proof.send_replace(None).is_some() {
+                    tracing::warn!(
+                        reason = denied.reason(),
+                        "revisions are not compared with the primary: etcd 3.6.0 to 3.6.11 report \
+                         a member's status only to role root"
+                    );
+                }
+                tokio::time::sleep(RETRY_DENIED_AFTER).await;
+                continue;
+            }
+        };
+        if readings.is_empty() && searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
+            searched = Some(Instant::now());
+            let found = discover_urls::client_urls(&transport, &client, primary).await;
+            if let Some(urls) = found.filter(|urls| *urls != *board.discovered_endpoints.borrow()) {
+                tracing::warn!(
+                    members = urls.join(","),
+                    "--primary-endpoints is outdated, or a proxy there is down: using the members' own \
+                     URLs. The promote and switch commands use only the configured URLs"
+                );
+                members = Members::new([&urls[..], &client.endpoints].concat(), &client.session);
+                board.discovered_endpoints.send_replace(urls);
+                continue;
+            }
+        }
+        if let Some(head) = readings.iter().map(|one| one.second.revision).max() {
+            board.replica.head.send_replace(head);
+        }
+        let committed = readings.iter().map(|reading| reading.second.committed);
+        if let Some(committed) = committed.max() {
+            // Entries that the standby is still missing after the wait are compared in a later
+            // round.
+            let follows = history.wait_for(|history| history.last() >= committed);
+            let _late = tokio::time::timeout(PERIOD, follows).await;
+        }
+        if phase.has_changed().unwrap_or_default() {
+            phase.mark_unchanged();
+            // Results for the previous state do not apply to the state that a snapshot has
+            // installed.
+            proof = Proof::default();
+        }
+        if asked.elapsed() <= ROUND_MAX {
+            let followed = board.replica.history.borrow();
+            proof.note(Instant::now(), (&*followed, held), &readings);
+        }
+        board.proof.send_replace(Some(proof.clone()));
+    }
+}
+
+impl App {
+    /// Waits until the standby is known to have diverged from the primary.
+    pub(super) async fn differs(&self) -> Halt {
+        let mut proof = self.turn.board.proof.subscribe();
+        let known = |proof: &Option<Proof>| {
+            let difference = proof.as_ref().and_then(Proof::difference);
+            difference.map(|difference| Halt::new(Exit::Halted, difference))
+        };
+        let found = proof.wait_for(|proof| known(proof).is_some()).await;
+        let halt = found.ok().and_then(|proof| known(&proof));
+        match halt {
+            Some(halt) => halt,
+            None => std::future::pending().await,
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Removes etcd-syncer's member from the primary if the learner was promoted to a voter. IO.
+//!
+//! etcd-syncer never votes. A single-member primary would therefore never elect a leader after a
+//! restart, and a three-member primary would not survive the loss of its leader. Until the removal,
+//! entries are acknowledged immediately (module `peer::voter_acks`), so that writes and the removal can
+//! commit.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::voter_quorum::can_spare;
+use super::{App, join};
+use crate::client::Role;
+use crate::config::Config;
+use crate::etcd::ids::MemberId;
+use crate::exit::{Exit, Fatal, Halt};
+use crate::peer::Transport;
+use crate::peer::member_lookup::{self, Enrollment};
+use crate::status::{Board, Joined, Phase};
+use crate::text::{Command, Side, ToMessage as _, message};
+
+/// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
+/// the member is removed, losing the leader may leave the primary without one.
+const GRACE: Duration = Duration::from_secs(1);
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// By default, etcd times out a membership change after 7 s.
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Removes this member from the primary whenever it becomes a voter.
+pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transport) -> Infallible {
+    let mut is_voter = transport.is_voter();
+    loop {
+        // The borrowed transport keeps the sender alive, so the wait cannot fail.
+        drop(is_voter.wait_for(|is_voter| *is_voter).await);
+        board.learner.send_modify(|view| view.is_voter = true);
+        let Some(us) = transport.identity().map(|identity| identity.us) else {
+            continue;
+        };
+        let connections = join::connections(config, transport).await;
+        let by_hand = connections.complete(&message![
+            Command::etcdctl(Side::Primary, "member remove").arg(us),
+            ", then ",
+            Command::add_learner()
+        ]);
+        tracing::error!(
+            member = %us,
+            "the primary counts this learner as a voter: somebody, or a tool such as k3s, promoted it \
+             or changed its URLs. It never votes, so it must not stay: {by_hand}"
+        );
+        sleep(GRACE).await;
+        let mut said = String::new();
+        while let Err(why) = remove(config, transport, us).await {
+            if why != said {
+                tracing::error!(
+                    member = %us,
+                    reason = why,
+                    "cannot have this voter removed, going on trying. Do it by hand, before a member \
+                     of the primary is restarted: {by_hand}. If that times out, too, the primary has \
+                     no leader and takes no writes: start its members that are down, or its only \
+                     member once with --force-new-cluster (runbook promoted-to-voter)"
+                );
+                said = why;
+            }
+            sleep(RETRY_EVERY).await;
+        }
+        settle(config, transport).await;
+        tracing::warn!(member = %us, "this voter was removed from the primary");
+        drop(is_voter.wait_for(|is_voter| !*is_voter).await);
+    }
+}
+
+/// Makes the removal survive a crash of the primary. Called before the instance exits.
+///
+/// A killed member keeps its log, but its commit index reaches the disk only with the next entry.
+/// If the removal were the last entry, this member would be a voter again after the restart, and a
+/// primary with one real member could never elect a leader. Repeating the removal has no effect
+/// other than appending another entry.
+///
+/// # Source
+/// etcd `server/storage/wal/wal.go`, `Save`, which does not immediately write a change of only the
+/// commit index.
+pub(super) async fn settle(config: &Config, transport: &Transport) {
+    let us = transport.identity().map(|identity| identity.us);
+    if let Some(us) = us.filter(|_| config.primary.is_some() && *transport.is_voter().borrow())
+        && let Err(why) = remove(config, transport, us).await
+    {
+        tracing::warn!(reason = why, "cannot make sure that the removal is durable");
+    }
+}
+
+/// Tries each endpoint until one removes the member.
+async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<(), String> {
+    let Some(primary) = &config.primary else {
+        return Err("--primary-endpoints are not given".to_owned());
+    };
+    if !transport.is_met() {
+        return Err("no member has connected to this process as that member".to_owned());
+    }
+    if !can_spare(us, &transport.members(), &transport.answering()) {
+        return Err("too many other members are down: without it they have no quorum".to_owned());
+    }
+    let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
+    let mut errors = Vec::new();
+    for endpoint in primary.endpoints() {
+        // A member may be restarting, or have no leader.
+        let member = primary.member(endpoint);
+        let asked = Box::pin(member.remove_member(us));
+        let error = match timeout(REMOVE_TIMEOUT, asked).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no answer within {REMOVE_TIMEOUT:?}"),
+        };
+        errors.push(format!("{endpoint}: {error}"));
+    }
+    Err(errors.join("; "))
+}
+
+/// Acknowledges all entries until the primary has removed this member, without writing to the
+/// standby: acknowledged entries may be lost here, and the leader never resends them. Returns `Ok`
+/// on shutdown.
+///
+/// # Errors
+/// With [`Exit::Removed`] once the member is removed.
+pub(super) async fn stay(
+    config: &Config,
+    board: &Board,
+    transport: &Transport,
+    stop: &CancellationToken,
+) -> Result<Exit, Fatal> {
+    transport.set_muted(true);
+    let why = transport
+        .identity()
+        .map(|identity| member_lookup::JoinError::Voter {
+            url: config.url(),
+            found: Box::new(Enrollment {
+                identity,
+                members: transport.members(),
+                versions: None,
+            }),
+        });
+    let why = why.map(|why| why.to_message()).unwrap_or_default();
+    let reason = config.connections().complete(&why);
+    tracing::error!(%reason, "the stream has halted");
+    let halt = Halt::new(Exit::NotALearner, &reason);
+    board.phase.send_replace(Phase::Halted(halt));
+    let mut removed_by = transport.removed_by();
+    let removed = stop.run_until_cancelled(removed_by.wait_for(Option::is_some));
+    match removed.await.and_then(|by| by.ok().and_then(|by| *by)) {
+        Some(by) => Err(join::removed(config, transport, format!("member {by} says so")).await),
+        None => Ok(Exit::NotALearner),
+    }
+}
+
+impl App {
+    /// Joins the primary and runs `stay`, for an instance that finds itself listed as a voter at
+    /// start-up.
+    pub(super) async fn join_as_voter(&self, found: Enrollment) -> Result<Exit, Fatal> {
+        self.turn.board.joined.send_replace(Some(Joined {
+            primary: found.identity.cluster,
+            member: found.identity.us,
+
+            transport: self.transport.clone(),
+        }));
+        self.transport.set_muted(true);
+        self.transport
+            .join(found.identity, found.members, found.versions);
+        stay(
+            &self.turn.config,
+            &self.turn.board,
+            &self.transport,
+            &self.turn.stop,
+        )
+        .await
+    }
+}

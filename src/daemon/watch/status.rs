@@ -1,0 +1,132 @@
+//! Shows the progress of a watch on the board.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use super::Stream;
+use crate::etcd::ids::Revision;
+use crate::source::watch::{NOT_SHARED, Poll, Progress};
+use crate::status::{SourceRow, SourceView};
+use crate::text::{Message, message};
+
+const SHOW_EVERY: Duration = Duration::from_millis(50);
+/// An update that waits for the next revision is written without one after so long, if the primary
+/// is silent or the update has a revision itself.
+const HURRY_AFTER: Duration = Duration::from_secs(4);
+
+impl Stream<'_> {
+    /// Also frees the buffer of the revisions that the standby holds.
+    pub(super) async fn show(&self) -> Infallible {
+        let (board, progress) = (&self.turn.board, &self.primary.progress);
+        loop {
+            let durable = board.replica.follow.borrow().primary_revision;
+            let mut behind_since = None;
+            progress.send_modify(|progress| behind_since = progress.note_durable(durable));
+            let view = self.view(&progress.borrow(), durable, behind_since);
+            if behind_since
+                .into_iter()
+                .chain(view.last_heard)
+                .any(|since| since.elapsed() > HURRY_AFTER)
+            {
+                self.hurry.notify_waiters();
+            }
+            board.source.send_replace(view);
+            board.replica.head.send_replace(progress.borrow().head);
+            tokio::time::sleep(SHOW_EVERY).await;
+        }
+    }
+
+    fn view(
+        &self,
+        progress: &Progress,
+        durable: Revision,
+        behind_since: Option<Instant>,
+    ) -> SourceView {
+        let (head, rows) = (progress.head, self.rows(progress));
+        let figures = [
+            ("interruptions", progress.interruptions),
+            ("gaps", progress.gaps),
+            ("comparisons", progress.comparisons),
+        ];
+        SourceView {
+            primary: Some(self.primary.id),
+            last_heard: progress.heard,
+            missing: u64::try_from(head.0 - durable.0).unwrap_or_default(),
+            behind_since,
+            error: progress.error.clone(),
+            not_in_sync: why_not_in_sync(progress, durable)
+                .map(Message::from)
+                .or_else(|| {
+                    self.lacks_users(progress)
+                        .then(|| message!["changed users are being written"])
+                }),
+            is_frozen: progress.is_frozen,
+            evidence: format!("the primary is at revision {head}, and the standby holds {durable}"),
+            held_bytes: progress.held_bytes,
+            received_bytes: progress.received_bytes,
+            rows,
+            figures: figures.map(|(name, count)| (name.to_owned(), count)).into(),
+        }
+    }
+
+    pub(super) fn lacks_users(&self, progress: &Progress) -> bool {
+        self.turn.board.replica.follow.borrow().durable < progress.users_changed
+    }
+
+    /// The guarantees that differ from a learner's.
+    fn rows(&self, progress: &Progress) -> Vec<SourceRow> {
+        let every = humantime::format_duration(self.options.poll_every);
+        let row = |label: &str, text: String, warning: Option<&str>| SourceRow {
+            label: label.to_owned(),
+            is_warning: warning.is_some(),
+            text: warning.map_or(text, str::to_owned),
+        };
+        let most = self.options.catch_up_max;
+        vec![
+            row(
+                "keys",
+                format!("exact; compared if more than {most} revisions behind, or compacted"),
+                self.primary.limits(),
+            ),
+            row(
+                "leases",
+                format!("exact with keys; the others polled every {every}"),
+                warning(&progress.leases),
+            ),
+            match self.turn.config.replica.scope.is_shared() {
+                true => row("users", NOT_SHARED.to_owned(), None),
+                false => row(
+                    "users",
+                    format!("polled every {every}; passwords from snapshots"),
+                    warning(&progress.users),
+                ),
+            },
+        ]
+    }
+}
+
+fn warning(poll: &Poll) -> Option<&str> {
+    match poll {
+        Poll::Done(warning) => warning.as_deref(),
+        Poll::Pending | Poll::Failed(_) => None,
+    }
+}
+
+fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<String> {
+    if progress.verified.is_none_or(|verified| durable < verified) {
+        return Some(format!(
+            "catching up: the standby holds revision {durable} of {}",
+            progress.head
+        ));
+    }
+    let polls = [
+        ("keys", &progress.keys),
+        ("leases", &progress.leases),
+        ("users", &progress.users),
+    ];
+    polls.into_iter().find_map(|(name, poll)| match poll {
+        Poll::Pending => Some(format!("the primary's {name} were not polled yet")),
+        Poll::Failed(why) => Some(format!("cannot poll the {name}: {why}")),
+        Poll::Done(_) => None,
+    })
+}

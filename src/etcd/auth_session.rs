@@ -1,0 +1,486 @@
+//! Authentication to an etcd cluster: logs in, tracks the token's age, and adds the token to each
+//! request. The cluster client builds its connections on this.
+//!
+//! ```text
+//! Session (user, token) --connect--> Connection (etcd-client's client, raw gRPC calls)
+//!                       --log in--> a new token, shared by all connections of the session
+//! ```
+//!
+//! `etcd-client` does not expose its token, and cannot send every request that etcd accepts. The
+//! token is therefore added in a layer below the library, and the missing requests are sent as raw
+//! gRPC calls. A token is valid on every member, so it outlives a connection.
+//!
+//! # Source
+//! etcd `server/auth/simple_token.go`: a simple token expires `--auth-token-ttl` after its last
+//! use, separately on each member. `server/auth/jwt.go`: a JWT expires a fixed time after it was
+//! issued.
+
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use etcd_client::{Client, ConnectOptions};
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::codegen::{Service, StdError};
+use tonic::{Code, Status};
+use tower::util::BoxCloneSyncService;
+
+use crate::etcd::grpc_channel::{ChannelTimeouts, ToEndpoint};
+use crate::etcd::grpc_codec::SmallBuffers;
+use crate::etcd::pb::etcdpb;
+use crate::etcd::secret::{Credentials, Secret};
+use crate::tls::Tls;
+
+/// Half of etcd's default token TTL.
+const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
+
+/// A request that is cancelled after this long may have been blocked by its token. etcd waits until
+/// it has applied the raft index in a simple token, and a restored cluster may not reach that index
+/// for a long time.
+const TOKEN_SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
+/// Limits logins for a suspect token: an unresponsive member has the same symptom, and each login
+/// costs the cluster a bcrypt hash.
+const SUSPECT_LOGIN_EVERY: Duration = Duration::from_secs(10);
+/// The largest accepted response. etcd accepts no request above 512 MiB, so no value is larger.
+pub const ANSWER_BYTES_MAX: usize = 512 << 20;
+
+/// The credentials and the token for one cluster. Clones share the token.
+#[derive(Clone, Debug)]
+pub struct AuthSession {
+    credentials: Option<Credentials>,
+    second_password: Option<Secret>,
+    tls: Option<Tls>,
+    token: Token,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginOutcome {
+    /// The login succeeded.
+    Done,
+    /// Auth is disabled in the cluster, so there is no token.
+    AuthIsOff,
+}
+
+#[derive(Clone)]
+pub struct Connection {
+    /// The `etcd-client` client, boxed because it is large.
+    pub client: Box<Client>,
+    channel: WithToken,
+    leader_required: bool,
+}
+
+impl AuthSession {
+    #[must_use]
+    pub fn new(credentials: Option<Credentials>) -> Self {
+        Self {
+            credentials,
+            second_password: None,
+            tls: None,
+            token: Token::default(),
+        }
+    }
+
+    /// Sets the TLS configuration for `https://` endpoints. etcd never requires a token from a
+    /// client with a certificate, so if there is a password too, a login is attempted before the
+    /// first request.
+    #[must_use]
+    pub fn over(self, tls: Option<Tls>) -> Self {
+        let session = Self { tls, ..self };
+        let has_both = session.credentials.is_some() && session.certified().is_some();
+        session.token.held().is_login_advised = has_both;
+        session
+    }
+
+    /// Sets a fallback password, which is tried if the cluster rejects the first one.
+    #[must_use]
+    pub fn or_password(self, second_password: Option<Secret>) -> Self {
+        Self {
+            second_password,
+            ..self
+        }
+    }
+
+    /// Returns a session for another user, with the same password and TLS configuration. It logs in
+    /// before its first request, because etcd would otherwise attribute the request to the client
+    /// certificate's user.
+    #[must_use]
+    pub fn as_user(&self, name: &str) -> Self {
+        let credentials = self.credentials.clone().map(|ours| Credentials {
+            name: name.to_owned(),
+            ..ours
+        });
+        let session = Self::new(credentials)
+            .or_password(self.second_password.clone())
+            .over(self.tls.clone());
+        let is_other = self.credentials.as_ref().is_some_and(|it| it.name != name);
+        session.token.held().is_refused = is_other && self.certified().is_some();
+        session
+    }
+
+    #[must_use]
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.credentials.as_ref()
+    }
+
+    #[must_use]
+    pub fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
+    /// The client certificate's common name, which etcd uses as the user name.
+    #[must_use]
+    pub fn certified(&self) -> Option<String> {
+        self.tls.as_ref().and_then(Tls::common_name)
+    }
+
+    /// True after a login with a password.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.token.held().text.is_some()
+    }
+
+    /// The user to whom the cluster attributes requests. A token takes precedence over a
+    /// certificate.
+    #[must_use]
+    pub fn user(&self) -> Option<String> {
+        match &self.credentials {
+            Some(credentials) if self.has_token() => Some(credentials.name.clone()),
+            Some(_) | None => self.certified(),
+        }
+    }
+
+    /// Returns a connection to `endpoint`, which is established lazily with the first request.
+    pub async fn connect(
+        &self,
+        endpoint: &str,
+        leader_required: bool,
+        patience: ChannelTimeouts,
+    ) -> Result<Connection, etcd_client::Error> {
+        let channel = WithToken {
+            channel: ToEndpoint::new(endpoint, self.tls.clone(), patience)?,
+            token: self.token.clone(),
+        };
+        let boxed = BoxCloneSyncService::new(channel.clone());
+        let options = ConnectOptions::new().with_require_leader(leader_required);
+        let client = Client::from_channel(etcd_client::Channel::Custom(boxed), Some(options));
+        Ok(Connection {
+            client: Box::new(Box::pin(client).await?),
+            channel,
+            leader_required,
+        })
+    }
+
+    /// Records that the cluster rejected the token, or required one.
+    pub fn note_refused(&self) {
+        self.token.held().is_refused = true;
+    }
+
+    /// True if the cluster has required a new token since the last login, and there is a user to
+    /// log in as.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        self.token.held().is_refused && self.is_somebody()
+    }
+
+    /// True if a user is configured, by password or by client certificate.
+    #[must_use]
+    pub fn is_somebody(&self) -> bool {
+        self.credentials.is_some() || self.certified().is_some()
+    }
+
+    /// True if the token was rejected or is about to expire.
+    #[must_use]
+    pub fn is_login_due(&self) -> bool {
+        let held = self.token.held();
+        let is_old = held.text.is_some()
+            && held
+                .fresh_at
+                .is_none_or(|fresh_at| fresh_at.elapsed() > TOKEN_AGE_MAX);
+        (held.is_refused || is_old) && self.is_somebody()
+    }
+
+    /// True, once, if a login may help although the cluster has not required one. The caller should
+    /// send its request even if that login fails, as it does without a quorum.
+    #[must_use]
+    pub fn take_login_advice(&self) -> bool {
+        std::mem::take(&mut self.token.held().is_login_advised)
+    }
+
+    /// True if requests run as the client certificate's user although a password is configured.
+    #[must_use]
+    pub fn has_unused_password(&self) -> bool {
+        self.credentials.is_some() && self.token.held().text.is_none() && self.certified().is_some()
+    }
+
+    pub fn forget(&self) {
+        *self.token.held() = TokenState::default();
+    }
+
+    /// Obtains a new token, and keeps the old one on failure. With only a client certificate there
+    /// is nothing to send: the certificate authenticates the next request.
+    pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Status> {
+        let Some(credentials) = &self.credentials else {
+            if self.is_somebody() {
+                self.forget();
+                return Ok(LoginOutcome::Done);
+            }
+            return Err(Status::unauthenticated("no user is configured"));
+        };
+        let request = |password: &Secret| etcdpb::AuthenticateRequest {
+            name: credentials.name.clone(),
+            password: String::from_utf8_lossy(password.expose()).into_owned(),
+            simple_token: String::new(),
+        };
+        let mut answer = connection
+            .call(AUTHENTICATE, request(&credentials.password))
+            .await;
+        if let (Err(status), Some(second)) = (&answer, &self.second_password)
+            && status.message().contains("authentication failed")
+        {
+            answer = connection.call(AUTHENTICATE, request(second)).await;
+        }
+        let answer: etcdpb::AuthenticateResponse = match answer {
+            Ok(answer) => answer,
+            Err(status) if is_auth_off(&status) => {
+                self.forget();
+                return Ok(LoginOutcome::AuthIsOff);
+            }
+            Err(status) => return Err(status),
+        };
+        *self.token.held() = TokenState::of(&answer.token)?;
+        Ok(LoginOutcome::Done)
+    }
+}
+
+/// True if the request was not executed because it needs a new token.
+#[must_use]
+pub fn wants_login(status: &Status) -> bool {
+    LOGIN_TEXTS
+        .iter()
+        .any(|text| status.message().contains(text))
+}
+
+/// True if users or roles changed while the request was queued, so a retry will succeed.
+#[must_use]
+pub fn is_overtaken(status: &Status) -> bool {
+    status.message().contains("revision") && wants_login(status)
+}
+
+fn is_auth_off(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition
+        && status.message().contains("authentication is not enabled")
+}
+
+const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+
+/// The error messages that call for a new token.
+///
+/// # Source
+/// etcd `api/v3rpc/rpctypes/error.go`. The third is returned by versions before 3.4.19 and 3.5.2.
+pub const LOGIN_TEXTS: [&str; 4] = [
+    "invalid auth token",
+    "revision of auth store is old",
+    "revision in header is old",
+    "user name is empty",
+];
+
+impl Connection {
+    /// Sends one raw protobuf request to a gRPC path such as `/etcdserverpb.Auth/UserAdd`.
+    pub async fn call<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
+    where
+        Q: prost::Message + Send + Sync + 'static,
+        A: prost::Message + Default + Send + Sync + 'static,
+    {
+        let mut grpc = tonic::client::Grpc::new(self.channel.clone())
+            .max_decoding_message_size(ANSWER_BYTES_MAX);
+        grpc.ready()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut request = tonic::Request::new(request);
+        if self.leader_required {
+            let value = tonic::metadata::MetadataValue::from_static("true");
+            request.metadata_mut().insert("hasleader", value);
+        }
+        let path = PathAndQuery::from_static(path);
+        let codec = SmallBuffers::<Q, A>(PhantomData);
+        Ok(grpc.unary(request, path, codec).await?.into_inner())
+    }
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, Default)]
+struct Token(Arc<Mutex<TokenState>>);
+
+#[derive(Default)]
+struct TokenState {
+    text: Option<HeaderValue>,
+    is_renewed_by_use: bool,
+    fresh_at: Option<Instant>,
+    is_refused: bool,
+    is_login_advised: bool,
+    /// When the token was obtained, or last suspected of blocking a request.
+    trusted_since: Option<Instant>,
+}
+
+impl TokenState {
+    fn of(token: &str) -> Result<Self, Status> {
+        let mut text =
+            HeaderValue::from_str(token).map_err(|_| Status::internal("the token is no text"))?;
+        text.set_sensitive(true);
+        Ok(Self {
+            text: Some(text),
+            // A JWT has two dots. A simple token is a word, a dot and a number, and each use renews
+            // it.
+            is_renewed_by_use: token.matches('.').count() < 2,
+            fresh_at: Some(Instant::now()),
+            trusted_since: Some(Instant::now()),
+            ..Self::default()
+        })
+    }
+}
+
+impl Token {
+    fn held(&self) -> MutexGuard<'_, TokenState> {
+        // Poisoning is harmless: lock holders only assign fields.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the header for a request that is sent now, and records that this renews a simple
+    /// token.
+    fn header(&self) -> Option<HeaderValue> {
+        let mut held = self.held();
+        if held.is_renewed_by_use && held.text.is_some() {
+            held.fresh_at = Some(Instant::now());
+        }
+        held.text.clone()
+    }
+}
+
+impl std::fmt::Debug for Token {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("[token]")
+    }
+}
+
+/// A channel that adds the token to every request except a login.
+#[derive(Clone)]
+struct WithToken {
+    channel: ToEndpoint,
+    token: Token,
+}
+
+impl Service<Request<Body>> for WithToken {
+    type Response = Response<Body>;
+    type Error = StdError;
+    type Future = <ToEndpoint as Service<Request<Body>>>::Future;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Service::poll_ready(&mut self.channel, cx)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let is_login = request.uri().path() == AUTHENTICATE;
+        let Some(token) = (!is_login).then(|| self.token.header()).flatten() else {
+            return self.channel.call(request);
+        };
+        request.headers_mut().insert("token", token);
+        let mut pending = Pending {
+            token: self.token.clone(),
+            sent: Some(Instant::now()),
+        };
+        let response = self.channel.call(request);
+        Box::pin(async move {
+            let response = response.await;
+            pending.settle();
+            response
+        })
+    }
+}
+
+/// Tracks a request that carries a token. If the request is cancelled after a long wait, the token
+/// may have blocked it, so a new login is advised.
+struct Pending {
+    token: Token,
+    sent: Option<Instant>,
+}
+
+impl Pending {
+    fn settle(&mut self) {
+        self.sent = None;
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if self
+            .sent
+            .is_none_or(|sent| sent.elapsed() < TOKEN_SUSPECT_AFTER)
+        {
+            return;
+        }
+        let mut held = self.token.held();
+        if held
+            .trusted_since
+            .is_some_and(|since| since.elapsed() > SUSPECT_LOGIN_EVERY)
+        {
+            (held.is_login_advised, held.trusted_since) = (true, Some(Instant::now()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn session(token: &str) -> AuthSession {
+        let credentials = Credentials {
+            name: "n".to_owned(),
+            password: Secret::new("p"),
+        };
+        let session = AuthSession::new(Some(credentials));
+        *session.token.held() = TokenState::of(token).unwrap();
+        session
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn login_is_due_before_the_token_expires() {
+        let (simple, jwt) = (session("abcdefgh.12"), session("head.body.sign"));
+        for _ in 0..3 {
+            tokio::time::advance(TOKEN_AGE_MAX).await;
+            assert!(!simple.is_login_due());
+            assert!(simple.token.header().is_some(), "used");
+        }
+        assert!(
+            jwt.token.header().is_some(),
+            "a JWT does not live longer by that"
+        );
+        assert!(jwt.is_login_due());
+        tokio::time::advance(TOKEN_AGE_MAX * 2).await;
+        assert!(simple.is_login_due(), "not used for too long");
+        assert!(!simple.is_refused());
+    }
+
+    #[test]
+    fn rejected_token_triggers_a_login_and_is_never_printed() {
+        let session = session("abcdefgh.12");
+        assert!(!session.is_login_due());
+        session.note_refused();
+        assert!(session.is_login_due() && session.is_refused());
+        let shown = format!("{session:?} {:?}", session.token.header());
+        assert!(!shown.contains("abcdefgh"), "{shown}");
+        session.forget();
+        assert!(!session.is_login_due() && session.token.header().is_none());
+        let nobody = AuthSession::new(None);
+        nobody.note_refused();
+        assert!(!nobody.is_login_due() && !nobody.is_refused());
+    }
+}

@@ -1,0 +1,62 @@
+//! The trait through which the WAL reader gets its files, and an in-memory implementation. Pure.
+
+use std::io::{self, Read};
+
+use super::error::WalError;
+use super::segment_name::SegmentName;
+
+/// An open WAL file, positioned at its start.
+#[derive(Debug)]
+pub struct Segment<R> {
+    pub reader: R,
+    pub length: u64,
+}
+
+/// The files of a log. Each is opened once per pass and read sequentially.
+pub trait Segments {
+    type Reader: Read;
+
+    /// The file names, in any order.
+    fn names(&self) -> Result<Vec<SegmentName>, WalError>;
+
+    fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>>;
+
+    /// The location of the files, for error messages.
+    fn place(&self) -> String;
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct MemorySegments(pub Vec<(SegmentName, bytes::Bytes)>);
+
+impl Segments for MemorySegments {
+    type Reader = io::Cursor<bytes::Bytes>;
+
+    fn names(&self) -> Result<Vec<SegmentName>, WalError> {
+        Ok(self.0.iter().map(|(name, _)| *name).collect())
+    }
+
+    fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>> {
+        let found = self.0.iter().find(|(other, _)| *other == name);
+        let (_, bytes) = found.ok_or(io::ErrorKind::NotFound)?;
+        Ok(Segment {
+            length: u64::try_from(bytes.len()).map_err(io::Error::other)?,
+            reader: io::Cursor::new(bytes.clone()),
+        })
+    }
+
+    fn place(&self) -> String {
+        "memory".to_owned()
+    }
+}
+
+/// Initial capacity of a read buffer.
+const FIRST_BYTES: u64 = 1 << 16;
+
+/// Reads `bytes` bytes, or fewer at the end of the input. The buffer grows as data arrives, so that
+/// a corrupt length field cannot cause a large allocation.
+pub(super) fn read_up_to(reader: &mut impl Read, bytes: u64) -> io::Result<Vec<u8>> {
+    let first = usize::try_from(bytes.min(FIRST_BYTES)).unwrap_or(0);
+    let mut read = Vec::with_capacity(first);
+    reader.by_ref().take(bytes).read_to_end(&mut read)?;
+    Ok(read)
+}

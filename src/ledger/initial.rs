@@ -1,0 +1,28 @@
+//! Encodes a complete ledger in one go, for a standby that already has the whole state: a seed, or
+//! a former primary that rejoins as a standby. Pure.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::base_writer::Rebase;
+use super::manifest::Sizes;
+use crate::ledger::checkpoint::LedgerExtent;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::PrimaryState;
+
+/// Returns the keys and records of a ledger for `state`, and the extent to store in the checkpoint.
+/// Assumes that every user's password is replicated to the standby.
+#[must_use]
+pub fn whole(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, LedgerExtent) {
+    let mut place = LedgerExtent::empty(*state.digest_key().random());
+    let mut base = Rebase::new(place.generation, place.first_journal, 0);
+    let mut records = Vec::new();
+    let (not_carried, chunk_bytes) = (BTreeSet::new(), Sizes::default().chunk_bytes);
+    while let Some((number, record)) = base.next_chunk(state, &not_carried, chunk_bytes) {
+        let key = reserved::ledger_chunk(stream, place.generation, number);
+        records.push((key, record));
+    }
+    place.base_chunks = base.chunks;
+    (records, place)
+}

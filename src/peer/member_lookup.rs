@@ -1,0 +1,316 @@
+//! Looks up the learner's member id in the primary, before the transport joins. IO.
+//!
+//! A learner cannot compute its own id, because the member that added it hashed the current time
+//! into it. So the lookup fetches `/members` and finds the member with the advertised peer URL.
+//!
+//! # Source
+//! etcd 3.7.1 `server/etcdserver/api/membership/member.go` computeMemberID.
+
+use std::fmt;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{Instant, timeout_at};
+
+use super::handshake::Identity;
+use super::member_queries::{self, Listing, fetch_members, fetch_version};
+use super::version::Versions;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::member::Member;
+use crate::exit::with_causes;
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
+use crate::tls::Tls;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    Found(Enrollment),
+    NotListed {
+        cluster: ClusterId,
+        members: Vec<Member>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Enrollment {
+    pub identity: Identity,
+    /// Sorted by id, including the learner.
+    pub members: Vec<Member>,
+    /// From the member whose list was used; `None` if its `/version` request failed.
+    pub versions: Option<Versions>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    #[error("no peer URL of the primary is given")]
+    NoUrls,
+    #[error("no member of the primary answers: {0}")]
+    NoAnswer(Causes),
+    #[error(
+        "{one_url} belongs to cluster {one}, but {other_url} to {other}: name one cluster only"
+    )]
+    DifferentClusters {
+        one_url: String,
+        one: ClusterId,
+        other_url: String,
+        other: ClusterId,
+    },
+    #[error(
+        "{url} is the URL of {name}, a running member of the primary: give this program a URL of its \
+         own"
+    )]
+    RunningMember { name: String, url: String },
+    /// The member with the learner's URL was added without `--learner`, or was promoted later.
+    #[error("{}", self.to_message())]
+    Voter { url: String, found: Box<Enrollment> },
+    #[error("members {one} and {other} both have the URL {url}: remove the wrong one")]
+    Ambiguous {
+        one: MemberId,
+        other: MemberId,
+        url: String,
+    },
+}
+
+impl ToMessage for JoinError {
+    fn to_message(&self) -> Message {
+        let Self::Voter { url, found } = self else {
+            return Message::plain(self);
+        };
+        let us = found.identity.us;
+        message![
+            "member {us} with URL {url} is a voter: remove it with ",
+            Command::etcdctl(Side::Primary, "member remove").arg(us),
+            ", and add it again with --learner"
+        ]
+    }
+}
+
+/// The error for each URL that was tried.
+#[derive(Debug)]
+pub struct Causes(pub Vec<(String, member_queries::FetchError)>);
+
+impl fmt::Display for Causes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (position, (url, error)) in self.0.iter().enumerate() {
+            let separator = if position == 0 { "" } else { "; " };
+            write!(f, "{separator}{url}: {}", with_causes(error))?;
+        }
+        Ok(())
+    }
+}
+
+/// Queries all `primary_peer_urls` concurrently for the member with `advertised_url`.
+///
+/// URLs are compared as strings, ignoring a trailing slash. `limit` is the timeout per request. A
+/// member lists the learner only after applying its addition, so retry on `NotListed`.
+pub async fn find_self(
+    tls: Option<&Tls>,
+    primary_peer_urls: &[String],
+    advertised_url: &str,
+    limit: Duration,
+) -> Result<Lookup, JoinError> {
+    if primary_peer_urls.is_empty() {
+        return Err(JoinError::NoUrls);
+    }
+    let asked = primary_peer_urls.iter().map(|url| async move {
+        let listing = fetch_members(tls, url, limit).await;
+        (url.clone(), listing)
+    });
+    let mut asked: FuturesUnordered<_> = asked.collect();
+    let (mut answers, mut deadline) = (Vec::new(), Instant::now() + limit * 2);
+    while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
+        let lists_us = |listing: &Listing| matches!(find_in(listing, advertised_url), Ok(Some(_)));
+        if answer.1.as_ref().is_ok_and(lists_us) {
+            deadline = deadline.min(Instant::now() + GRACE);
+        }
+        answers.push(answer);
+    }
+    let (mut lookup, url) = read_answers(answers, advertised_url)?;
+    if let Lookup::Found(found) = &mut lookup {
+        found.versions = fetch_version(tls, &url, limit).await.ok();
+    }
+    Ok(lookup)
+}
+
+/// How long to wait for the remaining members once one lists the learner. A host that is down would
+/// otherwise delay the lookup until the timeout.
+const GRACE: Duration = Duration::from_secs(1);
+
+type Answers = Vec<(String, Result<Listing, member_queries::FetchError>)>;
+
+/// Also returns the URL whose response was used.
+fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, String), JoinError> {
+    let mut listings = Vec::new();
+    let mut causes = Vec::new();
+    for (url, answer) in answers {
+        match answer {
+            Ok(listing) => listings.push((url, listing)),
+            Err(error) => causes.push((url, error)),
+        }
+    }
+    let Some((first_url, first)) = listings.first() else {
+        return Err(JoinError::NoAnswer(Causes(causes)));
+    };
+    let cluster = first.cluster;
+    if let Some((other_url, other)) = listings.iter().find(|(_, l)| l.cluster != cluster) {
+        return Err(JoinError::DifferentClusters {
+            one_url: first_url.clone(),
+            one: cluster,
+            other_url: other_url.clone(),
+            other: other.cluster,
+        });
+    }
+    for (url, listing) in &listings {
+        if let Some(us) = find_in(listing, advertised_url)? {
+            let found = Enrollment {
+                identity: Identity { cluster, us: us.id },
+                members: listing.members.clone(),
+                versions: None,
+            };
+            if !us.is_learner {
+                let (url, found) = (trimmed(advertised_url).to_owned(), Box::new(found));
+                return Err(JoinError::Voter { url, found });
+            }
+            return Ok((Lookup::Found(found), url.clone()));
+        }
+    }
+    let members = first.members.clone();
+    Ok((Lookup::NotListed { cluster, members }, first_url.clone()))
+}
+
+fn find_in<'a>(
+    listing: &'a Listing,
+    advertised_url: &str,
+) -> Result<Option<&'a Member>, JoinError> {
+    let url = trimmed(advertised_url);
+    let mut ours = listing
+        .members
+        .iter()
+        .filter(|member| member.has_peer_url(url));
+    let Some(us) = ours.next() else {
+        return Ok(None);
+    };
+    let url = url.to_owned();
+    if let Some(other) = ours.next() {
+        return Err(JoinError::Ambiguous {
+            one: us.id,
+            other: other.id,
+            url,
+        });
+    }
+    if !us.is_learner && !us.name.is_empty() {
+        let name = us.name.escaped();
+        return Err(JoinError::RunningMember { name, url });
+    }
+    Ok(Some(us))
+}
+
+fn trimmed(url: &str) -> &str {
+    url.strip_suffix('/').unwrap_or(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, url: &str, is_learner: bool) -> Member {
+        Member {
+            id: MemberId(id),
+            peer_urls: vec![url.into()],
+            name: String::new(),
+            client_urls: Vec::new(),
+            is_learner,
+        }
+    }
+
+    fn answer(
+        url: &str,
+        cluster: u64,
+        members: &[Member],
+    ) -> (String, Result<Listing, member_queries::FetchError>) {
+        let cluster = ClusterId(cluster);
+        let members = members.to_vec();
+        (url.into(), Ok(Listing { cluster, members }))
+    }
+
+    fn silent(url: &str) -> (String, Result<Listing, member_queries::FetchError>) {
+        (url.into(), Err(member_queries::FetchError::NoCluster))
+    }
+
+    #[test]
+    fn learner_is_found_by_its_advertised_url() {
+        let listed = [member(1, "http://a", false), member(2, "http://us", true)];
+        let answers = vec![
+            silent("x"),
+            answer("y", 5, &listed[..1]),
+            answer("z", 5, &listed),
+        ];
+        let (lookup, url) = read_answers(answers, "http://us/").unwrap();
+        assert_eq!(url, "z");
+        let Lookup::Found(found) = lookup else {
+            panic!("{lookup:?}");
+        };
+        let identity = Identity {
+            cluster: ClusterId(5),
+            us: MemberId(2),
+        };
+        assert_eq!(found.identity, identity);
+        assert_eq!(found.members, listed);
+    }
+
+    #[test]
+    fn missing_learner_is_reported_as_not_listed() {
+        let listed = [member(1, "http://a", false)];
+        let (lookup, _) = read_answers(vec![answer("y", 5, &listed)], "http://us").unwrap();
+        let members = listed.to_vec();
+        assert_eq!(
+            lookup,
+            Lookup::NotListed {
+                cluster: ClusterId(5),
+                members
+            }
+        );
+    }
+
+    #[test]
+    fn invalid_member_lists_are_errors() {
+        let voter = vec![answer("y", 5, &[member(2, "http://us", false)])];
+        let twice = vec![answer(
+            "y",
+            5,
+            &[member(2, "http://us", true), member(3, "http://us/", true)],
+        )];
+        let two_clusters = vec![answer("y", 5, &[]), answer("z", 6, &[])];
+        let mut running = member(2, "http://us", false);
+        running.name = "m2".into();
+        let cases = [
+            (
+                vec![answer("y", 5, &[running])],
+                "http://us is the URL of m2, a running member of the primary: give this program a \
+                 URL of its own",
+            ),
+            (
+                voter,
+                "member 2 with URL http://us is a voter: remove it with `etcdctl --endpoints=PRIMARY \
+                 member remove 2`, \
+                 and add it again with --learner",
+            ),
+            (
+                twice,
+                "members 2 and 3 both have the URL http://us: remove the wrong one",
+            ),
+            (
+                two_clusters,
+                "y belongs to cluster 5, but z to 6: name one cluster only",
+            ),
+            (
+                vec![silent("y"), silent("z")],
+                "no member of the primary answers: y: not an etcd member's response: it has no \
+                 cluster id; z: not an etcd member's response: it has no cluster id",
+            ),
+        ];
+        for (answers, wanted) in cases {
+            let error = read_answers(answers, "http://us").unwrap_err();
+            assert_eq!(error.to_string(), wanted);
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The transport's task that polls the primary for its member list and the voters' versions. IO.
+//!
+//! The list determines which members are dialled. Lists can differ briefly, because each member
+//! responds from its own applied state. So a member is added when any list contains it, and removed
+//! when none does. Up to etcd 3.5, a restarted member replays its old lists, so a list without the
+//! learner is ignored. If only such lists arrive for a while, the learner counts as removed.
+//!
+//! The learner's own `/version` mirrors the voter with the lowest version. A lower value would
+//! lower the cluster version of a 3.5 cluster (rule H11), and no value would block an upgrade.
+//!
+//! # Source
+//! etcd 3.5 to 3.7 `server/etcdserver/cluster_util.go` decideClusterVersion,
+//! `server/etcdserver/version/monitor.go`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::handshake::Identity;
+use super::inbound::Inbound;
+use super::member_link::MemberLink;
+use super::member_queries::{Listing, fetch_members, fetch_version};
+use super::state::Shared;
+use super::version::Versions;
+use super::voter_acks::is_voter;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::member::Member;
+
+pub(super) async fn run(shared: Arc<Shared>) {
+    let mut joined = shared.identity.subscribe();
+    loop {
+        let identity = joined.wait_for(Option::is_some).await.map(|i| *i);
+        let Ok(Some(identity)) = identity else {
+            return;
+        };
+        joined.mark_unchanged();
+        let poll = Poll {
+            shared: Arc::clone(&shared),
+            identity,
+            versions: BTreeMap::new(),
+            stranger: None,
+            listed: ListedBy::default(),
+        };
+        tokio::select! {
+            never = Box::pin(poll.run()) => match never {},
+            // Before joining, the learner can be removed and added again under a new id.
+            changed = joined.changed() => if changed.is_err() {
+                return;
+            },
+        }
+    }
+}
+
+struct Poll {
+    shared: Arc<Shared>,
+    identity: Identity,
+    /// The last `/version` response of each member.
+    versions: BTreeMap<MemberId, Versions>,
+    /// The last foreign cluster id that was reported, to suppress repeats.
+    stranger: Option<ClusterId>,
+    listed: ListedBy,
+}
+
+/// Detects that the primary no longer lists the learner. Pure; the time is an argument.
+#[derive(Debug, Default)]
+struct ListedBy {
+    /// Members that have listed the learner at some point.
+    by: BTreeSet<MemberId>,
+    /// Since when no responding member has listed the learner.
+    left_out: Option<Instant>,
+}
+
+/// Long enough for a restarted member to replay its log.
+const GONE_AFTER: Duration = Duration::from_secs(10);
+
+impl ListedBy {
+    /// Records one poll: the members in `by` list the learner, those in `not_by` responded without
+    /// it. Once the learner counts as removed, returns a member that stopped listing it. A primary
+    /// restored from a backup gives no other signal: it does not know the id, so it never responds
+    /// with 410.
+    fn note(&mut self, now: Instant, by: &[MemberId], not_by: &[MemberId]) -> Option<MemberId> {
+        self.by.extend(by);
+        let former = not_by.iter().find(|member| self.by.contains(member));
+        let Some(former) = former.filter(|_| by.is_empty()) else {
+            self.left_out = None;
+            return None;
+        };
+        let since = *self.left_out.get_or_insert(now);
+        (now.duration_since(since) >= GONE_AFTER).then_some(*former)
+    }
+}
+
+impl Poll {
+    async fn run(mut self) -> Infallible {
+        let mut ticks = interval(self.shared.config.poll_interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = self.shared.refresh.notified() => {}
+            }
+            Box::pin(self.once()).await;
+        }
+    }
+
+    async fn once(&mut self) {
+        let links = self.shared.links();
+        let answers = join_all(links.iter().map(|link| ask(&self.shared, link))).await;
+        let (mut listings, mut by, mut not_by) = (Vec::new(), Vec::new(), Vec::new());
+        for (member, listing, versions) in answers {
+            if let Some(versions) = versions {
+                self.versions.insert(member, versions);
+            }
+            match listing {
+                Some(listing) if listing.cluster != self.identity.cluster => {
+                    self.report_stranger(member, listing.cluster).await;
+                }
+                // Every cluster has members, so an empty list is meaningless.
+                Some(listing) if listing.members.is_empty() => {}
+                Some(listing) if self.is_in(&listing.members) => {
+                    if is_voter(self.identity.us, &listing.members) {
+                        self.shared.set_voter();
+                    }
+                    by.push(member);
+                    listings.push(listing.members);
+                }
+                Some(_) => not_by.push(member),
+                None => {}
+            }
+        }
+        let answering = by.iter().chain(&not_by).copied().collect();
+        self.shared.answering.send_replace(answering);
+        let gone = self.listed.note(Instant::now(), &by, &not_by);
+        // Before joining, there is no learner to notify.
+        if let Some(by) = gone.filter(|_| *self.shared.is_active.borrow()) {
+            self.shared.note_removed(by).await;
+        }
+        if let Some(roster) = merge(listings) {
+            self.shared.set_roster(self.identity.us, roster);
+        }
+        self.mirror();
+    }
+
+    async fn report_stranger(&mut self, at: MemberId, theirs: ClusterId) {
+        self.versions.remove(&at);
+        let is_news = self.stranger.replace(theirs) != Some(theirs);
+        if is_news && *self.shared.is_active.borrow() {
+            let theirs = Some(theirs);
+            let report = Inbound::ClusterMismatch { at, theirs };
+            self.shared.pass(report).await;
+        }
+    }
+
+    fn is_in(&self, members: &[Member]) -> bool {
+        members.iter().any(|member| member.id == self.identity.us)
+    }
+
+    /// Records the voters' versions, and advertises the lowest as the learner's own (rule H11).
+    fn mirror(&mut self) {
+        let smallest = {
+            let roster = self.shared.roster.borrow();
+            let is_voter = |id: &MemberId| {
+                roster
+                    .iter()
+                    .any(|m| m.id == *id && !m.is_learner && m.id != self.identity.us)
+            };
+            self.versions.retain(|id, _| is_voter(id));
+            self.versions.values().min_by_key(|v| v.server).copied()
+        };
+        let releases: BTreeSet<_> = self.versions.values().map(|v| v.server).collect();
+        self.shared.releases.send_replace(releases);
+        if smallest.is_some() {
+            self.shared.versions.send_replace(smallest);
+        }
+    }
+}
+
+async fn ask(
+    shared: &Shared,
+    link: &Arc<MemberLink>,
+) -> (MemberId, Option<Listing>, Option<Versions>) {
+    let Some(url) = link.url() else {
+        return (link.id, None, None);
+    };
+    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.answer_timeout);
+    let (listing, versions) = tokio::join!(
+        fetch_members(tls, &url, limit),
+        fetch_version(tls, &url, limit),
+    );
+    if listing.is_err() && versions.is_err() {
+        link.turn_url();
+    }
+    (link.id, listing.ok(), versions.ok())
+}
+
+/// The union of the lists; the first record of each member wins.
+fn merge(listings: Vec<Vec<Member>>) -> Option<Vec<Member>> {
+    let mut members: BTreeMap<MemberId, Member> = BTreeMap::new();
+    for member in listings.into_iter().flatten() {
+        members.entry(member.id).or_insert(member);
+    }
+    (!members.is_empty()).then(|| members.into_values().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, url: &str) -> Member {
+        Member {
+            id: MemberId(id),
+            peer_urls: vec![url.into()],
+            name: String::new(),
+            client_urls: Vec::new(),
+            is_learner: false,
+        }
+    }
+
+    #[test]
+    fn learner_counts_as_removed_after_being_unlisted_for_10_s() {
+        let (a, b, c) = (MemberId(1), MemberId(2), MemberId(3));
+        let start = Instant::now();
+        let mut listed = ListedBy::default();
+        let mut note = |second, by: &[_], not_by: &[_]| {
+            listed.note(start + Duration::from_secs(second), by, not_by)
+        };
+        // A member that has not applied the addition yet, even if no other member responds.
+        assert_eq!(note(0, &[a, b], &[c]), None);
+        assert_eq!(note(1, &[], &[c]), None);
+        assert_eq!(note(90, &[], &[c]), None);
+        // A restarted member, while another member lists the learner or until it has caught up.
+        assert_eq!(note(100, &[b], &[a]), None);
+        assert_eq!(note(190, &[b], &[a]), None);
+        assert_eq!(note(200, &[], &[a]), None);
+        assert_eq!(note(209, &[], &[a]), None);
+        assert_eq!(note(210, &[a], &[]), None);
+        // A poll without responses restarts the timer.
+        assert_eq!(note(300, &[], &[a]), None);
+        assert_eq!(note(305, &[], &[]), None);
+        assert_eq!(note(310, &[], &[a]), None);
+        assert_eq!(note(319, &[], &[a]), None);
+        assert_eq!(note(320, &[], &[a]), Some(a));
+    }
+
+    #[tokio::test]
+    async fn merged_list_is_the_union_of_all_lists() {
+        let (a, b, c) = (member(1, "a"), member(2, "b"), member(3, "c"));
+        assert!(merge(Vec::new()).is_none());
+        let lists = vec![vec![a.clone(), c.clone()], vec![a.clone(), b.clone()]];
+        assert_eq!(merge(lists).unwrap(), [a.clone(), b.clone(), c]);
+        assert_eq!(merge(vec![vec![a.clone(), b.clone()]; 2]).unwrap(), [a, b]);
+    }
+}

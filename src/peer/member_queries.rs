@@ -1,0 +1,207 @@
+//! Fetches the member list, the etcd version and the clock from a member's peer URL. Used by the
+//! member lookup, the member poll and the preflight checks. IO.
+//!
+//! # Source
+//! etcd 3.7.1 `server/etcdserver/api/etcdhttp/peer.go` peerMembersHandler, `version.go`.
+
+use std::time::{Duration, SystemTime};
+
+use hyper::StatusCode;
+use serde::Deserialize;
+
+use super::handshake;
+use super::version::{ClusterVersion, Version, Versions};
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::member::Member;
+use crate::tls::Tls;
+use crate::tls::http_client::{HttpCall, HttpError, Reply};
+
+/// The response to `GET /members`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listing {
+    pub cluster: ClusterId,
+    /// Sorted by id.
+    pub members: Vec<Member>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// Status 404, which a client port returns for these paths.
+    #[error("this looks like a client port; peer URLs usually end in 2380")]
+    NoPeerPort,
+    #[error("status {status}: {text}")]
+    Status {
+        status: StatusCode,
+        /// The start of the response body.
+        text: String,
+    },
+    #[error("not an etcd member's response")]
+    NotEtcd(#[source] serde_json::Error),
+    #[error("not an etcd member's response: it has no cluster id")]
+    NoCluster,
+    #[error("not an etcd member's response: {text:?} is not a version")]
+    NoVersion { text: String },
+    #[error("not an etcd member's response: {text:?} is no time")]
+    NoTime { text: String },
+    #[error("the response lists member {id} twice")]
+    Twice { id: MemberId },
+    #[error("this member has just started, and has not caught up with its cluster yet")]
+    Starting,
+}
+
+/// Generous: each member takes a few hundred bytes.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+pub async fn fetch_members(
+    tls: Option<&Tls>,
+    url: &str,
+    limit: Duration,
+) -> Result<Listing, FetchError> {
+    let reply = fetch(tls, url, "/members", limit).await?;
+    let cluster = handshake::cluster(&reply.headers).ok_or(FetchError::NoCluster)?;
+    let mut members: Vec<Member> =
+        serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
+    members.sort_by_key(|member| member.id);
+    if let Some(pair) = members.windows(2).find(|pair| pair[0].id == pair[1].id) {
+        return Err(FetchError::Twice { id: pair[0].id });
+    }
+    if is_from_flags(&members, url) {
+        return Err(FetchError::Starting);
+    }
+    Ok(Listing { cluster, members })
+}
+
+/// Detects a list that comes from `--initial-cluster`, in which every learner looks like a voter. A
+/// new member serves that list until it has caught up with the log. Until then its own record has a
+/// name but no client URLs.
+fn is_from_flags(members: &[Member], url: &str) -> bool {
+    let url = url.trim_end_matches('/');
+    let own = members
+        .iter()
+        .find(|member| member.peer_urls.iter().any(|own| own == url));
+    let is_new = |member: &Member| !member.name.is_empty() && member.client_urls.is_empty();
+    // The member may have been queried under a host name other than the one it lists.
+    let are_all_new =
+        || members.iter().any(is_new) && members.iter().all(|member| member.client_urls.is_empty());
+    members.iter().all(|member| !member.is_learner) && own.map_or_else(are_all_new, is_new)
+}
+
+pub async fn fetch_version(
+    tls: Option<&Tls>,
+    url: &str,
+    limit: Duration,
+) -> Result<Versions, FetchError> {
+    let reply = fetch(tls, url, "/version", limit).await?;
+    let json: VersionJson = serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
+    let no_version = |text: &str| FetchError::NoVersion { text: text.into() };
+    let server = &json.etcdserver;
+    let cluster = &json.etcdcluster;
+    Ok(Versions {
+        server: Version::parse(server).ok_or_else(|| no_version(server))?,
+        cluster: ClusterVersion::parse(cluster).ok_or_else(|| no_version(cluster))?,
+        storage: json.storage.as_deref().and_then(Version::parse),
+    })
+}
+
+pub async fn fetch_clock(
+    tls: Option<&Tls>,
+    url: &str,
+    limit: Duration,
+) -> Result<SystemTime, FetchError> {
+    let reply = fetch(tls, url, "/raft/probing", limit).await?;
+    let json: ClockJson = serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
+    clock(&json.now).ok_or(FetchError::NoTime { text: json.now })
+}
+
+/// Parses an RFC 3339 time. Members include their UTC offset, which `humantime` does not accept.
+fn clock(text: &str) -> Option<SystemTime> {
+    if text.ends_with('Z') {
+        return humantime::parse_rfc3339(text).ok();
+    }
+    let (local, zone) = text.split_at_checked(text.len().checked_sub(6)?)?;
+    let local = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
+    let (hours, minutes) = zone.get(1..)?.split_once(':')?;
+    let minutes = hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?;
+    let offset = Duration::from_secs(minutes * 60);
+    match zone.get(..1)? {
+        "-" => local.checked_add(offset),
+        _ => local.checked_sub(offset),
+    }
+}
+
+pub(super) async fn fetch(
+    tls: Option<&Tls>,
+    url: &str,
+    path: &str,
+    limit: Duration,
+) -> Result<Reply, FetchError> {
+    let call = HttpCall::get(path);
+    let reply = call.send(tls, url, limit, ANSWER_BYTES_MAX).await?;
+    if reply.status == StatusCode::NOT_FOUND {
+        return Err(FetchError::NoPeerPort);
+    }
+    if reply.status != StatusCode::OK {
+        let text = String::from_utf8_lossy(&reply.body);
+        return Err(FetchError::Status {
+            status: reply.status,
+            text: text.trim().chars().take(200).collect(),
+        });
+    }
+    Ok(reply)
+}
+
+#[derive(Deserialize)]
+struct VersionJson {
+    etcdserver: String,
+    etcdcluster: String,
+    storage: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct ClockJson {
+    #[serde(rename = "Now")]
+    now: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_from_initial_cluster_flags_is_detected() {
+        let listing = |our_name: &str, published: &str| -> Vec<Member> {
+            let text = format!(
+                r#"[{{"id":1,"peerURLs":["http://old"],"name":"old"{published}}},
+                    {{"id":2,"peerURLs":["http://us"],"name":"{our_name}"}},
+                    {{"id":3,"peerURLs":["http://new"],"name":"new"}}]"#
+            );
+            serde_json::from_str(&text).unwrap()
+        };
+        for our_name in ["", "syncer"] {
+            assert!(is_from_flags(&listing(our_name, ""), "http://new/"));
+            assert!(is_from_flags(&listing(our_name, ""), "http://alias"));
+            let replaying = listing(our_name, r#","clientURLs":["http://clients"]"#);
+            assert!(is_from_flags(&replaying, "http://new"));
+            assert!(!is_from_flags(&replaying, "http://old"));
+        }
+    }
+
+    #[test]
+    fn times_with_any_utc_offset_are_parsed() {
+        let utc = clock("2026-01-31T03:12:09.5Z").unwrap();
+        for text in ["2026-01-31T04:12:09.5+01:00", "2026-01-30T21:42:09.5-05:30"] {
+            assert_eq!(clock(text), Some(utc), "{text}");
+        }
+        for bad in [
+            "",
+            "x",
+            "2026-01-31T04:12:09",
+            "2026-01-31T04:12:09+x:00",
+            "Zürich",
+        ] {
+            assert_eq!(clock(bad), None, "{bad}");
+        }
+    }
+}

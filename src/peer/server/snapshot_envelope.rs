@@ -1,0 +1,100 @@
+//! Reads the raft message that precedes the database in a snapshot request, for the snapshot
+//! handler. IO.
+//!
+//! ```text
+//! u64 length, big-endian | that many bytes of raftpb.Message | the database, to the end
+//! ```
+//!
+//! The database has neither a length nor a checksum; truncation shows only as a missing final
+//! chunk.
+//!
+//! # Source
+//! etcd 3.7.1 `server/etcdserver/api/rafthttp/snapshot_sender.go` createSnapBody.
+
+use bytes::{Buf, Bytes, BytesMut};
+use hyper::body::Incoming;
+use tokio::time::timeout;
+
+use super::body::{BodyBuffer, WHOLE_TIMEOUT};
+use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::pb::raftpb::Message;
+use crate::peer::codec;
+use crate::peer::handshake::{Identity, texts};
+use crate::peer::message_kind::MessageKind;
+use crate::peer::snapshot::Offer;
+use crate::peer::state::Shared;
+use crate::peer::stats::Channel;
+
+/// The same limit as in etcd 3.6.14 and 3.7.1.
+const ENVELOPE_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Debug)]
+pub(super) struct Envelope {
+    pub(super) offer: Offer,
+    /// Contains the snapshot's metadata. Its data, the membership as v2 store JSON, is dropped.
+    pub(super) message: Message,
+    /// The first bytes of the database, which arrived with the envelope.
+    pub(super) rest: BytesMut,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EnvelopeError {
+    #[error("the message before the database broke off, or came too slowly")]
+    Unreadable,
+    #[error("what comes before the database is no snapshot message from that member for us")]
+    NoSnapshot,
+    #[error(transparent)]
+    Codec(codec::CodecError),
+}
+
+impl EnvelopeError {
+    /// The response body.
+    pub(super) fn text(&self) -> &'static str {
+        match self {
+            Self::Unreadable => texts::UNREADABLE_MESSAGE,
+            Self::NoSnapshot | Self::Codec(_) => texts::UNDECODABLE_MESSAGE,
+        }
+    }
+}
+
+pub(super) async fn read(
+    shared: &Shared,
+    body: &mut Incoming,
+    identity: Identity,
+    from: MemberId,
+) -> Result<Envelope, EnvelopeError> {
+    let mut buffer = BodyBuffer::new(&shared.body_memory);
+    let read = async {
+        let length = usize::try_from(buffer.read(body, 8).await?.get_u64()).ok();
+        let length = length.filter(|length| *length <= ENVELOPE_BYTES_MAX)?;
+        buffer.read(body, length).await
+    };
+    let Ok(Some(bytes)) = timeout(WHOLE_TIMEOUT, read).await else {
+        return Err(EnvelopeError::Unreadable);
+    };
+    shared.stats.bytes(Channel::Snapshot).add(bytes.len());
+    let message = codec::decode_message(bytes, ENVELOPE_BYTES_MAX).map_err(EnvelopeError::Codec)?;
+    open(message, buffer.bytes, identity, from).ok_or(EnvelopeError::NoSnapshot)
+}
+
+/// Returns `None` unless the message is a valid `MsgSnap` from that member to the learner.
+fn open(mut message: Message, rest: BytesMut, us: Identity, from: MemberId) -> Option<Envelope> {
+    let is_snapshot = message.r#type == MessageKind::Snap.number();
+    let is_ours = message.to == us.us.0 && message.from == from.0;
+    let snapshot = message.snapshot.as_mut()?;
+    snapshot.data = Bytes::new();
+    let metadata = snapshot.metadata.as_ref()?;
+    let offer = Offer {
+        from,
+        term: Term(message.term),
+        index: RaftIndex(metadata.index),
+        snapshot_term: Term(metadata.term),
+    };
+    let terms_fit = offer.snapshot_term > Term(0) && offer.snapshot_term <= offer.term;
+    let sound = is_snapshot && is_ours && terms_fit && offer.index > RaftIndex(0);
+    sound.then_some(Envelope {
+        offer,
+        message,
+        rest,
+    })
+}

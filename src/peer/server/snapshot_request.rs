@@ -1,0 +1,280 @@
+//! Handles `POST /raft/snapshot`, by which a leader sends its whole database when it has compacted
+//! entries that the learner needs. Decides when such a request is held, completed or aborted. IO.
+//!
+//! ```text
+//! wait out backoff --> envelope --> body --spool--> Inbound::Snapshot --held--> installed: 204
+//!                        |           |                                  |
+//!                        +-----------+-- failed --> withhold responses, then abort
+//!                                    +-- cancelled by a new leader or request --> abort
+//! ```
+//!
+//! - The body is written to disk as fast as it arrives, because the leader keeps a read transaction
+//!   open while it sends.
+//! - The leader waits for the response without a timeout, but does not compact its in-memory log
+//!   until 30 s after a 204. So a request that is no longer useful is aborted immediately.
+//! - After a failure, a leader resends the whole database at the next heartbeat response (rule
+//!   H13). So responses are withheld for a while (`Pauses`), and the request is aborted only once
+//!   the leader has had time to mark the learner inactive. An inactive member is sent no snapshot.
+//! - If the request broke off during the installation, the leader does not know that the snapshot
+//!   was installed. Its next snapshot request is aborted and the first snapshot is acknowledged
+//!   instead, since its log may still reach back that far. An earlier acknowledgement would be
+//!   unsafe: the leader may have restarted from an old data directory (rule H19).
+//! - The only responses are 204 after the installation, and 400 for a malformed request.
+//! - When the transport acknowledges on behalf of a voter, it acknowledges the snapshot message and
+//!   aborts the request without reading the database.
+//!
+//! # Source
+//! etcd 3.7.1 `server/etcdserver/api/rafthttp/snapshot_sender.go`, `server/etcdserver/server.go`
+//! sendMergedSnap, compactRaftLog; raft v3.7.0 `raft.go` maybeSendAppend (RecentActive), stepLeader
+//! (MsgSnapStatus).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use hyper::body::Incoming;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::body::{BodyError, next_piece};
+use super::response::{HangUp, PeerAnswer, SafeStatus};
+use super::snapshot_envelope::{self, Envelope};
+use crate::peer::handshake::Identity;
+use crate::peer::inbound::Inbound;
+use crate::peer::member_link::MemberLink;
+use crate::peer::message_kind::MessageKind;
+use crate::peer::snapshot::spool::{self, BLOCK_BYTES, Spool, SpoolFile, SpoolWriter};
+use crate::peer::snapshot::transfer::{OfferRefused, Transfer, pause};
+use crate::peer::snapshot::{Meter, Received};
+use crate::peer::state::Shared;
+use crate::peer::stats::Channel;
+
+/// The minimum number of bytes that must arrive in each period of `snapshot_silence`.
+const PROGRESS_BYTES_MIN: u64 = 64 << 10;
+
+/// The usual upper bound on the size of a body chunk.
+const PIECE_BYTES: usize = 64 << 10;
+
+pub(super) async fn take(
+    shared: &Shared,
+    mut body: Incoming,
+    identity: Identity,
+    link: &Arc<MemberLink>,
+) -> Result<PeerAnswer, HangUp> {
+    let permit = link.snapshots.try_acquire();
+    if permit.is_err() && !shared.acknowledges() {
+        return hold_and_cut(shared, link).await;
+    }
+    wait_for_turn(shared, link).await?;
+    let envelope = match snapshot_envelope::read(shared, &mut body, identity, link.id).await {
+        Ok(envelope) => envelope,
+        Err(snapshot_envelope::EnvelopeError::Codec(error))
+            if shared.report_unknown(link.id, &error).await =>
+        {
+            return hold_until_muted(shared, link).await;
+        }
+        Err(error) => {
+            tracing::warn!(member = %link.id, %error, "not a snapshot");
+            pause(&shared.config, link);
+            until_ended(link, sleep(shared.config.hold_after_mute)).await?;
+            return Ok(PeerAnswer::text(SafeStatus::BAD_REQUEST, error.text()));
+        }
+    };
+    shared.note_received(link.id, MessageKind::Snap, &envelope.message);
+    if shared.acknowledges() {
+        // After this acknowledgement the leader continues from the snapshot's index, whatever the
+        // outcome of the request.
+        shared.acknowledge(identity.us, MessageKind::Snap, &envelope.message);
+        return Err(HangUp);
+    }
+    let (from, index) = (link.id, envelope.offer.index);
+    if shared.send_early(from) {
+        tracing::debug!(%from, %index, "refused a snapshot: an earlier one is installed");
+        return Err(HangUp);
+    }
+    match shared.transfers.begin(shared, link, envelope.offer) {
+        Ok(transfer) => {
+            tracing::debug!(%from, %index, "receiving a snapshot");
+            take_one(shared, body, envelope, transfer, link).await
+        }
+        Err(refused @ OfferRefused::Stale { .. }) => {
+            tracing::debug!(%from, %index, %refused, "refused a snapshot");
+            Err(HangUp)
+        }
+        Err(refused @ OfferRefused::SecondLeader { .. }) => {
+            tracing::warn!(member = %from, %index, reason = %refused, "refused a snapshot");
+            pause(&shared.config, link);
+            hold_and_cut(shared, link).await
+        }
+    }
+}
+
+async fn until_ended<T>(link: &MemberLink, work: impl Future<Output = T>) -> Result<T, HangUp> {
+    tokio::select! {
+        biased;
+        () = link.ended.cancelled() => Err(HangUp),
+        done = work => Ok(done),
+    }
+}
+
+async fn hold_and_cut(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, HangUp> {
+    until_ended(link, sleep(shared.config.hold_after_mute)).await?;
+    Err(HangUp)
+}
+
+/// While the transport is muted or this member is in backoff, holds the request unread. Aborts it
+/// once the leader has had time to mark the learner inactive.
+async fn wait_for_turn(shared: &Shared, link: &MemberLink) -> Result<(), HangUp> {
+    let hold = shared.config.hold_after_mute;
+    let mut muted = shared.muted_since.subscribe();
+    loop {
+        let muted_since = *muted.borrow_and_update();
+        if shared.acknowledges() {
+            return Ok(());
+        }
+        let pause = link.pauses().current(Instant::now().into_std());
+        let (until, is_cut) = match (muted_since, pause) {
+            (Some(since), _) => (since + hold, true),
+            (None, None) => return Ok(()),
+            (None, Some(pause)) => {
+                let inactive = pause.since + hold;
+                (inactive.min(pause.until).into(), inactive < pause.until)
+            }
+        };
+        let waited = async {
+            tokio::select! {
+                () = sleep_until(until) => true,
+                _ = muted.changed() => false,
+            }
+        };
+        if until_ended(link, waited).await? && is_cut {
+            return Err(HangUp);
+        }
+    }
+}
+
+/// Holds the request until the transport has been muted for `hold_after_mute`, then aborts it.
+async fn hold_until_muted(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, HangUp> {
+    let mut muted = shared.muted_since.subscribe();
+    loop {
+        let waited = async { muted.wait_for(Option::is_some).await.is_ok() };
+        if !until_ended(link, waited).await? {
+            return Err(HangUp);
+        }
+        wait_for_turn(shared, link).await?;
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum TransferError {
+    #[error("it broke off after {bytes} bytes")]
+    Truncated { bytes: u64 },
+    #[error("less than {PROGRESS_BYTES_MIN} bytes came within {within:?}, {bytes} in all")]
+    Slow { bytes: u64, within: Duration },
+    #[error(
+        "the database is larger than {limit_bytes} bytes: if the primary's really is, raise \
+         --snapshot-bytes-max"
+    )]
+    TooLarge { limit_bytes: u64 },
+    #[error("it has no database")]
+    Empty,
+    #[error(transparent)]
+    Spool(#[from] spool::SpoolError),
+}
+
+/// Detects a disconnect: hyper drops a request's future when its connection closes.
+struct DisconnectOnDrop<'a>(&'a Transfer);
+
+impl Drop for DisconnectOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.disconnect();
+    }
+}
+
+/// Spools the database, passes it to the learner, and waits for the installation.
+async fn take_one(
+    shared: &Shared,
+    body: Incoming,
+    envelope: Envelope,
+    transfer: Arc<Transfer>,
+    link: &MemberLink,
+) -> Result<PeerAnswer, HangUp> {
+    let _guard = DisconnectOnDrop(&transfer);
+    let deliver = async {
+        match receive(shared, body, envelope.rest, &transfer).await {
+            Ok(file) => {
+                transfer.hold(file.bytes());
+                let received = Received::new(envelope.message, file, Arc::clone(&transfer));
+                shared.pass(Inbound::Snapshot(received)).await;
+            }
+            Err(failure) => transfer.fail(&failure),
+        }
+    };
+    tokio::select! {
+        biased;
+        () = transfer.closed() => {}
+        () = deliver => transfer.closed().await,
+    }
+    if let Some(cancelled) = transfer.cancelled() {
+        tracing::info!(member = %link.id, reason = %cancelled, "cancelled a leader's snapshot");
+        return Err(HangUp);
+    }
+    if transfer.is_installed() {
+        return Ok(PeerAnswer::taken());
+    }
+    hold_and_cut(shared, link).await
+}
+
+/// Writes the database to the spool.
+async fn receive(
+    shared: &Shared,
+    mut body: Incoming,
+    mut block: BytesMut,
+    transfer: &Transfer,
+) -> Result<SpoolFile, TransferError> {
+    let config = &shared.config;
+    let limit_bytes = config.snapshot_bytes_max;
+    let within = config.snapshot_silence;
+    let spool = Spool {
+        folder: config.spool.clone().ok_or(spool::SpoolError::NoFolder)?,
+        free_bytes_min: config.spool_free_bytes_min,
+    };
+    let mut writer = SpoolWriter::begin(spool, transfer.name());
+    let mut meter = Meter::new(Instant::now().into_std());
+    let (mut bytes, mut piece_bytes) = (0, block.len());
+    let (mut period_start, mut bytes_before) = (Instant::now(), 0);
+    loop {
+        shared.stats.bytes(Channel::Snapshot).add(piece_bytes);
+        bytes += piece_bytes as u64;
+        let rate = meter.note(Instant::now().into_std(), piece_bytes as u64);
+        transfer.advance(bytes, rate);
+        if bytes > limit_bytes {
+            return Err(TransferError::TooLarge { limit_bytes });
+        }
+        if block.len() >= BLOCK_BYTES {
+            writer.write(block.freeze()).await?;
+            // Leave room for the last chunk to overshoot the block size.
+            block = BytesMut::with_capacity(BLOCK_BYTES + PIECE_BYTES);
+        }
+        let piece = match next_piece(&mut body, within).await {
+            Ok(Some(piece)) => piece,
+            Ok(None) if bytes == 0 => return Err(TransferError::Empty),
+            Ok(None) => break,
+            Err(BodyError::TimedOut) => return Err(TransferError::Slow { bytes, within }),
+            Err(BodyError::Broken | BodyError::TooLong | BodyError::NoRoom) => {
+                return Err(TransferError::Truncated { bytes });
+            }
+        };
+        if period_start.elapsed() >= within {
+            if bytes - bytes_before < PROGRESS_BYTES_MIN {
+                return Err(TransferError::Slow { bytes, within });
+            }
+            (period_start, bytes_before) = (Instant::now(), bytes);
+        }
+        piece_bytes = piece.len();
+        block.extend_from_slice(&piece);
+    }
+    if !block.is_empty() {
+        writer.write(block.freeze()).await?;
+    }
+    Ok(writer.finish().await?)
+}

@@ -1,0 +1,193 @@
+//! etcd's apply layers: the auth and alarm checks that a request must pass before it is executed. A
+//! request that fails any of them has no effect at all.
+//!
+//! # Source
+//! etcd `server/etcdserver/apply_auth.go`, `apply.go`, `corrupt.go`, `quota.go`, 3.4 to 3.7.
+
+use bytes::Bytes;
+
+use super::alarm::Layers;
+use super::auth::{Access, Right};
+use super::error::NoEffect::{self, Because};
+use super::request_class::Class;
+use super::state::PrimaryState;
+use super::txn::Applier;
+use super::version_rules::Rules;
+use crate::etcd::ids::LeaseId;
+use crate::etcd::pb::etcdpb::request_op::Request;
+use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use crate::pipeline::entry::Header;
+
+type Checked = Result<(), NoEffect>;
+
+/// The checks as one particular member performs them.
+pub(super) struct Guard<'a> {
+    /// The state before the entry.
+    pub(super) state: &'a PrimaryState,
+    pub(super) rules: &'a Rules,
+    pub(super) layers: Layers,
+    pub(super) view: Applier,
+    /// Overrides whether the user has the root role, for a member that reads a stale user record.
+    pub(super) root: Option<bool>,
+}
+
+impl Guard<'_> {
+    /// Runs the checks in etcd's order: the admin check for auth changes, the CORRUPT layer, the
+    /// NOSPACE layer, and then the permissions for keys.
+    pub(super) fn check(&self, request: Class<'_>, header: &Header) -> Checked {
+        let access = Access {
+            auth: &self.state.auth,
+            rules: self.rules,
+            header,
+            root: self.root,
+        };
+        if self.layers.auth && matches!(request, Class::Admin(_)) {
+            access.admin()?;
+        }
+        if self.layers.corrupt && is_stopped_when_corrupt(request) {
+            return Err(Because("corrupt alarm"));
+        }
+        if self.layers.capped && self.takes_space(request) {
+            return Err(Because("no space alarm"));
+        }
+        if self.layers.auth {
+            return self.permit(access, request);
+        }
+        Ok(())
+    }
+
+    /// True for the requests that the NOSPACE alarm rejects (`applierV3Capped`).
+    fn takes_space(&self, request: Class<'_>) -> bool {
+        match request {
+            Class::Put(_) | Class::LeaseGrant(_) => true,
+            Class::Txn(txn) => self.has_put(txn),
+            Class::DeleteRange(_)
+            | Class::Compaction(_)
+            | Class::LeaseRevoke(_)
+            | Class::LeaseCheckpoint(_)
+            | Class::Alarm(_)
+            | Class::Admin(_)
+            | Class::Range
+            | Class::MemberStarted
+            | Class::Nothing(_) => false,
+        }
+    }
+
+    /// True if either branch has a put, no matter which one would run. Every put has a nonzero
+    /// quota cost.
+    fn has_put(&self, txn: &TxnRequest) -> bool {
+        let nested_cost = self.rules.nested_puts_cost;
+        let mut ops = txn.success.iter().chain(&txn.failure);
+        ops.any(|op| match &op.request {
+            Some(Request::RequestPut(_)) => true,
+            Some(Request::RequestTxn(inner)) => nested_cost && self.has_put(inner),
+            Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => false,
+        })
+    }
+
+    fn permit(&self, access: Access<'_>, request: Class<'_>) -> Checked {
+        match request {
+            Class::Put(put) => self.permit_put(access, put),
+            Class::DeleteRange(delete) => permit_delete(access, delete),
+            Class::Txn(txn) => self.permit_txn(access, txn, self.view),
+            Class::LeaseRevoke(revoke) => self.permit_lease(access, LeaseId(revoke.id)),
+            // A Range has no effect anyway, and auth changes have passed the admin check. etcd
+            // checks no permission for the others when it applies them.
+            Class::Range
+            | Class::Admin(_)
+            | Class::Compaction(_)
+            | Class::LeaseGrant(_)
+            | Class::LeaseCheckpoint(_)
+            | Class::Alarm(_)
+            | Class::MemberStarted
+            | Class::Nothing(_) => Ok(()),
+        }
+    }
+
+    /// A put needs write access to its key and to all keys of its lease, and read access for
+    /// `prev_kv`. `ignore_value` and `ignore_lease` need no read access (`checkPutAuth`).
+    fn permit_put(&self, access: Access<'_>, put: &PutRequest) -> Checked {
+        access.keys(&put.key, &NO_END, Right::Write)?;
+        self.permit_lease(access, LeaseId(put.lease))?;
+        if put.prev_kv {
+            access.keys(&put.key, &NO_END, Right::Read)?;
+        }
+        Ok(())
+    }
+
+    /// Attaching a key to a lease, or revoking the lease, needs write access to all of the lease's
+    /// keys. An unknown or empty lease passes with any credentials.
+    fn permit_lease(&self, access: Access<'_>, lease: LeaseId) -> Checked {
+        let Some(lease) = self.state.lease(lease) else {
+            return Ok(());
+        };
+        if access.rules.admin_skips_lease_keys && access.admin().is_ok() {
+            return Ok(());
+        }
+        for key in lease.keys() {
+            access.keys(&Bytes::copy_from_slice(key), &NO_END, Right::Write)?;
+        }
+        Ok(())
+    }
+
+    /// Every compare needs read access, and the requests of both branches are checked, no matter
+    /// which one would run (`checkTxnAuth`).
+    fn permit_txn(&self, access: Access<'_>, txn: &TxnRequest, view: Applier) -> Checked {
+        for compare in &txn.compare {
+            access.keys(&compare.key, &compare.range_end, Right::Read)?;
+        }
+        for op in txn.success.iter().chain(&txn.failure) {
+            self.permit_op(access, op, view)?;
+        }
+        Ok(())
+    }
+
+    fn permit_op(&self, access: Access<'_>, op: &RequestOp, view: Applier) -> Checked {
+        match &op.request {
+            Some(Request::RequestRange(range)) if view == Applier::Proposer => {
+                access.keys(&range.key, &range.range_end, Right::Read)
+            }
+            Some(Request::RequestRange(_)) => Ok(()),
+            Some(Request::RequestPut(put)) if access.rules.txn_puts_checked_fully => {
+                self.permit_put(access, put)
+            }
+            Some(Request::RequestPut(put)) => access.keys(&put.key, &NO_END, Right::Write),
+            Some(Request::RequestDeleteRange(delete)) => permit_delete(access, delete),
+            // No member drops the Ranges of a nested Txn.
+            Some(Request::RequestTxn(inner)) if access.rules.nested_ops_checked => {
+                self.permit_txn(access, inner, Applier::Proposer)
+            }
+            Some(Request::RequestTxn(_)) | None => Ok(()),
+        }
+    }
+}
+
+/// A delete needs write access to the whole range, and read access for `prev_kv`.
+fn permit_delete(access: Access<'_>, delete: &DeleteRangeRequest) -> Checked {
+    access.keys(&delete.key, &delete.range_end, Right::Write)?;
+    if delete.prev_kv {
+        access.keys(&delete.key, &delete.range_end, Right::Read)?;
+    }
+    Ok(())
+}
+
+/// True for the requests that the CORRUPT alarm rejects (`applierV3Corrupt`). These include
+/// LeaseRevoke, so no lease expires while the alarm is active.
+fn is_stopped_when_corrupt(request: Class<'_>) -> bool {
+    match request {
+        Class::Range
+        | Class::Put(_)
+        | Class::DeleteRange(_)
+        | Class::Txn(_)
+        | Class::Compaction(_)
+        | Class::LeaseGrant(_)
+        | Class::LeaseRevoke(_) => true,
+        Class::LeaseCheckpoint(_)
+        | Class::Alarm(_)
+        | Class::Admin(_)
+        | Class::MemberStarted
+        | Class::Nothing(_) => false,
+    }
+}
+
+const NO_END: Bytes = Bytes::new();

@@ -1,0 +1,68 @@
+//! Dispatches a request that has passed the apply layers to the rules for its kind, like etcd's
+//! `applierV3backend`. Decides the effect without applying it. Also contains the compaction rules.
+
+use super::digest::Values;
+use super::effect::Effect;
+use super::error::NoEffect::{self, Because, Problem};
+use super::error::{ResolveProblem, ShownKey};
+use super::request_class::{Class, READ_ONLY};
+use super::state::PrimaryState;
+use super::txn::{self, Applier, Step};
+use super::version_rules::Rules;
+use super::{auth, lease};
+use crate::etcd::ids::{LeaseId, Revision};
+
+/// Decides the effect of a request on `state`, for a member with the given view.
+pub(super) fn decide(
+    state: &PrimaryState,
+    rules: &Rules,
+    values: &Values,
+    request: Class<'_>,
+    view: Applier,
+) -> Result<Effect, NoEffect> {
+    match request {
+        Class::Put(put) => txn::run(state, rules, &[Step::Put(put)], view),
+        Class::DeleteRange(delete) => txn::run(state, rules, &[Step::Delete(delete)], view),
+        Class::Txn(txn) => txn::run(state, rules, &txn::plan(state, values, txn)?, view),
+        Class::Compaction(compaction) => compact(state, rules, Revision(compaction.revision)),
+        Class::LeaseGrant(grant) => lease::grant(state, grant),
+        Class::LeaseRevoke(revoke) => lease::revoke(state, LeaseId(revoke.id)),
+        Class::LeaseCheckpoint(checkpoint) => {
+            let left = checkpoint.checkpoints.iter();
+            let left = left.map(|one| (LeaseId(one.id), one.remaining_ttl));
+            Ok(Effect::Remaining(left.collect()))
+        }
+        Class::Alarm(alarm) => state.alarms.decide(rules, alarm).map(Effect::Alarm),
+        Class::Admin(admin) => auth::decide(&state.auth, rules, admin).map(Effect::Auth),
+        Class::MemberStarted => Ok(Effect::MemberStarted),
+        Class::Range => Err(Because(READ_ONLY)),
+        Class::Nothing(reason) => Err(Because(reason)),
+    }
+}
+
+/// etcd accepts a compaction only above the compact revision and not above the current revision.
+/// The compact revision starts at -1, so the first compaction may be at 0.
+///
+/// If `revision` deleted and re-put a key, affected versions keep the tombstone and drop the live
+/// record from disk (etcd issue 22376). Members then crash on reading the key, or lose it when they
+/// restart. The log no longer describes the primary's state, so the stream halts.
+///
+/// # Source
+/// etcd `server/mvcc/kvstore.go`, `updateCompactRev`; `server/mvcc/key_index.go`, `doCompact`.
+fn compact(state: &PrimaryState, rules: &Rules, revision: Revision) -> Result<Effect, NoEffect> {
+    if revision <= state.position.compact_revision {
+        return Err(Because("compacted already"));
+    }
+    if revision > state.position.revision {
+        return Err(Because("compaction at a future revision"));
+    }
+    let lost = state.reput_at(revision);
+    match lost.filter(|_| rules.compaction_loses_reputs) {
+        None => Ok(Effect::Compact(revision)),
+        Some((keys, first)) => Err(Problem(ResolveProblem::CompactionLosesKeys {
+            revision,
+            keys,
+            first: ShownKey(first),
+        })),
+    }
+}

@@ -1,0 +1,90 @@
+//! Warnings for prefixes that are valid but probably mistyped, shown by `attach` and `status`.
+//! Pure.
+
+use super::prefix_syntax::show;
+use super::prefixes::{EXCLUDE, INCLUDE, Mode, Prefixes, REWRITE};
+
+impl Prefixes {
+    /// One warning for each prefix that ends with `*` or a quote. Shells and other tools interpret
+    /// those characters, but here they are part of the key.
+    #[must_use]
+    pub fn doubts(&self) -> Vec<String> {
+        if self.mode == Mode::ZooKeeper {
+            // The status already reports a prefix that matches no node.
+            return Vec::new();
+        }
+        let include = self.include.iter().map(|prefix| (INCLUDE, prefix));
+        let exclude = self.exclude.iter().map(|prefix| (EXCLUDE, prefix));
+        let rewrites = self.rewrite.iter();
+        let rewrites = rewrites.flat_map(|one| [(REWRITE, &one.from), (REWRITE, &one.to)]);
+        let all = include.chain(exclude).chain(rewrites);
+        all.filter_map(|(option, prefix)| {
+            let meant = match likely(prefix)? {
+                b"" => "leave the option out if every key is meant".to_owned(),
+                likely => format!("did you mean {}?", show(likely)),
+            };
+            Some(format!(
+                "--{option} {}: a * or a quote at the end is taken as part of the keys' names; {meant}",
+                show(prefix)
+            ))
+        })
+        .collect()
+    }
+}
+
+/// The prefix without wildcards and quotes, if it ends with any.
+fn likely(prefix: &[u8]) -> Option<&[u8]> {
+    let is_quote = |byte: u8| b"\"'`".contains(&byte);
+    let mut rest = prefix;
+    while let Some((last, before)) = rest.split_last()
+        && (*last == b'*' || is_quote(*last))
+    {
+        rest = before;
+    }
+    if rest.len() == prefix.len() {
+        return None;
+    }
+    let first = rest.iter().position(|byte| !is_quote(*byte));
+    rest.get(first.unwrap_or_default()..)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn trailing_wildcards_and_quotes_get_a_warning_and_a_suggestion() {
+        for (prefix, meant) in [
+            ("/registry/*", Some("/registry/")),
+            ("/registry/**", Some("/registry/")),
+            ("\"/registry/\"", Some("/registry/")),
+            ("'/registry/*'", Some("/registry/")),
+            ("/registry/'", Some("/registry/")),
+            ("*", Some("")),
+            ("/registry/", None),
+            ("/*/a", None),
+            ("\"a\"/", None),
+            ("", None),
+        ] {
+            let found = likely(prefix.as_bytes());
+            assert_eq!(found, meant.map(str::as_bytes), "{prefix}");
+        }
+        let prefixes = Prefixes {
+            include: vec![
+                Bytes::from_static(b"/registry/*"),
+                Bytes::from_static(b"a/"),
+            ],
+            ..Prefixes::default()
+        };
+        let doubts = prefixes.doubts();
+        assert_eq!(doubts.len(), 1, "{doubts:?}");
+        let doubt = &doubts[0];
+        assert!(
+            doubt.starts_with("--include-prefix /registry/*: "),
+            "{doubt}"
+        );
+        assert!(doubt.ends_with("did you mean /registry/?"), "{doubt}");
+    }
+}

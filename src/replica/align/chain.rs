@@ -1,0 +1,111 @@
+//! Builds chains: consecutive revisions that are sent to an aligned standby together, each as its
+//! own transaction. The commit path uses them while ordered writes are available.
+//!
+//! ```text
+//! if the checkpoint is unchanged:         write revision 11 and checkpoint 11
+//! if the checkpoint is checkpoint 11:     write revision 12 and checkpoint 12
+//! if the checkpoint is checkpoint 12:     write revision 13 and checkpoint 13
+//! ```
+//!
+//! Each link compares the checkpoint's value, which identifies the process and the batch. Comparing
+//! the mod revision would be unsafe: another process's write could produce the revision that a link
+//! expects.
+
+use crate::pipeline::plan::Batch;
+use crate::replica::{Replica, WriteError, Written};
+use crate::standby::{Failure, GROUP_BYTES_MAX, Leases, Standby};
+
+/// How many links of a full-length chain carry a step of folding the ledger. Steps are small and
+/// spread out, because each delays the revisions behind it. Together they delete at least twice as
+/// many journals as the links add.
+const STEPS_PER_CHAIN: usize = 8;
+
+/// The maximum number of revisions that share one ledger record.
+const GROUP_CHANGES_MAX: usize = 127;
+
+/// Batches of consecutive revisions, collected for one chain.
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Chain {
+    pub(in crate::replica) batches: Vec<Batch>,
+    bytes: usize,
+}
+
+impl Chain {
+    pub(in crate::replica) fn push(&mut self, batch: Batch) {
+        self.bytes += batch.size().bytes;
+        self.batches.push(batch);
+    }
+
+    pub(in crate::replica) fn is_full(&self, standby: &impl Standby) -> bool {
+        self.batches.len() >= standby.chain_len_max() || self.bytes >= GROUP_BYTES_MAX
+    }
+}
+
+impl<S: Standby + Leases> Replica<S> {
+    /// Writes batches from the end of `batches` as one chain, and removes those that were written.
+    /// `None` if the next batch must be written alone.
+    pub(in crate::replica) async fn commit_chain(
+        &mut self,
+        batches: &mut Vec<Batch>,
+    ) -> Result<Option<Written>, WriteError> {
+        let len_max = self.writer.standby().chain_len_max();
+        if batches.len().min(len_max) < 2 || self.owed() != Some(0) {
+            return Ok(None);
+        }
+        // A long chain means that the standby is behind, and folding the ledger would slow it
+        // further.
+        let is_deferred = batches.len() > len_max / 4 && self.ledger.can_defer();
+        let folds = self.is_streaming() && !is_deferred;
+        let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
+        let (mut ledger, mut at) = (self.ledger.clone(), self.at);
+        let (mut links, mut prepared) = (Vec::new(), Vec::new());
+        let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
+        let mut group = None;
+        for (number, batch) in chained.iter().enumerate() {
+            if !ledger.is_in_group() {
+                // The last link is in no group, so that a complete chain ends with a journal.
+                let rest = chained[number..chained.len() - 1].iter();
+                let changes = rest.take(GROUP_CHANGES_MAX).map(|it| it.change());
+                group = ledger.group(changes, self.pipeline.state().digest_key());
+            }
+            let grouped = ledger.place().grouped as usize;
+            let group = group.as_ref().filter(|group| grouped < group.changes());
+            let before = prepared.last().map_or(&self.checkpoint, |(_, last)| last);
+            let takes_step = folds && at % step_every == 0;
+            // An oversized batch ends the chain, and is split when it is written alone.
+            let next = self
+                .prepare(batch, (before, &ledger, at), takes_step, group)
+                .ok();
+            let Some((link, record, checkpoint)) = next.filter(|it| it.2.revision.0 == at + 1)
+            else {
+                break;
+            };
+            at += 1;
+            ledger.recorded(record.clone());
+            links.push(link);
+            prepared.push((record, checkpoint));
+        }
+        if links.len() < 2 {
+            return Ok(None);
+        }
+        let first = links.remove(0);
+        let (written, count) = match self.writer.write_chain(first, links).await {
+            Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_))) => {
+                return Ok(None);
+            }
+            written => written?,
+        };
+        prepared.truncate(count);
+        // Assume that all writes of other clients preceded the chain. That gives an upper bound on
+        // each link's revision.
+        let planned = prepared.last().map_or(at, |(_, last)| last.revision.0);
+        let foreign = written.revision - planned;
+        let done = batches.split_off(batches.len() - count);
+        for (batch, (record, checkpoint)) in done.iter().rev().zip(prepared) {
+            let at = checkpoint.revision.0 + foreign;
+            self.ledger.recorded(record);
+            self.advance(batch, checkpoint, at);
+        }
+        Ok(Some(written))
+    }
+}

@@ -1,0 +1,66 @@
+//! Reports progress while entries are deferred. The replication loop defers entries that create no
+//! revision, because writing them alone would put an aligned standby ahead of the primary.
+//!
+//! Such entries (a lease without keys, a compaction, a member's start, a login) change no key, so
+//! the standby is effectively current without them. They are written with the next revision, or
+//! when a command needs them.
+
+use crate::etcd::ids::MemberId;
+use crate::pipeline::liveness_probe;
+use crate::replica::Replica;
+use crate::standby::{Auth, Failure, Leases, Standby};
+
+/// TTL in seconds of the lease that answers a probe. Must exceed the time that a switchover waits
+/// for the answer.
+const ANSWER_TTL: i64 = 15;
+/// Each retry uses another endpoint.
+const ATTEMPTS: usize = 3;
+
+impl<S: Standby + Auth + Leases> Replica<S> {
+    /// Publishes that only deferred entries are unwritten, and answers the liveness probes among
+    /// them.
+    pub(in crate::replica) async fn cover(&mut self) {
+        let open = self.pipeline.open();
+        let covered = open
+            .last()
+            .map(|update| update.position.index)
+            .unwrap_or_default();
+        if show_news(&self.shown.covered, covered) {
+            self.shown.history.send_modify(|history| {
+                for update in open {
+                    history.push(update.position.index, update.position.revision);
+                }
+            });
+            self.show();
+        }
+        for question in std::mem::take(&mut self.pipeline.resolver.questions) {
+            self.answer(question).await;
+        }
+    }
+
+    /// Answers a switchover's liveness probe by granting a lease, which creates no revision.
+    async fn answer(&mut self, question: MemberId) {
+        let answer = [(liveness_probe::answer(question), ANSWER_TTL)];
+        for _ in 0..ATTEMPTS {
+            let standby = self.writer.standby();
+            match standby.grant(&answer).await.pop() {
+                Some(Err(Failure::Already(_)) | Ok(())) | None => return,
+                Some(Err(failure)) => {
+                    tracing::warn!(error = %failure, "cannot answer a switch-over");
+                    standby.try_another_endpoint();
+                }
+            }
+        }
+    }
+
+    /// Publishes the members whose etcd version must be queried.
+    pub(in crate::replica) fn show_unknown(&self) {
+        let unknown = self.pipeline.resolver.unknown_members();
+        show_news(&self.shown.unknown, unknown);
+    }
+}
+
+/// Sets the value and notifies receivers only if it changed. Returns whether it did.
+fn show_news<T: PartialEq>(shown: &tokio::sync::watch::Sender<T>, value: T) -> bool {
+    shown.send_if_modified(|known| std::mem::replace(known, value) != *known)
+}

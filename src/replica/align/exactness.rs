@@ -1,0 +1,25 @@
+//! Decides whether a batch keeps an aligned standby's history identical to the primary's. If not,
+//! the commit path records the revision as merged. Pure.
+
+use crate::pipeline::plan::{Batch, Update, UpdateOrigin, Write};
+use crate::pipeline::reserved;
+use crate::pipeline::scope::Scope;
+
+/// True if a watch on the scope gets either no events from the batch, or exactly the events of the
+/// primary's revision `at`.
+pub(in crate::replica) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
+    let fits = |update: &Update| {
+        let is_part = matches!(
+            update.origin,
+            UpdateOrigin::Difference | UpdateOrigin::Correction
+        );
+        let is_due = !is_part && update.position.revision.0 == at;
+        !update.is_merged && (is_due || !update.change.has_writes(scope))
+    };
+    batch.updates().iter().all(fits) && !batch.repairs.iter().any(is_seen)
+}
+
+/// False for a write to etcd-syncer's reserved keys, which no client watches.
+pub(in crate::replica) fn is_seen(write: &Write) -> bool {
+    !write.first_key().starts_with(reserved::PREFIX.as_bytes())
+}

@@ -1,0 +1,308 @@
+//! The policy that decides whether an aligned standby's backlog is replayed exactly, one revision
+//! at a time, or merged. Pure.
+//!
+//! Merging is many times faster, but makes the standby's history differ from the primary's. A
+//! backlog is lost if the primary fails, so the default favours low lag: see [`ReplayLimit`].
+//! Shortly after a merge the threshold is lower, because a promotion also compacts the exact
+//! revisions between two merges, so they do not justify their lag.
+
+use std::time::{Duration, Instant};
+
+use super::replay_rate::Pace;
+
+/// The value of `--exact-replay-max`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplayLimit {
+    /// One second, or until the replay deadline that is set after an outage.
+    Auto,
+    Fixed(Duration),
+}
+
+/// The lag that exact replay may add to live traffic by default.
+const LIVE_LAG_MAX: Duration = Duration::from_secs(1);
+/// The lag that exact replay may add within [`RECENTLY`] of a merge.
+const LAG_AFTER_MERGE_MAX: Duration = Duration::from_millis(250);
+const RECENTLY: Duration = Duration::from_secs(3);
+
+/// With a fixed limit, a backlog of up to this many entries is never merged.
+const FEW: usize = 500;
+/// Minimum time between two estimates.
+const ESTIMATE_EVERY: Duration = Duration::from_millis(100);
+/// A backlog that exceeds a fixed limit within this time arrived all at once, as after an outage,
+/// and is merged immediately. One that grows slowly is tolerated for half the limit, because the
+/// standby may be slow for only a few seconds.
+const AT_ONCE: Duration = Duration::from_secs(2);
+/// With a fixed limit, a backlog this soon after a merge and its padding belongs to the same burst.
+const SAME_BURST: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Merging {
+    exact: Pace,
+    /// The maximum chain length at the time `exact` was measured.
+    chain_len_max: usize,
+    /// The rate of merged batches that still end where a key is deleted and created again.
+    merged: Pace,
+    stage: Stage,
+    estimated: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Stage {
+    #[default]
+    Following,
+    Behind(Instant),
+    Merging,
+    /// The last time at which revisions were merged or padding was owed.
+    Merged(Instant),
+}
+
+/// The state of replication before a write.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct Backlog {
+    pub(in crate::replica) now: Instant,
+    /// Entries or revisions that are received but not written.
+    pub(in crate::replica) received: usize,
+    /// `received`, plus those that the primary is known to have but has not sent yet.
+    pub(in crate::replica) known: usize,
+    /// Padding is owed, so batches are merged in any case.
+    pub(in crate::replica) is_owing: bool,
+    /// The deadline for replaying the backlog of an outage exactly.
+    pub(in crate::replica) deadline: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Decision {
+    Exact,
+    /// Exact replay is within the limit and would take this long, which may still be too long for a
+    /// waiting command.
+    Takes(Duration),
+    /// Exact replay would exceed this limit. The caller [begins](Merging::begin) a merge.
+    TooLong(Duration),
+    Merged,
+    /// Merged batches are too slow as well, because keys that are created again end them. Merge
+    /// across those keys too.
+    MergedFully,
+}
+
+impl Merging {
+    /// Records the duration of an exact write that left a backlog.
+    pub(in crate::replica) fn note_exact(&mut self, now: Instant, entries: usize, took: Duration) {
+        self.exact.note(now, entries, took);
+    }
+
+    /// Records the duration of a merged write, unless it was [merged fully](Decision::MergedFully).
+    pub(in crate::replica) fn note_merged(&mut self, now: Instant, entries: usize, took: Duration) {
+        self.merged.note(now, entries, took);
+    }
+
+    /// Discards the measurements when the write path changes: ordered writes and the client API
+    /// differ too much in speed.
+    pub(in crate::replica) fn note_chain_len_max(&mut self, len: usize) {
+        if std::mem::replace(&mut self.chain_len_max, len) != len {
+            self.exact = Pace::default();
+        }
+    }
+
+    pub(in crate::replica) fn begin(&mut self) {
+        self.stage = Stage::Merging;
+    }
+
+    /// Resets the policy, so that the next backlog is measured from scratch.
+    pub(in crate::replica) fn end(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(in crate::replica) fn is_recent(&self) -> bool {
+        matches!(self.stage, Stage::Merging | Stage::Merged(_))
+    }
+
+    pub(in crate::replica) fn decide(&mut self, backlog: Backlog, limit: ReplayLimit) -> Decision {
+        match limit {
+            ReplayLimit::Auto => self.by_default(backlog),
+            ReplayLimit::Fixed(Duration::ZERO) if backlog.received > FEW => Decision::Merged,
+            ReplayLimit::Fixed(Duration::ZERO) => Decision::Exact,
+            ReplayLimit::Fixed(limit) => self.within(backlog, limit),
+        }
+    }
+
+    fn by_default(&mut self, backlog: Backlog) -> Decision {
+        let Backlog { now, received, .. } = backlog;
+        let earned = backlog.deadline.map(|it| it.saturating_duration_since(now));
+        let limit = earned.unwrap_or_default().max(LIVE_LAG_MAX);
+        if backlog.is_owing {
+            self.stage = Stage::Merged(now);
+        }
+        // A merged batch can consist of one revision, and then leaves no padding owed.
+        let is_unfinished = matches!(self.stage, Stage::Merging)
+            && self.exact.time_for(now, received) > Some(LAG_AFTER_MERGE_MAX);
+        if backlog.is_owing || is_unfinished {
+            return match self.merged.time_for(now, received) {
+                Some(time) if time > limit => Decision::MergedFully,
+                Some(_) | None => Decision::Merged,
+            };
+        }
+        let limit = match self.stage {
+            Stage::Merging => {
+                self.stage = Stage::Merged(now);
+                LAG_AFTER_MERGE_MAX
+            }
+            Stage::Merged(then) if now - then < RECENTLY => LAG_AFTER_MERGE_MAX,
+            Stage::Merged(_) | Stage::Following | Stage::Behind(_) => {
+                self.stage = Stage::Following;
+                limit
+            }
+        };
+        // A single entry cannot be merged.
+        match self.estimate(backlog).filter(|_| received > 1) {
+            Some(time) if time > limit => Decision::TooLong(limit),
+            Some(time) => Decision::Takes(time),
+            None => Decision::Exact,
+        }
+    }
+
+    fn within(&mut self, backlog: Backlog, limit: Duration) -> Decision {
+        let Backlog { now, is_owing, .. } = backlog;
+        match (self.stage, backlog.received > FEW) {
+            (Stage::Merging, true) => return Decision::Merged,
+            (Stage::Merging, false) => self.stage = Stage::Merged(now),
+            (Stage::Merged(then), true) if is_owing || now - then < SAME_BURST => {
+                self.begin();
+                return Decision::Merged;
+            }
+            (Stage::Merged(_), false) if is_owing => self.stage = Stage::Merged(now),
+            (Stage::Merged(then), false) if now - then < SAME_BURST => {}
+            (Stage::Merged(_), _) | (_, false) => self.end(),
+            (Stage::Following, true) => self.stage = Stage::Behind(now),
+            (Stage::Behind(since), true) => {
+                let is_patient = (AT_ONCE..limit / 2).contains(&(now - since));
+                return match self.estimate(backlog) {
+                    Some(time) if time > limit && !is_patient => Decision::TooLong(limit),
+                    Some(time) => Decision::Takes(time),
+                    None => Decision::Exact,
+                };
+            }
+        }
+        Decision::Exact
+    }
+
+    /// The estimated duration of exact replay. `None` if it is unknown, or was estimated recently.
+    fn estimate(&mut self, Backlog { now, known, .. }: Backlog) -> Option<Duration> {
+        if self.estimated.is_some_and(|at| now - at < ESTIMATE_EVERY) {
+            return None;
+        }
+        self.estimated = Some(now);
+        self.exact.time_for(now, known)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Decision::{Exact, Merged, MergedFully, Takes, TooLong};
+    use super::*;
+
+    /// Time in milliseconds, waiting entries, whether padding is owed, and the expected decision.
+    type Step = (u64, usize, bool, Decision);
+
+    const LIMIT: Duration = Duration::from_secs(30);
+    const FIXED: ReplayLimit = ReplayLimit::Fixed(LIMIT);
+    const ABSENCE: [Step; 2] = [
+        (0, 50_000, false, Exact),
+        (200, 50_000, false, TooLong(LIMIT)),
+    ];
+
+    const fn millis(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// Runs the steps against a standby that writes 1,000 entries per second exactly, or 5,000
+    /// merged. The outage deadline is `earned` milliseconds after the start.
+    fn play(limit: ReplayLimit, earned: u64, steps: impl IntoIterator<Item = Step>) {
+        let (mut merging, zero) = (Merging::default(), Instant::now());
+        let mut is_measured = true;
+        for (at, waiting, is_owing, expected) in steps {
+            let now = zero + millis(at);
+            for _ in (0..100).filter(|_| is_measured) {
+                merging.note_exact(now, 8, millis(8));
+                merging.note_merged(now, 40, millis(8));
+            }
+            let backlog = Backlog {
+                now,
+                received: waiting,
+                known: waiting,
+                is_owing,
+                deadline: Some(zero + millis(earned)),
+            };
+            let decision = merging.decide(backlog, limit);
+            assert_eq!(decision, expected, "at {at} ms");
+            if let TooLong(_) = decision {
+                merging.begin();
+                is_measured = limit == ReplayLimit::Auto;
+            }
+        }
+    }
+
+    #[test]
+    fn by_default_live_traffic_waits_a_second_at_most() {
+        let steps = [
+            (0, 1_000, false, Takes(LIVE_LAG_MAX)),
+            (100, 1_001, false, TooLong(LIVE_LAG_MAX)),
+            (200, 300, true, Merged),
+            (300, 250, false, Takes(LAG_AFTER_MERGE_MAX)),
+            (400, 251, false, TooLong(LAG_AFTER_MERGE_MAX)),
+            (500, 9, true, Merged),
+            (3_500, 1_000, false, Takes(LIVE_LAG_MAX)),
+        ];
+        play(ReplayLimit::Auto, 0, steps);
+    }
+
+    #[test]
+    fn by_default_an_outage_allows_exact_replay_until_its_deadline() {
+        let steps = [
+            (0, 12_000, false, Takes(millis(12_000))),
+            (6_000, 6_000, false, Takes(millis(6_000))),
+            (7_000, 5_001, false, TooLong(millis(5_000))),
+        ];
+        play(ReplayLimit::Auto, 12_000, steps);
+    }
+
+    #[test]
+    fn by_default_create_revisions_are_given_up_if_merging_is_too_slow() {
+        let steps = [(0, 5_000, true, Merged), (1, 5_001, true, MergedFully)];
+        play(ReplayLimit::Auto, 0, steps);
+    }
+
+    #[test]
+    fn growing_backlog_is_tolerated_for_half_a_fixed_limit() {
+        let steps = [
+            (0, 600, false, Exact),
+            (14_000, 40_000, false, Takes(Duration::from_secs(40))),
+            (15_000, 30_000, false, Takes(LIMIT)),
+            (16_000, 30_001, false, TooLong(LIMIT)),
+        ];
+        play(FIXED, 0, steps);
+    }
+
+    #[test]
+    fn a_merge_lasts_until_its_backlog_is_written() {
+        let steps = [(9_000, FEW + 1, false, Merged), (9_001, FEW, true, Exact)];
+        play(FIXED, 0, ABSENCE.into_iter().chain(steps));
+    }
+
+    #[test]
+    fn a_merge_resumes_in_the_same_burst() {
+        let steps = [
+            (300, 0, true, Exact),
+            (9_000, 0, true, Exact),
+            (9_100, 9, false, Exact),
+            (9_300, 600, false, Merged),
+        ];
+        play(FIXED, 0, ABSENCE.into_iter().chain(steps));
+    }
+
+    #[test]
+    fn a_later_backlog_is_measured_again() {
+        let later = [1_400, 1_500, 1_900].map(|at| (at, 50_000, false, Exact));
+        let steps = ABSENCE.into_iter().chain([(300, 0, true, Exact)]);
+        play(FIXED, 0, steps.chain(later));
+    }
+}

@@ -1,0 +1,89 @@
+//! Sizes the rounds of padding that bring an aligned standby up to the primary's revision after a
+//! merge. Pure.
+//!
+//! New entries wait while a round is written, and the standby is idle between rounds. So rounds are
+//! short while the primary is busy and little is owed, and grow while the primary is idle.
+
+use std::time::Duration;
+
+use crate::etcd::ids::Revision;
+
+/// Added to the revisions that the latest batches left owed, so that the deficit shrinks.
+const EXTRA: i64 = 64;
+/// A large deficit would delay a promotion, so each round also pads the deficit divided by this.
+const DEBT_SHARE: i64 = 32;
+const ROUND_MAX: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(in crate::replica) struct Padding {
+    /// The checkpoint's revision at the last round.
+    held: Revision,
+    /// The maximum size of a round, adjusted so that a round takes about [`ROUND_MAX`].
+    limit: i64,
+    last: i64,
+}
+
+impl Default for Padding {
+    fn default() -> Self {
+        Self {
+            held: Revision(0),
+            limit: 4 * EXTRA,
+            last: EXTRA,
+        }
+    }
+}
+
+impl Padding {
+    /// The size of the next round, when the checkpoint is at revision `held`.
+    pub(in crate::replica) fn round(&mut self, held: Revision, owed: i64) -> i64 {
+        let added = held.0 - std::mem::replace(&mut self.held, held).0;
+        let wanted = if added > 0 {
+            added + owed / DEBT_SHARE + EXTRA
+        } else {
+            2 * self.last + EXTRA
+        };
+        self.last = wanted.min(self.limit).min(owed);
+        self.last
+    }
+
+    pub(in crate::replica) fn note(&mut self, took: Duration) {
+        if took > ROUND_MAX {
+            self.limit = (self.limit * 3 / 4).max(4 * EXTRA);
+        } else {
+            self.limit = self.limit.max(self.last * 3 / 2);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Simulates a standby that pads 10 revisions per millisecond while the primary creates `rate`
+    /// per millisecond. Returns the duration of each round in milliseconds.
+    fn rounds(rate: i64) -> Vec<i64> {
+        let (mut padding, mut held, mut at) = (Padding::default(), 100_000, 0);
+        let mut all = Vec::new();
+        while at < held && all.len() < 10_000 {
+            held += rate * all.last().unwrap_or(&0);
+            let count = padding.round(Revision(held), held - at);
+            let millis = 3 + count / 10;
+            padding.note(Duration::from_millis(millis as u64));
+            at += count;
+            all.push(millis);
+        }
+        assert_eq!(at, held, "at {rate} a millisecond");
+        all
+    }
+
+    #[test]
+    fn padding_catches_up_in_short_rounds() {
+        for rate in 0..10 {
+            let all = rounds(rate);
+            assert!(all.iter().all(|millis| *millis <= 400), "{rate}: {all:?}");
+            let ends_short = all.iter().rev().take(10).all(|millis| *millis <= 30);
+            assert!(ends_short || !(1..=5).contains(&rate), "{rate}: {all:?}");
+        }
+        assert!(rounds(0).iter().sum::<i64>() < 10_200);
+    }
+}

@@ -1,0 +1,340 @@
+//! The audit: compares the standby's keys with the ledger, one page at a time between batches, and
+//! repairs the differences. The directory also contains the comparison of a page.
+//!
+//! Only the stream should write its keys, so a difference is a client's mistake or corruption.
+//! [`super::stray`] detects a client's write within seconds. The audit finds changes that left no
+//! trace in the standby's history, and saves and repairs them in the same way.
+//!
+//! `check --repair` requests an immediate audit by writing a reserved key, which is deleted when
+//! the audit completes.
+
+pub mod diff;
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
+
+use super::stray::{KEYS_PER_REPAIR, corrections};
+use super::{CommitError, Replica, ReplicaOptions, WriteError};
+use crate::client::Members;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::Write;
+use crate::pipeline::reserved;
+use crate::pipeline::scope::Mode;
+use crate::standby::{Auth, Leases, Pages, Standby};
+use crate::text::Escape as _;
+use diff::{Difference, differences};
+
+/// The interval between pages, which limits reads to about 10 MB per second.
+const PAGE_EVERY: Duration = Duration::from_millis(100);
+/// Writes wait while a page is read, so the interval is at least this multiple of a page's
+/// duration, up to `PAGE_EVERY_MAX`.
+const TIME_SHARE: u32 = 10;
+const PAGE_EVERY_MAX: Duration = Duration::from_secs(2);
+/// The interval between pages while `check --repair` is waiting.
+const PAGE_EVERY_ASKED: Duration = Duration::from_millis(5);
+/// The longest delay of the first audit, and of the audit after a repair.
+const SOON: Duration = Duration::from_secs(60);
+/// How often to poll for a request from `check --repair`.
+const LOOK_EVERY: Duration = Duration::from_secs(3);
+/// How often to restore shared keys that other writers have deleted.
+const PUT_BACK_EVERY: Duration = Duration::from_millis(50);
+/// The maximum number of passes per request. A pass is repeated if it repaired some keys and left
+/// others.
+const PASSES_MAX: u32 = 5;
+
+/// The schedule and progress of the audit.
+#[derive(Debug)]
+pub(super) struct Checks {
+    every: Option<Duration>,
+    next: Instant,
+    /// When to poll for a request next.
+    look: Instant,
+    /// The number of completed passes for the current request, if there is one.
+    asked: Option<u32>,
+    /// A stack of the standby ranges that remain to be compared.
+    rest: Vec<KeyRange>,
+    pages: Option<Pages>,
+    found: Checked,
+    /// The number of leased keys with a different create revision when the pass started.
+    strayed_before: usize,
+    /// When to restore deleted shared keys next. `None` unless the scope is shared.
+    put_back: Option<Instant>,
+    /// Keys whose values a ZooKeeper source must write again.
+    damaged: Vec<Bytes>,
+}
+
+/// The result of one audit pass.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Checked {
+    pub keys: usize,
+    /// Keys that other clients had created, changed, deleted or attached to a lease.
+    pub differed: usize,
+    /// Differing keys that were not repaired.
+    pub left: usize,
+    /// Leased keys whose create revision in an aligned standby differs from the primary's.
+    pub strayed: usize,
+    /// When the pass completed.
+    pub finished: Option<Instant>,
+}
+
+impl Checked {
+    /// True if the pass repaired some keys, so that another pass may find fewer differences.
+    fn is_mending(&self) -> bool {
+        self.differed > self.left
+    }
+}
+
+impl Checks {
+    pub(super) fn new(options: &ReplicaOptions) -> Self {
+        let every = options.check_every;
+        let first = every.unwrap_or_default().min(SOON);
+        let now = Instant::now();
+        Self {
+            every,
+            next: now + first,
+            look: now,
+            asked: None,
+            rest: Vec::new(),
+            pages: None,
+            found: Checked::default(),
+            strayed_before: 0,
+            put_back: options.scope.is_shared().then_some(now),
+            damaged: Vec::new(),
+        }
+    }
+
+    /// When the audit next has work to do.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.comparison_due().into_iter().chain(self.put_back).min()
+    }
+
+    fn comparison_due(&self) -> Option<Instant> {
+        let is_on = self.every.is_some() || self.asked.is_some();
+        is_on.then(|| self.next.min(self.look))
+    }
+}
+
+impl<S: Standby + Leases> Replica<S> {
+    /// Handles stray writes and deleted shared keys. Then compares the next page, if it is due and
+    /// all resolved entries are written.
+    pub async fn check_some(
+        &mut self,
+        primary: Option<&Members>,
+        stop: &CancellationToken,
+    ) -> Result<(), CommitError> {
+        self.tend_strays(primary, stop).await?;
+        let now = Instant::now();
+        if self.checks.put_back.is_some_and(|due| due <= now) {
+            self.checks.put_back = Some(now + PUT_BACK_EVERY);
+            self.put_back_deleted().await?;
+        }
+        if self.checks.comparison_due().is_none_or(|due| due > now) {
+            return Ok(());
+        }
+        if self.checks.look <= now {
+            // Return after polling, so that users are repaired before the first page.
+            let looked = stop.run_until_cancelled(self.look_for_request()).await;
+            return Ok(looked.transpose().map(drop)?);
+        }
+        self.checks.next = now
+            + match self.checks.asked {
+                Some(_) => PAGE_EVERY_ASKED,
+                None => PAGE_EVERY,
+            };
+        if self.pipeline.is_ahead() {
+            return Ok(());
+        }
+        if self.checks.rest.is_empty() {
+            self.begin_check();
+        }
+        // This waits while the standby is down. Cancelling it loses nothing.
+        let Some(differences) = stop.run_until_cancelled(self.next_page()).await else {
+            return Ok(());
+        };
+        if self.checks.asked.is_none() {
+            let rested = now + (now.elapsed() * TIME_SHARE).min(PAGE_EVERY_MAX);
+            self.checks.next = self.checks.next.max(rested);
+        }
+        self.mend(differences?, primary).await?;
+        if self.checks.rest.is_empty() {
+            self.finish_check().await?;
+        }
+        Ok(())
+    }
+
+    /// Compares all keys, users and roles now, and repairs the differences.
+    ///
+    /// # Errors
+    /// If another process writes the stream, or the standby refuses.
+    pub async fn mend_all(&mut self, primary: &Members) -> Result<Checked, CommitError>
+    where
+        S: Auth,
+    {
+        if self.state().auth().is_used() {
+            self.reconcile().await?;
+            if self.ledger.has_news() {
+                self.repair(Vec::new()).await?;
+            }
+        }
+        self.put_back_deleted().await?;
+        for _ in 0..PASSES_MAX {
+            self.begin_check();
+            while !self.checks.rest.is_empty() {
+                let differences = self.next_page().await?;
+                self.mend(differences, Some(primary)).await?;
+            }
+            if self.checks.found.left == 0 || !self.checks.found.is_mending() {
+                break;
+            }
+        }
+        Ok(self.checks.found)
+    }
+
+    async fn look_for_request(&mut self) -> Result<(), WriteError> {
+        let key = reserved::repair_key(&self.options.stream);
+        let request = self.writer.read(&key).await?;
+        let now = Instant::now();
+        self.checks.look = now + LOOK_EVERY;
+        if request.is_some() && self.checks.asked.is_none() {
+            tracing::info!("somebody asks for a comparison of the standby with the ledger");
+            self.check_now();
+        }
+        Ok(())
+    }
+
+    /// Makes [`Self::check_some`] start a new pass immediately, at the faster rate.
+    pub fn check_now(&mut self) {
+        self.checks.asked = Some(0);
+        self.checks.next = Instant::now();
+        // Pages compared before the request do not count.
+        self.checks.rest.clear();
+        self.auth.read_again();
+    }
+
+    /// Takes the keys that a ZooKeeper source must write again.
+    pub fn take_damaged(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.checks.damaged)
+    }
+
+    fn begin_check(&mut self) {
+        let parts = self.options.scope.parts();
+        self.checks.rest = parts.map(|(_, standby)| standby.clone()).collect();
+        self.checks.rest.reverse();
+        self.checks.pages = None;
+        self.checks.found = Checked::default();
+        self.checks.strayed_before = self.strayed;
+    }
+
+    async fn finish_check(&mut self) -> Result<(), CommitError> {
+        self.tending.note_compared();
+        // Keys that were left unrepaired on an earlier page may have been repaired since.
+        if self.tracks_strays() && self.tending.is_settled() {
+            self.checks.found.left = 0;
+        }
+        let checks = &mut self.checks;
+        let now = Instant::now();
+        checks.found.finished = Some(now);
+        let found = checks.found;
+        // Keys that got a different create revision during the pass may be counted twice, until the
+        // next pass.
+        self.strayed = found.strayed + self.strayed - checks.strayed_before;
+        let every = checks.every.unwrap_or_default();
+        checks.next = now
+            + if found.is_mending() {
+                every.min(SOON)
+            } else {
+                every
+            };
+        let before = self.shown.follow.borrow().checked;
+        // The status shows every result, so log only the first one and changes.
+        if (found.differed, found.left) != (before.differed, before.left)
+            || before.finished.is_none()
+        {
+            tracing::info!(
+                keys = found.keys,
+                differed = found.differed,
+                left = found.left,
+                "checked all keys of the standby"
+            );
+        }
+        self.shown.follow.send_modify(|view| view.checked = found);
+        let Some(passes) = checks.asked else {
+            return Ok(());
+        };
+        if found.left > 0 && found.is_mending() && passes + 1 < PASSES_MAX {
+            checks.asked = Some(passes + 1);
+            checks.next = now;
+            return Ok(());
+        }
+        checks.asked = None;
+        let key = reserved::repair_key(&self.options.stream);
+        let done = vec![Write::Delete(KeyRange::single(&key))];
+        self.repair(done).await
+    }
+
+    /// The differences in the next page, at most `KEYS_PER_REPAIR`.
+    async fn next_page(&mut self) -> Result<Vec<Difference>, WriteError> {
+        let Some(range) = self.checks.rest.pop() else {
+            return Ok(Vec::new());
+        };
+        let pages = self.checks.pages.take();
+        let mut pages = pages.unwrap_or_else(|| Pages::new(range.clone()));
+        let page = self.writer.page(&mut pages).await?;
+        let strayed = page.iter().filter(|there| self.has_strayed(there));
+        self.checks.found.strayed += strayed.count();
+        let seen = pages.rest().and_then(|rest| range.without(rest).pop());
+        let seen = seen.unwrap_or(range);
+        let names: Vec<_> = page.iter().map(|there| there.key.clone()).collect();
+        let scope = &self.options.scope;
+        let mut differing = differences(scope, self.pipeline.state(), &seen, page);
+        let later = differing.get(KEYS_PER_REPAIR).map(|it| it.name.clone());
+        differing.truncate(KEYS_PER_REPAIR);
+        self.checks.found.keys += match later {
+            Some(later) => {
+                pages.seek(&later);
+                names.partition_point(|name| *name < later)
+            }
+            None => names.len(),
+        };
+        if let Some(rest) = pages.rest() {
+            self.checks.rest.push(rest.clone());
+            self.checks.pages = Some(pages);
+        }
+        Ok(differing)
+    }
+
+    async fn mend(
+        &mut self,
+        differences: Vec<Difference>,
+        primary: Option<&Members>,
+    ) -> Result<(), CommitError> {
+        let count = differences.len();
+        if count == 0 {
+            return Ok(());
+        }
+        tracing::error!(
+            keys = count,
+            first = differences.first().map(|it| it.name.escaped()),
+            "somebody else changed keys of the standby"
+        );
+        self.checks.found.differed += count;
+        if self.tracks_strays() {
+            let names: Vec<_> = differences.into_iter().map(|it| it.name).collect();
+            self.checks.found.left += Box::pin(self.repair_strays(&names, primary)).await?;
+            return Ok(());
+        }
+        let needed = differences.iter().filter_map(Difference::needs_value);
+        let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
+        let writes = corrections(differences, self.pipeline.state(), primary).await;
+        match self.options.scope.prefixes().mode {
+            Mode::ZooKeeper => self.checks.damaged.extend(keys),
+            Mode::Exclusive | Mode::Shared => self.checks.found.left += count - writes.len(),
+        }
+        if !writes.is_empty() {
+            self.repair(writes).await?;
+        }
+        Ok(())
+    }
+}

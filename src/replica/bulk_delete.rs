@@ -1,0 +1,200 @@
+//! Deletes more keys than fit into one transaction, in a single standby revision, by attaching them
+//! to a temporary lease and revoking it. The commit path uses this for an oversized entry that only
+//! deletes.
+//!
+//! ```text
+//! 1. write the journals; the checkpoint records the deletion     keys are unchanged
+//! 2. grant a lease, and attach the keys to it                    values are unchanged
+//! 3. record in the checkpoint that all keys are attached         the entry counts as applied
+//! 4. revoke the lease                                            one revision deletes all keys
+//! 5. advance the checkpoint past the entry
+//! ```
+//!
+//! The next process to claim the stream resumes an interrupted deletion. The grant and the revoke
+//! have no guard and may arrive late. That is harmless: each deletion has its own lease, which is
+//! revoked only after all keys are attached, when the deletion is irreversible. The lease's TTL is
+//! decades long, so it never expires.
+
+use bytes::Bytes;
+
+use super::commit::unix_now;
+use super::lease_attach::Attaching;
+use super::writer::{LeaseCall, StreamWriter, Written};
+use super::{CommitError, Replica, ReplicaOptions, WriteError};
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
+use crate::etcd::range_set::RangeSet;
+use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
+use crate::ledger::deletes_of;
+use crate::pipeline::plan::{Batch, UpdateOrigin, Write, list_max, nest};
+use crate::pipeline::reserved;
+use crate::standby::{Failure, Leases, Standby};
+
+/// In seconds. etcd accepts up to 9,000,000,000 (285 years).
+const TTL: i64 = 1_000_000_000;
+const KEYS_AT_ONCE: usize = 10_000;
+
+pub(super) struct Deleting<'a, S> {
+    pub(super) writer: &'a mut StreamWriter<S>,
+    pub(super) options: &'a ReplicaOptions,
+    pub(super) txn_ops_max: usize,
+    pub(super) checkpoint: Checkpoint,
+}
+
+impl<S: Standby + Leases> Deleting<'_, S> {
+    /// Completes the deletion that the checkpoint records, and advances the checkpoint past its
+    /// entry.
+    pub(super) async fn finish(&mut self) -> Result<Written, WriteError> {
+        let Some(deletion) = self.checkpoint.deletion.clone() else {
+            return Ok(Written::default());
+        };
+        // If a snapshot is pending, skip attaching: the installation restores any key that the
+        // revoke deletes in error.
+        if !deletion.is_attached && self.checkpoint.phase == Phase::Streaming {
+            self.attach(&deletion).await?;
+        }
+        self.writer.call(deletion.lease, LeaseCall::Revoke).await?;
+        self.checkpoint.finish_deletion();
+        let written = self.note(Vec::new()).await?;
+        tracing::debug!(index = %deletion.index, "deleted the keys of an entry by a lease");
+        Ok(written)
+    }
+
+    async fn attach(&mut self, deletion: &Deletion) -> Result<(), WriteError> {
+        let lease = deletion.lease;
+        let Some(doomed) = self.doomed(deletion).await? else {
+            self.checkpoint.phase = Phase::BY_CONTENT;
+            return self.note(Vec::new()).await.map(drop);
+        };
+        self.writer.call(lease, LeaseCall::Grant(TTL)).await?;
+        // Keys that are already missing need no deletion.
+        let mut attaching = Attaching::new(doomed.into_iter().map(|key| (key, lease)).collect());
+        while let Some(puts) = attaching.next_puts() {
+            attaching.settle(self.note(puts).await.map(drop))?;
+        }
+        if let Some(deletion) = &mut self.checkpoint.deletion {
+            deletion.is_attached = true;
+        }
+        self.note(Vec::new()).await.map(drop)
+    }
+
+    /// The standby keys to delete, in ascending order. `None` if the journals are damaged.
+    async fn doomed(&mut self, deletion: &Deletion) -> Result<Option<Vec<Bytes>>, WriteError> {
+        let mut deletes = Vec::new();
+        for number in self.checkpoint.ledger.next_journal..deletion.next_journal {
+            let key = reserved::ledger_journal(&self.options.stream, number);
+            let record = self.writer.value(&key).await?.unwrap_or_default();
+            match deletes_of(&key, number, &record) {
+                Ok(ranges) => deletes.extend(ranges),
+                Err(damaged) => {
+                    tracing::error!(error = %damaged, "a snapshot of the primary is needed");
+                    return Ok(None);
+                }
+            }
+        }
+        let (deletes, scope) = (deletes.iter(), &self.options.scope);
+        let ranges = deletes
+            .flat_map(|range| scope.ranges_to_standby(range))
+            .collect();
+        self.keys_in(&ranges).await.map(Some)
+    }
+
+    /// Lists the keys in `ranges`. Pages also cover the keys between the ranges, but long gaps are
+    /// skipped.
+    async fn keys_in(&mut self, ranges: &RangeSet) -> Result<Vec<Bytes>, WriteError> {
+        let mut keys = Vec::new();
+        for part in self.options.scope.standby_ranges() {
+            let inside = ranges.iter().filter_map(|range| range.intersection(part));
+            let Some(hull) = inside.reduce(|hull, range| hull.hull(&range)) else {
+                continue;
+            };
+            let mut pager = Pager::new(hull, PageSize::Keys(KEYS_AT_ONCE));
+            while let Some(request) = pager.request() {
+                let page = self.writer.revisions(&request.range, request.limit).await?;
+                pager.advance(&request, PageSummary::of_keys(&request, &page));
+                if let Some(rest) = pager.rest()
+                    && let Some(next) = ranges.iter().find_map(|range| range.intersection(rest))
+                {
+                    pager.seek(next.start());
+                }
+                let found = page.into_iter().map(|(key, _)| key);
+                keys.extend(found.filter(|key| ranges.contains(key)));
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Commits `writes` together with the checkpoint.
+    pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, WriteError> {
+        self.checkpoint.batch += 1;
+        self.checkpoint.time = unix_now();
+        // This transaction and the revoke each create a revision with events that the primary does
+        // not have there.
+        let reached = self.writer.written_at().unwrap_or_default() + 2;
+        self.checkpoint
+            .note_merged(self.checkpoint.revision, reached);
+        let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
+            let why = "keys to delete".to_owned();
+            return Err(WriteError::Refused(Failure::TooManyOps(why)));
+        };
+        self.writer.write(writes, self.checkpoint.encode()).await
+    }
+}
+
+impl<S: Standby + Leases> Replica<S> {
+    /// Applies an entry that the standby has `refused` as too large. Fails unless the entry only
+    /// deletes.
+    pub(super) async fn delete_by_lease(
+        &mut self,
+        batch: &Batch,
+        refused: Failure,
+    ) -> Result<Written, CommitError> {
+        let (change, scope) = (batch.change(), &self.options.scope);
+        let only_deletes = change.has_writes(scope) && !change.has_puts(scope);
+        let entry = batch.updates().last().filter(|_| only_deletes);
+        let Some((UpdateOrigin::Entry(term, fingerprint), position)) =
+            entry.map(|entry| (entry.origin, entry.position))
+        else {
+            return Err(CommitError::TooLarge(refused));
+        };
+        let digest_key = self.pipeline.state().digest_key();
+        let mut record = self.ledger.journals_ahead(change.clone(), digest_key);
+        let mut checkpoint = self.checkpoint.clone();
+        checkpoint.releases = batch.releases.or(checkpoint.releases);
+        let deletion = Deletion {
+            lease: Deletion::lease_of(position.index, checkpoint.writer),
+            is_attached: false,
+            index: position.index,
+            term,
+            fingerprint,
+            revision: position.revision,
+            next_journal: record.place.next_journal,
+        };
+        let mut deleting = Deleting {
+            writer: &mut self.writer,
+            options: &self.options,
+            txn_ops_max: self.txn_ops_max,
+            checkpoint,
+        };
+        let mut journals = std::mem::take(&mut record.puts).into_iter().peekable();
+        while let Some((key, journal)) = journals.next() {
+            // The deletion is recorded with the last journal, so it takes effect only once all are
+            // stored.
+            if journals.peek().is_none() {
+                deleting.checkpoint.deletion = Some(deletion.clone());
+            }
+            deleting.note(vec![Write::put(key, journal)]).await?;
+        }
+        let written = deleting.finish().await?;
+        let checkpoint = deleting.checkpoint;
+        if checkpoint.index != position.index {
+            return Err(CommitError::Unfinished(position.index));
+        }
+        self.ledger.recorded(record);
+        let before = std::mem::replace(&mut self.checkpoint, checkpoint);
+        self.report_merged(&before);
+        // The preceding revisions belong to this deletion, and must not count as foreign writes.
+        self.at = self.at.max(written.revision - 1);
+        self.note_revision(written.revision);
+        Ok(written)
+    }
+}

@@ -1,0 +1,233 @@
+//! A stream's claim on a standby, and the errors with which it is rejected, including their exit
+//! codes and messages. Pure.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+
+use crate::etcd::ids::{ClusterId, RaftIndex};
+use crate::etcd::range::KeyRange;
+use crate::exit::Exit;
+use crate::ledger::checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::ShownKey;
+use crate::pipeline::scope::{self, Scope};
+use crate::standby::Failure;
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
+
+/// The stream, primary and scope that a process intends to replicate into a standby.
+#[derive(Clone, Copy, Debug)]
+pub struct Claim<'a> {
+    pub stream: &'a str,
+    pub primary: ClusterId,
+    /// The keys of the standby that the stream will write.
+    pub scope: &'a Scope,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ContactError {
+    /// The standby is unreachable or has no quorum. Retrying may help.
+    #[error("{}", self.to_message())]
+    Unreachable(Failure),
+    #[error("{}", self.to_message())]
+    Refused(Failure),
+    #[error(
+        "primary and standby are the same cluster {0}: --standby-endpoints must name another one"
+    )]
+    SameCluster(ClusterId),
+    #[error(
+        "the standby {cluster} holds keys ({}) and no checkpoint of stream {stream:?}. Are the two \
+         sides exchanged, and is this your primary? Then exchange the URLs of --standby-endpoints and \
+         --primary-endpoints, and name the other cluster's members in --primary-peer-urls. If not, \
+         name an empty cluster: at first contact a standby holds no keys but those that the stream's \
+         scope leaves alone",
+        shown(.keys)
+    )]
+    NotEmpty {
+        /// The standby's cluster id.
+        cluster: ClusterId,
+        stream: String,
+        /// A sample of the keys.
+        keys: Vec<Bytes>,
+    },
+    #[error(
+        "the standby {cluster} was promoted at index {index} of {primary}: it is a primary now, and \
+         stream {stream:?} has ended; to follow it, name it as the primary of another standby"
+    )]
+    Promoted {
+        cluster: ClusterId,
+        stream: String,
+        primary: ClusterId,
+        index: RaftIndex,
+    },
+    /// A command took over the stream while this instance was waiting for the lock.
+    #[error(
+        "a replay, a resync or a promotion has taken stream {0:?} from the replica that wrote it: \
+         this one ends, too; start it again after a replay or a resync"
+    )]
+    TakenAway(String),
+    /// The checkpoint belongs to a different primary.
+    #[error(
+        "the checkpoint of stream {stream:?} was made from cluster {found}, and this primary is \
+         {expected}: use another --stream and an empty standby, or name the right primary"
+    )]
+    OtherPrimary {
+        stream: String,
+        found: ClusterId,
+        expected: ClusterId,
+    },
+    /// The checkpoint was created with different prefixes.
+    #[error(
+        "the checkpoint of stream {stream:?} was made with another scope: it has {found}, and this \
+         process {expected}; what a stream replicates stays the same: give the same prefixes again, \
+         or use another --stream, for which the standby must not hold keys in scope yet"
+    )]
+    OtherScope {
+        stream: String,
+        found: String,
+        expected: String,
+    },
+    #[error("{}", self.to_message())]
+    OtherStream {
+        stream: String,
+        other: String,
+        /// One overlapping range.
+        shared: KeyRange,
+        /// The Unix time of the other stream's last write, in seconds; 0 if unknown.
+        time: u64,
+    },
+    /// The first transaction cannot verify that the whole scope is empty.
+    #[error(
+        "the scope has {ranges} ranges of keys on the standby, and one transaction of it looks at \
+         {most} at most: raise --max-txn-ops on the standby, or use fewer prefixes"
+    )]
+    TooManyRanges {
+        /// The number of ranges in the scope.
+        ranges: usize,
+        /// The number of ranges that one transaction can compare.
+        most: usize,
+    },
+    #[error(
+        "read the checkpoint of stream {stream:?}: {why}; {}",
+        if_unreadable(.stream)
+    )]
+    Unreadable {
+        stream: String,
+        why: checkpoint::CheckpointError,
+    },
+    /// Another stream's checkpoint has an invalid scope.
+    #[error("{}", self.to_message())]
+    UnreadableScope {
+        stream: String,
+        why: scope::ScopeError,
+    },
+}
+
+impl ContactError {
+    /// The exit code, or `None` if retrying may help.
+    pub(super) fn exit(&self) -> Option<Exit> {
+        match self {
+            Self::Unreachable(_) => None,
+            Self::Refused(_) | Self::TooManyRanges { .. } => Some(Exit::StandbyRefuses),
+            Self::SameCluster(_) => Some(Exit::SameCluster),
+            Self::TakenAway(_) => Some(Exit::Fenced),
+            Self::NotEmpty { .. } | Self::OtherStream { .. } | Self::Promoted { .. } => {
+                Some(Exit::StandbyNotEmpty)
+            }
+            Self::OtherPrimary { .. }
+            | Self::OtherScope { .. }
+            | Self::UnreadableScope { .. }
+            | Self::Unreadable { .. } => Some(Exit::ForeignCheckpoint),
+        }
+    }
+}
+
+impl ToMessage for ContactError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Unreachable(failure) | Self::Refused(failure) => {
+                message!["ask the standby: ", failure]
+            }
+            Self::OtherStream {
+                stream,
+                other,
+                shared,
+                time,
+            } => {
+                let (keys, time) = (range_for_people(shared), last_wrote(*time));
+                let (delete, name) = (delete_records(other), other.escaped());
+                message![
+                    "stream \"{name}\" writes to the same keys of the standby ({keys}) as stream \
+                     {stream:?} is to: did you mean `--stream {name}`? If not, give them scopes that \
+                     do not meet there (--include-prefix, --exclude-prefix, --rewrite-prefix), or \
+                     begin each stream from etcd with --shared. Only if no process runs with \
+                     `--stream {name}` any more{time}, delete its records: ",
+                    delete
+                ]
+            }
+            Self::UnreadableScope { stream, why } => {
+                let name = stream.escaped();
+                message![
+                    "read the checkpoint of stream \"{name}\": its scope is none ({why}), so it may \
+                     write to any key. Only if no process runs with `--stream {name}` any more, \
+                     delete its records: ",
+                    delete_records(stream)
+                ]
+            }
+            Self::SameCluster(_)
+            | Self::NotEmpty { .. }
+            | Self::Promoted { .. }
+            | Self::TakenAway(_)
+            | Self::OtherPrimary { .. }
+            | Self::OtherScope { .. }
+            | Self::TooManyRanges { .. }
+            | Self::Unreadable { .. } => Message::plain(self),
+        }
+    }
+}
+
+fn delete_records(stream: &str) -> Command {
+    Command::etcdctl(Side::Standby, "del --prefix --").arg(reserved::stream_prefix(stream))
+}
+
+/// The remedy for an unreadable checkpoint. It does not suggest deleting keys, because clients may
+/// be using that cluster.
+#[must_use]
+pub fn if_unreadable(stream: &str) -> String {
+    format!(
+        "the version of this program that wrote it can go on; to begin stream {stream:?} again \
+         instead, name an empty cluster as the standby"
+    )
+}
+
+/// An idle instance does not write its checkpoint, so an old time does not prove that the stream
+/// has stopped.
+fn last_wrote(time: u64) -> String {
+    let time = UNIX_EPOCH.checked_add(Duration::from_secs(time));
+    let time = time.filter(|time| *time > UNIX_EPOCH);
+    time.map_or_else(String::new, |time| {
+        let time = humantime::format_rfc3339_seconds(time);
+        format!(" (it wrote last at {time})")
+    })
+}
+
+pub(in crate::replica) fn failed(failure: Failure) -> ContactError {
+    if let Failure::Refused(_) = failure {
+        return ContactError::Refused(failure);
+    }
+    ContactError::Unreachable(failure)
+}
+
+/// A full scope is split around the reserved range, so its first part is shown as "every key".
+fn range_for_people(range: &KeyRange) -> String {
+    let is_first = range.start().iter().all(|byte| *byte == 0);
+    if is_first && range.end() == Some(reserved::range().start()) {
+        return "every key".to_owned();
+    }
+    range.to_string()
+}
+
+fn shown(keys: &[Bytes]) -> String {
+    let shown = keys.iter().map(|key| ShownKey(key.clone()).to_string());
+    format!("{}, ..", shown.collect::<Vec<_>>().join(", "))
+}

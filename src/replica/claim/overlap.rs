@@ -1,0 +1,85 @@
+//! Finds other streams in the standby whose scope overlaps a claim. Two streams may write the same
+//! keys only if both are shared.
+
+use bytes::Bytes;
+
+use super::error::{Claim, ContactError, failed};
+use crate::etcd::range::KeyRange;
+use crate::ledger::checkpoint::StreamRecord;
+use crate::pipeline::reserved;
+use crate::pipeline::scope::Scope;
+use crate::standby::Standby;
+
+/// Another stream that writes some of the same keys.
+pub(super) struct Sharing {
+    pub(super) stream: String,
+    /// One overlapping range.
+    pub(super) keys: KeyRange,
+    /// The Unix time of the stream's last write, in seconds.
+    pub(super) time: u64,
+}
+
+/// Finds another stream whose checkpoint has a conflicting scope.
+///
+/// # Errors
+/// [`ContactError::Unreadable`] if a checkpoint cannot be decoded, so that its scope is unknown.
+pub(super) async fn sharing<S: Standby>(
+    standby: &mut S,
+    claim: &Claim<'_>,
+) -> Result<Option<Sharing>, ContactError> {
+    let mut rest = Some(reserved::range());
+    while let Some(range) = rest.take() {
+        let found = standby.read_range(&range, 1).await.map_err(failed)?;
+        let Some(found) = found.first() else {
+            break;
+        };
+        let after = match reserved::stream_of(&found.key) {
+            None => KeyRange::single(&found.key),
+            Some(stream) => {
+                let key = reserved::checkpoint_key(stream);
+                // A delayed write may have created this stream's own checkpoint meanwhile. The
+                // guard of the first transaction then fails.
+                if stream != claim.stream
+                    && let Some(stored) = standby.read(&key).await.map_err(failed)?
+                    && let Some(shared) = shared(stream, &stored.value, claim.scope)?
+                {
+                    return Ok(Some(shared));
+                }
+                KeyRange::prefix(&reserved::stream_prefix(stream).into())
+            }
+        };
+        // Continue after the records just examined.
+        rest = range.without(&after).pop().filter(|left| {
+            let is_after = |end: &Bytes| left.start() >= end;
+            after.end().is_some_and(is_after)
+        });
+    }
+    Ok(None)
+}
+
+fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Sharing>, ContactError> {
+    let record = StreamRecord::decode(record).map_err(|why| ContactError::Unreadable {
+        stream: stream.to_owned(),
+        why,
+    })?;
+    let StreamRecord::Following(record) = record else {
+        return Ok(None);
+    };
+    if scope.is_shared() && record.scope.mode.is_shared() {
+        return Ok(None);
+    }
+    let theirs = Scope::new(record.scope);
+    let theirs = theirs.map_err(|why| ContactError::UnreadableScope {
+        stream: stream.to_owned(),
+        why,
+    })?;
+    let both = scope.standby_ranges().iter().flat_map(|ours| {
+        let theirs = theirs.standby_ranges().iter();
+        theirs.filter_map(|theirs| theirs.intersection(ours))
+    });
+    Ok(both.into_iter().next().map(|keys| Sharing {
+        stream: stream.to_owned(),
+        keys,
+        time: record.time,
+    }))
+}

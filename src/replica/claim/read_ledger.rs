@@ -1,0 +1,78 @@
+//! Reads a stream's ledger without claiming the stream, for commands that run while an instance is
+//! replicating.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{Wanted, ledger_of};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::PrimaryState;
+use crate::replica::following;
+use crate::standby::Standby;
+
+/// The primary state at a checkpoint.
+#[derive(Debug)]
+pub struct RecordedState {
+    pub checkpoint: Checkpoint,
+    /// The stored bytes of the checkpoint, which may be in an older format.
+    pub record: Bytes,
+    /// The checkpoint's mod revision. At this standby revision, the keys match `state`.
+    pub written_at: i64,
+    pub state: PrimaryState,
+    /// Users whose passwords could not be replicated.
+    pub not_carried: BTreeSet<String>,
+}
+
+/// Attempts to read a ledger that is being modified.
+const LOADS_MAX: usize = 5;
+
+/// Loads the primary state at a checkpoint that is no longer advancing.
+pub async fn state_at<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+    checkpoint: &Checkpoint,
+    wanted: Wanted,
+) -> Result<PrimaryState, Fatal> {
+    let loaded = ledger_of(standby, stream, checkpoint, wanted).await?;
+    Ok(loaded.state)
+}
+
+/// Reads the current checkpoint and its ledger: all of it, or only leases and users.
+///
+/// # Errors
+/// If the standby has no such stream or rejects the reads; with [`Exit::CannotResume`] if the
+/// ledger is damaged.
+pub async fn known<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+    wanted: Wanted,
+) -> Result<RecordedState, Fatal> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let stored = standby.read(&reserved::checkpoint_key(stream)).await;
+        let stored = stored?.ok_or_else(|| {
+            let message = format!("the standby has no stream {stream:?}: name it with --stream");
+            Fatal::new(Exit::CannotTell, message)
+        })?;
+        let mut checkpoint = following(&stored.value, Exit::CannotTell)?;
+        checkpoint.landed_at(stored.mod_revision);
+        match ledger_of(standby, stream, &checkpoint, wanted).await {
+            Ok(loaded) => {
+                return Ok(RecordedState {
+                    checkpoint,
+                    record: stored.value,
+                    written_at: stored.mod_revision,
+                    state: loaded.state,
+                    not_carried: loaded.ledger.not_carried().clone(),
+                });
+            }
+            // The running instance may have folded ledger records during the read, so retry.
+            Err(error) if attempts == LOADS_MAX => return Err(error),
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The reasons why `Replica::follow` returns, and how they map to halts and exit codes.
+
+use super::{CommitError, WriteError};
+use crate::etcd::ids::RaftIndex;
+use crate::exit::{Exit, Halt};
+use crate::pipeline;
+use crate::pipeline::resolve::UnknownVersion;
+use crate::standby::Failure;
+use crate::text::{Message, ToMessage};
+
+#[derive(Debug, thiserror::Error)]
+pub enum End {
+    /// Cancelled, with no write in flight.
+    #[error("stopped")]
+    Stopped,
+    /// Cancelled, and the standby did not respond to the batch in flight in time. The next instance
+    /// learns the outcome from the checkpoint.
+    #[error("stopped while the standby did not answer")]
+    StoppedInFlight,
+    /// The input channel was closed, and all entries are written.
+    #[error("the input was closed")]
+    Closed,
+    #[error(transparent)]
+    Pipeline(#[from] pipeline::PipelineError),
+    /// A member of the primary runs an etcd version whose apply rules are unknown.
+    #[error(transparent)]
+    Version(#[from] UnknownVersion),
+    #[error(transparent)]
+    Write(#[from] CommitError),
+    #[error("entry {index} does not fit into a request of the standby: {failure}")]
+    TooLarge {
+        index: RaftIndex,
+        /// The standby's error, with a limit that would be sufficient.
+        failure: Failure,
+    },
+}
+
+impl End {
+    /// The corresponding halt, or `None` if the stop was requested.
+    #[must_use]
+    pub fn halt(&self) -> Option<Halt> {
+        let exit = match self {
+            Self::Stopped | Self::StoppedInFlight | Self::Closed => return None,
+            Self::Write(error) => error.exit(),
+            Self::Pipeline(_) | Self::Version(_) | Self::TooLarge { .. } => Exit::Halted,
+        };
+        Some(Halt::new(exit, self))
+    }
+
+    /// True if replication halted at an entry that the standby is missing.
+    pub(super) fn is_unapplied_entry(&self) -> bool {
+        use pipeline::PipelineError::{Beyond, Gap};
+        match self {
+            // An entry beyond the requested revision is not wanted, and the source recovers from a
+            // gap.
+            Self::Pipeline(Beyond { .. } | Gap { .. }) => false,
+            Self::Pipeline(_) | Self::TooLarge { .. } => true,
+            Self::Stopped
+            | Self::StoppedInFlight
+            | Self::Closed
+            | Self::Version(_)
+            | Self::Write(_) => false,
+        }
+    }
+}
+
+impl From<WriteError> for End {
+    fn from(error: WriteError) -> Self {
+        Self::Write(error.into())
+    }
+}
+
+impl ToMessage for End {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Pipeline(error) => error.to_message(),
+            Self::Write(error) => error.to_message(),
+            Self::Stopped
+            | Self::StoppedInFlight
+            | Self::Closed
+            | Self::Version(_)
+            | Self::TooLarge { .. } => Message::plain(self),
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Reads and validates a snapshot on a blocking thread, and sends the resulting updates to the
+//! installation loop.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::diff::{Diff, Tally, rest};
+use super::error::InstallError;
+use super::history_check::{contradiction, never_written};
+use super::replay_history;
+use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
+use crate::pipeline::plan::{Update, UpdateOrigin};
+use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings, ShownKey};
+use crate::pipeline::scope::Scope;
+use crate::snapshot::bbolt::PageSource;
+use crate::snapshot::{self, Contents, DbFile, LeaseRecord};
+
+/// The number of updates to read ahead. Each may be as large as a batch.
+const QUEUE_LEN: usize = 16;
+
+/// A database file to install, with its position in the primary's log and the membership at that
+/// position.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Target {
+    pub path: PathBuf,
+    pub index: RaftIndex,
+    pub term: Term,
+    pub voters: Vec<MemberId>,
+    pub learners: Vec<MemberId>,
+}
+
+/// The state that a snapshot is compared with.
+pub(super) struct Baseline {
+    pub(super) before: PrimaryState,
+    /// The primary revision that the standby has replicated completely, if any.
+    pub(super) held: Option<Revision>,
+    /// `held` came from this primary's log, so the snapshot's history must agree with the standby
+    /// up to that revision.
+    pub(super) is_followed: bool,
+    /// Users and leases without keys were polled, so they may be newer than the snapshot's.
+    pub(super) is_polled: bool,
+    /// The snapshot's history is replayed while this is true.
+    pub(super) replays: Arc<AtomicBool>,
+    pub(super) scope: Arc<Scope>,
+    /// The keys that the ledger is certain to contain. A watch may have no permission to read the
+    /// others.
+    pub(super) ledger_scope: Arc<Scope>,
+}
+
+pub(super) enum Message {
+    Contents { keys: usize, revision: Revision },
+    Update(Box<Update>, Tally),
+    End(Box<(Update, PrimaryState, Tally)>),
+}
+
+pub(super) fn start(
+    target: &Target,
+    known: Baseline,
+    settings: ResolverSettings,
+    bytes_max: usize,
+) -> (
+    JoinHandle<Result<(), InstallError>>,
+    mpsc::Receiver<Message>,
+) {
+    let (messages_in, messages) = mpsc::channel(QUEUE_LEN);
+    let target = target.clone();
+    let reading = tokio::task::spawn_blocking(move || {
+        read(&target, known, settings, bytes_max, &messages_in)
+    });
+    (reading, messages)
+}
+
+/// A database file whose reads fail once the installation is cancelled.
+struct Awaited<'a> {
+    file: DbFile,
+    messages: &'a mpsc::Sender<Message>,
+}
+
+impl PageSource for Awaited<'_> {
+    fn size(&self) -> u64 {
+        self.file.size()
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if self.messages.is_closed() {
+            return Err(io::Error::other("nobody waits for it any more"));
+        }
+        self.file.read_exact_at(buffer, offset)
+    }
+}
+
+/// Must run on a blocking thread: it reads files and compares many keys.
+fn read(
+    target: &Target,
+    mut known: Baseline,
+    settings: ResolverSettings,
+    bytes_max: usize,
+    messages: &mpsc::Sender<Message>,
+) -> Result<(), InstallError> {
+    let file = DbFile::open(&target.path)?;
+    let source = Awaited { file, messages };
+    let mut contents = snapshot::read(&source)?;
+    check(&source, &contents, target, &known)?;
+    if contents.is_composed() {
+        contents.auth = known.before.auth().clone();
+    } else if known.is_polled {
+        keep_polled(&mut contents, target, &known)?;
+    }
+    // Up to etcd 3.4, the database's consistent index does not advance with every entry.
+    contents.raft.index = target.index;
+    let keys = contents.keys.len();
+    let revision = contents.revision;
+    // The receiver is dropped when a write to the standby fails, and reports that error itself.
+    let send = |message| messages.blocking_send(message).is_ok();
+    send(Message::Contents { keys, revision });
+    let at = |revision| Position {
+        revision,
+        ..Position::START
+    };
+    let held = at(known.held.unwrap_or_default());
+    let mut last = Update::new(UpdateOrigin::History, held, Change::default());
+    let mut tally = Tally::default();
+    let replays = || known.replays.load(Ordering::Relaxed);
+    if replays() && replay_history::reach_back(&contents, held.revision) {
+        replay_history::replay(&source, &contents, &mut known.before, &mut last, |update| {
+            tally.revisions += 1;
+            send(Message::Update(Box::new(update), tally)) && replays()
+        })?;
+    }
+    let diff = Diff {
+        source: &source,
+        contents: &contents,
+        before: &known.before,
+        scope: &known.scope,
+        bytes_max,
+    };
+    let state = diff.walk(settings, &mut tally, |change, tally| {
+        let update = Update::new(UpdateOrigin::Difference, at(revision), change);
+        send(Message::Update(Box::new(update), tally));
+    })?;
+    last.change.merge(&rest(&known.before, &state));
+    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
+    let end = Update {
+        // Keys may have been created and deleted in the skipped revisions.
+        is_merged: last.is_merged || last.position.revision != revision,
+        members: Some((ids(&target.voters), ids(&target.learners)).into()),
+        frozen: state.alarms().frozen_by(),
+        ..Update::new(
+            UpdateOrigin::Installed(target.term),
+            state.position(),
+            last.change,
+        )
+    };
+    send(Message::End(Box::new((end, state, tally))));
+    Ok(())
+}
+
+/// Keeps polled users and leases that may be newer than the snapshot's. A partitioned member has
+/// the same revision as the standby if no key has changed since. A lease that is kept in error has
+/// no keys, and expires or is removed by the next poll.
+fn keep_polled(
+    contents: &mut Contents,
+    target: &Target,
+    known: &Baseline,
+) -> Result<(), InstallError> {
+    let has_older_users = contents.auth.revision() < known.before.auth().revision();
+    // With a term, raft replication continues from the snapshot, and needs exactly its state.
+    if target.term > Term(0) {
+        return match has_older_users {
+            true => Err(InstallError::OlderUsers),
+            false => Ok(()),
+        };
+    }
+    if has_older_users {
+        contents.auth = known.before.auth().clone();
+    }
+    if known.held == Some(contents.revision) {
+        let polled = known.before.leases().map(|(id, lease)| LeaseRecord {
+            id,
+            ttl: lease.ttl(),
+            remaining: 0,
+        });
+        contents.leases.extend(polled);
+        // A stable sort, so that the snapshot's own record of a lease is the one kept.
+        contents.leases.sort_by_key(|lease| lease.id);
+        contents.leases.dedup_by_key(|lease| lease.id);
+    }
+    Ok(())
+}
+
+fn check(
+    source: &impl PageSource,
+    contents: &Contents,
+    target: &Target,
+    known: &Baseline,
+) -> Result<(), InstallError> {
+    let found = contents.raft.index;
+    // etcd 3.5 and later advance the consistent index with every entry; older versions only with
+    // entries that change keys or users.
+    let is_noted = contents.raft.term.is_some();
+    if found > target.index || (is_noted && found != target.index) {
+        let said = target.index;
+        return Err(InstallError::Index { said, found });
+    }
+    let Some(held) = known.held else {
+        return Ok(());
+    };
+    if contents.revision < held {
+        let found = contents.revision;
+        return Err(InstallError::Older { found, held });
+    }
+    if !known.is_followed {
+        return Ok(());
+    }
+    let digests = snapshot::digests(source, &contents.keys, known.before.digest_key())?;
+    let (before, scope) = (&known.before, &known.ledger_scope);
+    let mut found = contradiction(&contents.keys, &digests, before, held, scope);
+    if found.is_none() {
+        found = never_written(source, contents, before, scope)?;
+    }
+    match found {
+        None => Ok(()),
+        Some((key, revision)) => Err(InstallError::Rewritten {
+            key: ShownKey(key),
+            revision,
+            held,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn reads_fail_once_the_receiver_is_dropped() {
+        let mut written = tempfile::NamedTempFile::new().unwrap();
+        written.write_all(&[7; 64]).unwrap();
+        let (messages, receiver) = mpsc::channel(1);
+        let file = DbFile::open(written.path()).unwrap();
+        let source = Awaited {
+            file,
+            messages: &messages,
+        };
+        let mut buffer = [0; 64];
+        source.read_exact_at(&mut buffer, 0).unwrap();
+        assert_eq!(buffer, [7; 64]);
+        drop(receiver);
+        assert!(source.read_exact_at(&mut buffer, 0).is_err());
+    }
+}

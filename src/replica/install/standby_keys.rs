@@ -1,0 +1,39 @@
+//! Builds a primary state from the standby's keys, as the baseline for a comparison when the ledger
+//! is not valid.
+
+use crate::etcd::ids::{RaftIndex, Revision};
+use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
+use crate::pipeline::scope::Scope;
+use crate::replica::writer::{StreamWriter, WriteError};
+use crate::standby::{Pages, Standby};
+
+/// Reads the standby's keys in `scope` into a state, under their names on the primary. The state
+/// has digests of the values, but no revisions.
+///
+/// # Errors
+/// [`WriteError::Refused`] if the standby rejects the reads. Other failures are retried.
+pub(in crate::replica) async fn content_of<S: Standby>(
+    writer: &mut StreamWriter<S>,
+    scope: &Scope,
+    settings: ResolverSettings,
+) -> Result<PrimaryState, WriteError> {
+    let digest_key = settings.digest_key.clone();
+    let nowhere = Position {
+        index: RaftIndex(0),
+        revision: Revision(0),
+        compact_revision: Revision(-1),
+    };
+    let mut state = PrimaryState::new(settings, nowhere);
+    for range in scope.standby_ranges() {
+        let mut pages = Pages::new(range.clone());
+        while !pages.is_over() {
+            for found in writer.page(&mut pages).await? {
+                if let Some(key) = scope.to_primary(&found.key) {
+                    let meta = KeyMeta::of_value(digest_key.digest(&found.value));
+                    state.restore_key(&key, meta);
+                }
+            }
+        }
+    }
+    Ok(state)
+}

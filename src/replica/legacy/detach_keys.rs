@@ -1,0 +1,93 @@
+//! Upgrades a standby written by an older release, which attached keys to leases. Those leases are
+//! no longer renewed, so the keys are detached when the stream is claimed.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::etcd::ids::LeaseId;
+use crate::ledger::checkpoint::Phase;
+use crate::pipeline::plan::Write;
+use crate::pipeline::resolve::Lease;
+use crate::replica::{CommitError, Replica, WriteError};
+use crate::standby::{Failure, Leases, Pages, Standby};
+use crate::text::Escape as _;
+
+/// Keys detached in one transaction.
+const KEYS_MAX: usize = 100;
+
+impl<S: Standby + Leases> Replica<S> {
+    /// Detaches every key from its lease, keeping its value, and lets the leases expire. If a lease
+    /// has already expired with keys that are in the ledger, requests a snapshot to restore them.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe. The next instance resumes the work.
+    pub(in crate::replica) async fn detach_keys(&mut self) -> Result<(), CommitError> {
+        let Some(ended) = self.checkpoint.detaching else {
+            return Ok(());
+        };
+        let mut missing = self.leased_keys(ended);
+        let mut count = 0;
+        let scope = std::sync::Arc::clone(&self.options.scope);
+        for range in scope.standby_ranges() {
+            let mut pages = Pages::new(range.clone());
+            while !pages.is_over() {
+                let page = self.writer.page(&mut pages).await?;
+                let leased = page.into_iter().filter(|found| {
+                    missing.remove(&found.key);
+                    found.lease != LeaseId(0)
+                });
+                let keys: Vec<Bytes> = leased.map(|found| found.key).collect();
+                count += keys.len();
+                for some in keys.chunks(KEYS_MAX) {
+                    self.detach(some, &mut missing).await?;
+                }
+            }
+        }
+        self.checkpoint.detaching = None;
+        if !missing.is_empty() {
+            self.checkpoint.phase = Phase::BY_CONTENT;
+        }
+        self.repair(Vec::new()).await?;
+        tracing::info!(
+            keys = count,
+            "took the keys of an older version off their leases"
+        );
+        if let Some(key) = missing.first() {
+            tracing::warn!(
+                keys = missing.len(),
+                first = %key.escaped(),
+                "keys are gone with leases that ran out: a snapshot of the primary will bring them back"
+            );
+        }
+        Ok(())
+    }
+
+    async fn detach(
+        &mut self,
+        keys: &[Bytes],
+        missing: &mut BTreeSet<Bytes>,
+    ) -> Result<(), CommitError> {
+        let puts = keys
+            .iter()
+            .map(|key| Write::attach(key.clone(), LeaseId(0)));
+        match self.repair(puts.collect()).await {
+            Ok(()) => Ok(()),
+            // One of the keys has expired since it was read.
+            Err(CommitError::Standby(WriteError::Refused(Failure::Diverged(_)))) => {
+                missing.extend(keys.iter().cloned());
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The standby names of all leased keys in the ledger, except those of lease `ended`.
+    fn leased_keys(&self, ended: LeaseId) -> BTreeSet<Bytes> {
+        let leases = self.state().leases().filter(|(id, _)| *id != ended);
+        let keys = leases.flat_map(|(_, lease)| Lease::keys(lease));
+        let scope = &self.options.scope;
+        keys.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)))
+            .collect()
+    }
+}

@@ -1,0 +1,100 @@
+//! Looks up a write in the primary's MVCC history when the apply rules cannot determine an entry's
+//! outcome. The replication loop passes the result to the resolver.
+
+use std::time::Duration;
+
+use etcd_client::GetOptions;
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+
+use crate::client::{Cluster, Failure, Members, Wait};
+use crate::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
+use crate::etcd::range::KeyRange;
+use crate::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
+use crate::replica::Replica;
+
+/// Long enough for a leader election.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+impl<S> Replica<S> {
+    pub(in crate::replica) async fn ask_primary(
+        &mut self,
+        members: Option<&Members>,
+        write: Change,
+    ) {
+        let (primary, state) = (self.checkpoint.primary, self.pipeline.state());
+        let evidence = match members {
+            Some(members) => find(members, primary, state, write).await,
+            None => Err("it is asked only by a syncer that has --primary-endpoints".to_owned()),
+        };
+        self.pipeline.resolver.answer(evidence);
+    }
+}
+
+/// Queries every member. Fails if none responds, or if two disagree.
+async fn find(
+    members: &Members,
+    primary: ClusterId,
+    state: &PrimaryState,
+    write: Change,
+) -> Result<Evidence, String> {
+    let (index, mut wait) = (state.position().index.next(), Wait::new(PATIENCE));
+    loop {
+        let asked = members
+            .each()
+            .map(|member| ask(member, primary, state, &write));
+        let (answers, failures): (Vec<_>, Vec<_>) =
+            join_all(asked).await.into_iter().partition_result();
+        if !answers.iter().map(|(is_there, _)| is_there).all_equal() {
+            let why = "ITS OWN MEMBERS DIFFER since this entry; before a resync, replace those that are wrong";
+            return Err(why.to_owned());
+        }
+        if let Some((is_there, committed)) = answers.into_iter().min() {
+            tracing::info!(%index, is_there, "looked for the write of an entry in the primary");
+            return Ok(Evidence {
+                write,
+                is_there,
+                committed,
+            });
+        }
+        let failure = failures.first().ok_or("it has no endpoint")?;
+        if matches!(failure, Failure::Refused(_)) || !wait.again("the primary", failure).await {
+            return Err(format!("cannot read the keys at that revision: {failure}"));
+        }
+        members.each().for_each(Cluster::leave_endpoint);
+    }
+}
+
+async fn ask(
+    member: &Cluster,
+    primary: ClusterId,
+    state: &PrimaryState,
+    write: &Change,
+) -> Result<(bool, RaftIndex), Failure> {
+    // The read is linearizable, so the member has applied the entry.
+    let (about, held) = (member.about().await?, state.position().revision.0);
+    if about.cluster != primary || about.revision < held {
+        let why = format!("{} has another history", member.endpoint());
+        return Err(Failure::Refused(why.into()));
+    }
+    let puts = write.puts.iter();
+    let puts = puts.map(|(key, row)| (KeyRange::single(key), Some(row.meta)));
+    let deletes = write.deletes.iter().map(|range| (range.clone(), None));
+    let mut expected: Vec<_> = puts.chain(deletes).collect();
+    let mut is_there = about.revision > held;
+    while is_there && let Some((range, meta)) = expected.pop() {
+        let options = GetOptions::new().with_range(range.request_end());
+        let options = options.with_revision(held + 1).with_limit(1);
+        let answer = member.get_large(range.start(), options).await?;
+        let found = answer.kvs().first().map(|kv| KeyMeta {
+            created: Revision(kv.create_revision()),
+            modified: Revision(kv.mod_revision()),
+            version: kv.version(),
+            lease: LeaseId(kv.lease()),
+            digest: state.digest_key().digest(kv.value()),
+        });
+        is_there = found == meta;
+    }
+    let status = member.call(|mut to| async move { to.client.status().await });
+    Ok((is_there, RaftIndex(status.await?.raft_index())))
+}

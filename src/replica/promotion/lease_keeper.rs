@@ -1,0 +1,229 @@
+//! Grants the primary's leases in the standby, and keeps them alive until the clients have moved
+//! there. Used by promotion and switchover.
+//!
+//! A switchover grants them while the primary still accepts writes, so that the write downtime does
+//! not depend on the number of leases.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tokio::time::Instant;
+
+use crate::etcd::ids::LeaseId;
+use crate::standby::{Failure, Leases};
+
+/// Grants between two rounds of renewals; they take about 0.4 s.
+const GRANTS_AT_ONCE: usize = 4_096;
+/// Attempts while another process grants the same leases.
+const PASSES_MAX: usize = 5;
+/// How often to check which leases are due for renewal.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// The leases being kept alive, with the times of their last renewal. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub struct Kept(Arc<Mutex<Book>>);
+
+/// The renewal state of each lease. Pure; the time is an argument.
+#[derive(Debug, Default)]
+struct Book(BTreeMap<LeaseId, Renewed>);
+
+#[derive(Clone, Copy, Debug)]
+struct Renewed {
+    ttl: Duration,
+    /// `None` if another process renewed the lease last.
+    at: Option<Instant>,
+}
+
+impl Renewed {
+    fn due_at(&self) -> Option<Instant> {
+        self.at.map(|at| at + self.ttl / 3)
+    }
+}
+
+impl Book {
+    /// The leases with a third of their TTL elapsed, which is when etcd's client renews. The most
+    /// overdue come first.
+    fn due(&self, now: Instant) -> Vec<LeaseId> {
+        let all = self.0.iter().map(|(id, it)| (it.due_at(), it.ttl, *id));
+        let due = all.filter(|(due_at, ..)| due_at.is_none_or(|due_at| due_at <= now));
+        due.sorted_unstable().map(|(_, _, id)| id).collect()
+    }
+
+    /// Also false if the primary has since granted the same id with a different TTL.
+    fn has(&self, lease: LeaseId, ttl: i64) -> bool {
+        let kept = self.0.get(&lease);
+        kept.is_some_and(|kept| kept.ttl.as_secs() == ttl.unsigned_abs())
+    }
+
+    fn note(&mut self, lease: LeaseId, ttl: i64, at: Option<Instant>) {
+        let ttl = Duration::from_secs(ttl.unsigned_abs());
+        self.0.insert(lease, Renewed { ttl, at });
+    }
+
+    /// Records the results of the renewals sent at `at`. Returns the number of expired leases.
+    fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], at: Instant) -> usize {
+        for (lease, ttl) in leases.iter().zip(ttls) {
+            match (ttl, self.0.get_mut(lease)) {
+                (Some(_), Some(renewed)) => renewed.at = Some(at),
+                (Some(_), None) => {}
+                (None, _) => drop(self.0.remove(lease)),
+            }
+        }
+        ttls.iter().filter(|ttl| ttl.is_none()).count()
+    }
+}
+
+impl Kept {
+    fn book(&self) -> MutexGuard<'_, Book> {
+        // Critical sections never leave the map inconsistent, so poisoning is harmless.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.book().0.len()
+    }
+
+    /// Starts keeping existing leases alive, whose last renewal time is unknown.
+    pub fn adopt(&self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
+        let mut book = self.book();
+        for (lease, ttl) in leases {
+            book.note(lease, ttl, None);
+        }
+    }
+
+    /// Ensures that the standby has the `wanted` leases with their TTLs in seconds. Returns the
+    /// other leases in the standby.
+    ///
+    /// # Errors
+    /// The first failure. Repeating the call resumes the work.
+    pub async fn grant<S: Leases>(
+        &self,
+        standby: &mut S,
+        wanted: &BTreeMap<LeaseId, i64>,
+    ) -> Result<BTreeSet<LeaseId>, Failure> {
+        // A running instance of release 61993ad grants a revoked lease again, with its own TTL,
+        // until it notices that it is fenced. The next pass replaces that lease.
+        for _ in 0..PASSES_MAX {
+            if let Some(others) = self.grant_missing(standby, wanted).await? {
+                return Ok(others);
+            }
+        }
+        let why = "another process grants the same leases; stop older syncers of this stream";
+        Err(Failure::NotApplied(why.to_owned()))
+    }
+
+    /// One pass of [`Self::grant`]. `None` if another process granted one of the leases first.
+    async fn grant_missing<S: Leases>(
+        &self,
+        standby: &mut S,
+        wanted: &BTreeMap<LeaseId, i64>,
+    ) -> Result<Option<BTreeSet<LeaseId>>, Failure> {
+        let mut is_complete = true;
+        let mut there: BTreeSet<LeaseId> = standby.granted().await?.into_iter().collect();
+        let strange: Vec<LeaseId> = {
+            let mut book = self.book();
+            book.0.retain(|lease, _| there.contains(lease));
+            let known = wanted.iter().filter(|(id, _)| there.contains(id));
+            let strange = known.filter(|(id, ttl)| !book.has(**id, **ttl));
+            strange.map(|(id, _)| *id).collect()
+        };
+        for lease in self.judge(standby, wanted, &strange).await? {
+            there.remove(&lease);
+        }
+        // Leases left by an interrupted command may be about to expire with their keys.
+        self.renew(standby).await?;
+        let missing = wanted.iter().filter(|(id, _)| !there.contains(id));
+        let mut missing: Vec<(LeaseId, i64)> = missing.map(|(id, ttl)| (*id, *ttl)).collect();
+        // Grant the shortest TTLs last, because they expire first.
+        missing.sort_by_key(|(id, ttl)| (std::cmp::Reverse(*ttl), *id));
+        for part in missing.chunks(GRANTS_AT_ONCE) {
+            let at = Instant::now();
+            let answers = standby.grant(part).await;
+            let mut failed = None;
+            for ((lease, ttl), answer) in part.iter().zip(answers) {
+                match answer {
+                    Ok(()) => self.book().note(*lease, *ttl, Some(at)),
+                    Err(Failure::Already(_)) => is_complete = false,
+                    Err(failure) => failed = failed.or(Some(failure)),
+                }
+            }
+            if let Some(failure) = failed {
+                return Err(failure);
+            }
+            self.renew(standby).await?;
+        }
+        there.retain(|lease| !wanted.contains_key(lease));
+        Ok(is_complete.then_some(there))
+    }
+
+    /// Examines existing leases that have a wanted id but are not being kept. A lease without keys
+    /// and with a different TTL is from an earlier grant or an older release, and is revoked. A
+    /// lease with keys is shared with another stream's clients, which chose the same id. Returns
+    /// the leases that no longer exist.
+    async fn judge<S: Leases>(
+        &self,
+        standby: &mut S,
+        wanted: &BTreeMap<LeaseId, i64>,
+        strange: &[LeaseId],
+    ) -> Result<Vec<LeaseId>, Failure> {
+        let found = standby.look(strange).await?;
+        let mut ended = Vec::new();
+        for (lease, found) in strange.iter().zip(found) {
+            let ttl = wanted.get(lease).copied().unwrap_or_default();
+            match found {
+                Some(found) if found.has_keys || found.ttl == ttl => {
+                    self.book().note(*lease, ttl, None);
+                }
+                Some(_) | None => ended.push(*lease),
+            }
+        }
+        standby.revoke(&ended).await?;
+        Ok(ended)
+    }
+
+    /// Renews the leases that are due. Returns the number of expired leases.
+    pub async fn renew<S: Leases>(&self, standby: &mut S) -> Result<usize, Failure> {
+        let now = Instant::now();
+        let due = self.book().due(now);
+        if due.is_empty() {
+            return Ok(0);
+        }
+        let ttls = standby.renew(&due).await?;
+        Ok(self.book().renewed(&due, &ttls, now))
+    }
+
+    /// Keeps renewing the leases until a request fails.
+    pub async fn keep_alive<S: Leases>(&self, standby: &mut S) -> Failure {
+        loop {
+            if let Err(failure) = self.renew(standby).await {
+                return failure;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leases_are_renewed_after_a_third_of_their_ttl() {
+        let now = Instant::now();
+        let at = |seconds| now + Duration::from_secs(seconds);
+        let mut book = Book::default();
+        let [short, long, strange] = [1, 2, 3].map(LeaseId);
+        book.note(short, 6, Some(now));
+        book.note(long, 60, Some(now));
+        assert_eq!(book.due(at(1)), []);
+        book.note(strange, 60, None);
+        assert_eq!(book.due(at(2)), [strange, short]);
+        assert_eq!(book.due(at(20)), [strange, short, long]);
+        let gone = book.renewed(&[strange, short], &[None, Some(6)], at(20));
+        assert_eq!((gone, book.due(at(21))), (1, vec![long]));
+        assert_eq!(book.due(at(22)), [long, short]);
+    }
+}

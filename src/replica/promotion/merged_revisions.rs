@@ -1,0 +1,91 @@
+//! The steps of a promotion that keep merged revisions from misleading the clients of an aligned
+//! standby.
+//!
+//! The standby is compacted past the merged revisions, so that reads and watches at them fail with
+//! "compacted".
+//!
+//! A key that the primary wrote at revision 11 may have mod revision 12 in the standby. A client
+//! that resumes from a later revision would never learn that, and its compare-and-swap would fail
+//! forever. So each such key is rewritten with its current value. Each gets its own revision,
+//! because Kubernetes expects one object per revision.
+
+use bytes::Bytes;
+
+use super::{Promoting, RAISED_MAX};
+use crate::etcd::ids::LeaseId;
+use crate::replica::WriteError;
+use crate::replica::lease_attach::Attaching;
+use crate::replica::promotion::revision_diff::Moved;
+use crate::standby::Standby;
+
+/// Up to this many keys get one revision each, which takes about a second. More keys are written
+/// together and compacted with the merged revisions, which cancels every watch.
+const ONE_BY_ONE_MAX: usize = 1_000;
+
+impl<S: Standby> Promoting<S> {
+    /// Pads an aligned standby to the primary's revision, and rewrites each key whose mod revision
+    /// differs from the primary's. Returns their number. Leased keys are skipped, because attaching
+    /// rewrites them. If clients may have `seen` a revision that was not replicated, no watch can
+    /// resume.
+    pub async fn touch_merged(&mut self, seen: i64) -> Result<usize, WriteError> {
+        let last = self.record.checkpoint.revision;
+        let watches_go_on = seen == last.0;
+        // Pad past `seen`, so that no key gets a mod revision that a client associates with a lost
+        // value.
+        let to = if seen - last.0 <= RAISED_MAX {
+            seen
+        } else {
+            last.0
+        };
+        let at = self.writer.raise_revision(&self.stream, to).await?;
+        if self.record.checkpoint.merged().is_none() {
+            return Ok(0);
+        }
+        let finding = self.persist(async |this| {
+            Moved::find(this.writer.standby(), &this.scope, &this.state, last).await
+        });
+        let Moved { keys, strayed } = finding.await?;
+        let count = keys.len();
+        self.record.strayed_keys = strayed;
+        self.record.rewritten_keys = self.record.rewritten_keys.max(count as u64);
+        let keys = keys.into_iter().map(|key| (key, LeaseId(0)));
+        if watches_go_on && count <= ONE_BY_ONE_MAX {
+            for key in keys {
+                self.put_leases(vec![key]).await?;
+            }
+        } else {
+            self.touch_together(keys.collect(), at).await?;
+        }
+        Ok(count)
+    }
+
+    /// Rewrites keys in as few transactions as possible. `at` is the standby's revision beforehand.
+    async fn touch_together(
+        &mut self,
+        keys: Vec<(Bytes, LeaseId)>,
+        at: i64,
+    ) -> Result<(), WriteError> {
+        let (step, last) = (self.record.step, self.record.checkpoint.revision);
+        let mut attaching = Attaching::new(keys);
+        while let Some(puts) = attaching.next_puts() {
+            let next = at.max(self.writer.written_at().unwrap_or_default()) + 1;
+            self.record.checkpoint.note_merged(last, next);
+            attaching.settle(self.note(step, puts).await)?;
+        }
+        Ok(())
+    }
+
+    /// Compacts the standby past its merged revisions, unless `raise_revision` has done so. Returns
+    /// the compact revision.
+    pub async fn compact_merged(&mut self) -> Result<Option<i64>, WriteError> {
+        let merged = self.record.checkpoint.merged();
+        let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {
+            return Ok(None);
+        };
+        let revision = merged.hidden_by().0;
+        self.writer.raise_revision(&self.stream, revision).await?;
+        self.persist(async |this| this.standby().compact(revision).await)
+            .await?;
+        Ok(Some(revision))
+    }
+}

@@ -1,0 +1,104 @@
+//! The checks that a switchover runs on the standby while replication is still running.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_client::GetOptions;
+
+use super::revision_diff::Moved;
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::plural::counted;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline::reserved;
+use crate::pipeline::scope::Scope;
+use crate::replica::claim::Wanted;
+use crate::replica::claim::read_ledger::{RecordedState, known};
+use crate::standby::{Etcd, Standby};
+use crate::text::{Command, message};
+
+/// The leases in an active stream's ledger, with their TTLs in seconds.
+pub async fn leases_of<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+) -> Result<BTreeMap<LeaseId, i64>, Fatal> {
+    let state = known(standby, stream, Wanted::Leases).await?.state;
+    let leases = state.leases();
+    Ok(leases.map(|(id, lease)| (id, lease.ttl())).collect())
+}
+
+/// The differences from the primary that clients would notice after moving to the standby.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Shortfall {
+    /// The number of leased keys whose create revision differs from the primary's. Locks and
+    /// elections based on them would be lost. `None` if the standby is not aligned.
+    pub strayed: Option<u64>,
+    /// True if clients can notice that revisions were merged.
+    pub is_merged: bool,
+    /// Users whose passwords could not be replicated.
+    pub locked_out: BTreeSet<String>,
+}
+
+/// Determines what clients would notice if they moved to the standby now.
+pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fatal> {
+    let known = known(standby, stream, Wanted::Everything).await?;
+    let scope = known.checkpoint.checked_scope()?;
+    Box::pin(check_count(standby, stream, &known, &scope)).await?;
+    let locked_out = known.not_carried;
+    if !known.checkpoint.is_aligned() {
+        return Ok(Shortfall {
+            strayed: None,
+            is_merged: false,
+            locked_out,
+        });
+    }
+    // Revisions can only differ after a merge.
+    let moved = match known.checkpoint.merged() {
+        Some(_) => Moved::find(standby, &scope, &known.state, Revision(known.written_at)).await?,
+        None => Moved::default(),
+    };
+    Ok(Shortfall {
+        strayed: Some(moved.strayed),
+        is_merged: known.checkpoint.lacks_history() || !moved.keys.is_empty(),
+        locked_out,
+    })
+}
+
+/// Fails if a client has deleted keys in the standby since the last audit.
+async fn check_count(
+    standby: &mut Etcd,
+    stream: &str,
+    known: &RecordedState,
+    scope: &Scope,
+) -> Result<(), Fatal> {
+    if scope.is_shared() || !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {
+        return Ok(());
+    }
+    // The ledger describes the standby's latest revision, unless the stream has written since.
+    let latest = standby.about().await?.revision;
+    let record = standby.read(&reserved::checkpoint_key(stream)).await?;
+    let is_idle = record.is_some_and(|record| record.mod_revision == known.written_at);
+    let at = if is_idle { latest } else { known.written_at };
+    let keys = known.state.keys().filter(|(key, _)| scope.contains(key));
+    let mut missing = i64::try_from(keys.count()).unwrap_or(i64::MAX);
+    for range in scope.standby_ranges() {
+        let options = GetOptions::new().with_range(range.request_end());
+        let options = options.with_count_only().with_revision(at);
+        match standby.cluster().get(range.start(), options).await {
+            Ok(answer) => missing -= answer.count(),
+            // For example after a compaction, which must not prevent a switchover.
+            Err(failure) => {
+                tracing::warn!(%failure, "cannot count the keys of the standby");
+                return Ok(());
+            }
+        }
+    }
+    if missing > 0 {
+        let missing = counted(missing, "key");
+        let message = message![
+            "the standby lacks {missing} that a client deleted there: run ",
+            Command::syncer("check --repair"),
+            " first"
+        ];
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! Turns the old primary into the standby of the cluster that replaced it, for `switch --back`.
+//!
+//! ```text
+//! detach keys from leases --> store the state as a ledger --> checkpoint: a snapshot is due
+//! ```
+//!
+//! The old primary's leases expired while it was frozen. etcd revokes them, deleting their keys,
+//! shortly after the cluster accepts writes again, so the keys are detached first. Until the ledger
+//! is complete, the checkpoint marks it as invalid.
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use crate::etcd::ids::LeaseId;
+use crate::etcd::range::KeyRange;
+use crate::exit::Fatal;
+use crate::ledger;
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::pipeline::plan::{Write, list_max, nest};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::PrimaryState;
+use crate::replica::align::exactness::is_seen;
+use crate::replica::commit::unix_now;
+use crate::replica::lease_attach::Attaching;
+use crate::replica::writer::StreamWriter;
+use crate::replica::{WriteError, read_record};
+use crate::standby::{Failure, Guard, Standby};
+
+#[derive(Debug)]
+pub struct Rejoining<S> {
+    writer: StreamWriter<S>,
+    stream: String,
+    /// The checkpoint to write at the end.
+    checkpoint: Checkpoint,
+    batch: u64,
+    /// True once the records of earlier ledgers are deleted.
+    is_cleared: bool,
+    txn_ops_max: usize,
+}
+
+/// Bytes of the ledger in one transaction.
+const LEDGER_BYTES_MAX: usize = 512 << 10;
+
+impl<S: Standby> Rejoining<S> {
+    /// Reads the stream's record in the old primary. Read-only, so the cluster may still be frozen.
+    pub async fn begin(
+        mut standby: S,
+        stream: &str,
+        checkpoint: Checkpoint,
+    ) -> Result<Self, Fatal> {
+        let txn_ops_max = standby.txn_ops_max().await?;
+        let key = reserved::checkpoint_key(stream);
+        let record = read_record(&mut standby, stream).await?;
+        let guard = record.map_or(Guard::NoRecord, |(_, guard)| guard);
+        let writer = StreamWriter::new(standby, key, guard, watch::Sender::default());
+        Ok(Self {
+            writer,
+            stream: stream.to_owned(),
+            checkpoint: Checkpoint {
+                writer: fastrand::u64(1..),
+                ..checkpoint
+            },
+            batch: 0,
+            is_cleared: false,
+            txn_ops_max,
+        })
+    }
+
+    /// Detaches keys from their leases. Returns the keys that no longer exist.
+    pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, WriteError> {
+        let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
+        let mut attaching = Attaching::new(keys);
+        while let Some(puts) = attaching.next_puts() {
+            attaching.settle(self.note(puts).await)?;
+        }
+        Ok(attaching.missing)
+    }
+
+    /// Stores `state` as the ledger, and writes the final checkpoint, which makes the cluster a
+    /// standby.
+    pub async fn finish(mut self, state: &PrimaryState) -> Result<(), WriteError> {
+        if !self.is_cleared {
+            self.note(Vec::new()).await?;
+        }
+        let (records, place) = ledger::whole(&self.stream, state);
+        let (mut puts, mut bytes) = (Vec::new(), 0);
+        for (key, record) in records {
+            if bytes + record.len() > LEDGER_BYTES_MAX && !puts.is_empty() {
+                self.note(std::mem::take(&mut puts)).await?;
+                bytes = 0;
+            }
+            bytes += record.len();
+            puts.push(Write::put(key, record));
+        }
+        self.checkpoint.ledger = place;
+        let last = self.checkpoint.clone();
+        self.write(puts, last).await
+    }
+
+    /// Commits `writes` with a checkpoint that marks the ledger as invalid.
+    async fn note(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
+        if !self.is_cleared {
+            writes.push(Write::Delete(reserved::ledger(&self.stream)));
+            // Left by an earlier promotion of this cluster.
+            for key in [reserved::open_key, reserved::guard_key] {
+                writes.push(Write::Delete(KeyRange::single(&key(&self.stream))));
+            }
+        }
+        let doubtful = Checkpoint {
+            phase: Phase::BY_CONTENT,
+            detaching: Some(LeaseId(0)),
+            ..self.checkpoint.clone()
+        };
+        self.write(writes, doubtful).await?;
+        self.is_cleared = true;
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        writes: Vec<Write>,
+        checkpoint: Checkpoint,
+    ) -> Result<(), WriteError> {
+        self.batch += 1;
+        let has_events = writes.iter().any(is_seen);
+        let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
+            let why = "what the old primary holds".to_owned();
+            return Err(WriteError::Refused(Failure::TooManyOps(why)));
+        };
+        let checkpoint = Checkpoint {
+            batch: self.batch,
+            time: unix_now(),
+            ..checkpoint
+        };
+        let written = self.writer.write(writes, checkpoint.encode()).await?;
+        if has_events {
+            self.checkpoint
+                .note_merged(checkpoint.revision, written.revision);
+        }
+        Ok(())
+    }
+}

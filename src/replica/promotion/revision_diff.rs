@@ -1,0 +1,43 @@
+//! Finds the keys whose revisions in an aligned standby differ from the primary's. Used before a
+//! switchover and during a promotion.
+
+use bytes::Bytes;
+
+use crate::etcd::ids::Revision;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
+use crate::standby::{Failure, Standby, read_all_revisions};
+
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Moved {
+    /// The standby names of unleased keys with a different mod revision.
+    pub(in crate::replica) keys: Vec<Bytes>,
+    /// The number of leased keys with a different create revision. etcd's locks and elections are
+    /// ordered by create revision.
+    pub(in crate::replica) strayed: u64,
+}
+
+impl Moved {
+    /// Compares the standby with `state`. A mod revision above `last` is ignored, because no client
+    /// has seen it.
+    pub(in crate::replica) async fn find<S: Standby>(
+        standby: &mut S,
+        scope: &Scope,
+        state: &PrimaryState,
+        last: Revision,
+    ) -> Result<Self, Failure> {
+        let mut moved = Self::default();
+        let note = |name: Bytes, [created, modified]: [Revision; 2]| {
+            let Some(known) = scope.to_primary(&name).and_then(|key| state.key(&key)) else {
+                return;
+            };
+            if state.lease(known.lease).is_some() {
+                moved.strayed += u64::from(created != known.created);
+            } else if modified != known.modified && modified <= last {
+                moved.keys.push(name);
+            }
+        };
+        read_all_revisions(standby, scope.standby_ranges(), note).await?;
+        Ok(moved)
+    }
+}

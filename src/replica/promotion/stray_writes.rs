@@ -1,0 +1,183 @@
+//! Repairs or reports stray writes during a promotion, after the stream is fenced and before the
+//! standby is opened.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use super::Promoting;
+use crate::client::Members;
+use crate::etcd::ids::LeaseId;
+use crate::ledger::checkpoint::PromotionStep;
+use crate::pipeline::plan::Write;
+use crate::pipeline::scope::Prefixes;
+use crate::replica::audit::diff::{Difference, KeyMismatch};
+use crate::replica::stray::{History, KEYS_PER_REPAIR, Reading, StrayView, Strays};
+use crate::replica::{Watermark, WriteError};
+use crate::standby::{Failure, Standby};
+
+/// The outcome of a promotion's repair of stray writes.
+#[derive(Debug, Default)]
+pub struct StrayReport {
+    /// Keys that other clients wrote, and that now match the primary again.
+    pub repaired: BTreeSet<Bytes>,
+    /// Keys that may still differ from the primary's.
+    pub left: BTreeSet<Bytes>,
+    /// Why the writes could not be saved, which prevented their repair.
+    pub save_error: Option<String>,
+}
+
+impl<S: Standby> Promoting<S> {
+    /// Saves stray writes to `file` and repairs them. `since` is a watermark that the caller has
+    /// already verified. Costs one read if no other client has created a revision.
+    ///
+    /// Keys can be compared with the ledger only before they are attached to leases, and only if no
+    /// snapshot is partly installed. Otherwise they are left to [`Self::late_strays`].
+    pub async fn repair_strays(
+        &mut self,
+        since: Option<Watermark>,
+        primary: Option<&Members>,
+        file: &Path,
+    ) -> Result<StrayReport, WriteError> {
+        if self.record.step != PromotionStep::Fenced || !self.record.checkpoint.is_whole() {
+            return Ok(StrayReport::default());
+        }
+        let Some(reading) = self.stray_reading().await? else {
+            return Ok(StrayReport::default());
+        };
+        let since = since.unwrap_or(reading.verified());
+        let view = watch::Sender::<StrayView>::default();
+        let mut strays = Strays::new(Some(file.to_owned()), view.clone());
+        let keys = Box::pin(self.find_strays(&mut strays, since, &reading)).await?;
+        let mut report = StrayReport::default();
+        for some in Vec::from_iter(keys).chunks(KEYS_PER_REPAIR) {
+            let planning = self.persist(async |this| {
+                let standby = this.writer.standby().client();
+                match History::of(standby, &this.stream, &this.scope) {
+                    Some(it) => strays.plan_repair(it, &this.state, primary, some).await,
+                    None => Ok(Vec::new()),
+                }
+            });
+            let writes = Box::pin(planning).await?;
+            let written: Vec<Bytes> = writes.iter().map(|it| it.first_key().clone()).collect();
+            self.write_repairs(writes).await?;
+            strays.note_repaired(&written);
+            for key in some.iter().cloned() {
+                match strays.is_blocked() || strays.is_suspect(&key) {
+                    true => report.left.insert(key),
+                    false => report.repaired.insert(key),
+                };
+            }
+        }
+        report.save_error = view.borrow().save_error.clone();
+        // Store the watermark for a retry, in case this promotion is interrupted after compacting
+        // the history.
+        if report.left.is_empty() && !reading.now.is_clean_since(reading.verified()) {
+            let verified = vec![reading.now.to_write(&self.stream)];
+            self.note(self.record.step, verified).await?;
+        }
+        self.verified = Some(reading.now);
+        Ok(report)
+    }
+
+    /// Returns the keys to verify, and adds their writes to `strays` as far as the history has
+    /// them.
+    async fn find_strays(
+        &mut self,
+        strays: &mut Strays,
+        since: Watermark,
+        reading: &Reading,
+    ) -> Result<BTreeSet<Bytes>, WriteError> {
+        self.persist(async |this| {
+            let standby = this.writer.standby().client();
+            let Some(history) = History::of(standby, &this.stream, &this.scope) else {
+                return Ok(BTreeSet::new());
+            };
+            let mut found = history.writes_or_unknown(since, reading).await;
+            let mut keys = BTreeSet::new();
+            if found.is_partial {
+                let note = |difference: Difference| keys.extend([difference.name]);
+                Box::pin(history.compare(&this.state, 0, note)).await?;
+            }
+            found
+                .writes
+                .retain(|it| it.matters(&this.scope, &this.state));
+            strays.add_history(found.writes, reading.now.revision).await;
+            keys.extend(strays.keys().cloned());
+            Ok(keys)
+        })
+        .await
+    }
+
+    async fn write_repairs(&mut self, writes: Vec<Write>) -> Result<(), WriteError> {
+        let mut parts = vec![writes];
+        while let Some(mut part) = parts.pop() {
+            // Mark the revisions as merged: clients of an aligned standby must see neither the
+            // stray writes nor their repair.
+            let next = self.writer.written_at().unwrap_or_default() + 1;
+            let checkpoint = &mut self.record.checkpoint;
+            checkpoint.note_merged(checkpoint.revision, next);
+            match self.note(self.record.step, part.clone()).await {
+                Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_)))
+                    if part.len() > 1 =>
+                {
+                    let second = part.split_off(part.len() / 2);
+                    parts.extend([second, part]);
+                }
+                written => written?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the current watermark. `None` for a shared scope.
+    pub async fn stray_reading(&mut self) -> Result<Option<Reading>, WriteError> {
+        self.persist(async |this| {
+            let standby = this.writer.standby().client();
+            match History::of(standby, &this.stream, &this.scope) {
+                Some(history) => history.reading().await.map(Some),
+                None => Ok(None),
+            }
+        })
+        .await
+    }
+
+    /// The keys that other clients wrote between [`Self::repair_strays`] and `until`. `None` if
+    /// other clients created revisions and the keys are unknown.
+    pub async fn late_strays(
+        &mut self,
+        until: &Reading,
+    ) -> Result<Option<BTreeSet<Bytes>>, Failure> {
+        let (scope, state) = (&self.scope, &self.state);
+        let mut keys = BTreeSet::new();
+        let Some(history) = History::of(self.writer.standby().client(), &self.stream, scope) else {
+            return Ok(Some(keys));
+        };
+        // A key may expire with its lease during a promotion, which is reported separately.
+        let is_leased = |key: &Bytes| {
+            let meta = scope.to_primary(key).and_then(|key| state.key(&key));
+            meta.is_some_and(|meta| meta.lease != LeaseId(0))
+        };
+        let since = self.verified.unwrap_or(until.verified());
+        let mut found = history.writes_or_unknown(since, until).await;
+        found
+            .writes
+            .retain(|it| it.value.is_some() || !is_leased(&it.key));
+        keys.extend(found.writes.into_iter().map(|write| write.key));
+        if found.is_partial {
+            // With a partial scope, other writers are normal, and do not justify reading all keys.
+            if *scope.prefixes() != Prefixes::default() || !self.record.checkpoint.is_whole() {
+                return Ok(Some(keys).filter(|keys| !keys.is_empty()));
+            }
+            let note = |difference: Difference| {
+                if difference.found == KeyMismatch::OtherValue || !is_leased(&difference.name) {
+                    keys.insert(difference.name);
+                }
+            };
+            Box::pin(history.compare(state, until.now.revision, note)).await?;
+        }
+        Ok(Some(keys))
+    }
+}

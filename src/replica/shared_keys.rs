@@ -1,0 +1,83 @@
+//! Writes that only a stream with a shared scope makes: restoring its keys after another writer
+//! deleted them, and deleting all of them on a restart from the beginning of the log.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::lease_attach::Attaching;
+use super::{CommitError, Replica, WriteError};
+use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
+use crate::etcd::range::KeyRange;
+use crate::ledger::checkpoint::Phase;
+use crate::pipeline::plan::Write;
+use crate::standby::{Leases, Standby};
+
+const KEYS_AT_ONCE: usize = 500;
+
+impl<S: Standby + Leases> Replica<S> {
+    /// The standby's revision after the last write.
+    #[must_use]
+    pub fn standby_revision(&self) -> i64 {
+        self.at
+    }
+
+    /// Requests an immediate recount of the other writers' keys.
+    pub fn survey_again(&self) {
+        self.shown.neighbours.outdated.notify_one();
+    }
+
+    /// Restores the stream's keys that other writers have deleted.
+    pub(super) async fn put_back_deleted(&mut self) -> Result<(), CommitError> {
+        let deleted = self.shown.neighbours.deleted.send_replace([].into());
+        let is_ours = |name: &Bytes| {
+            let key = self.options.scope.to_primary(name);
+            key.is_some_and(|key| self.state().key(&key).is_some())
+        };
+        let ours = deleted.into_iter().filter(is_ours).collect();
+        self.put_back(ours).await
+    }
+
+    /// Rewrites keys from their private copies, except where another writer's key exists.
+    pub async fn put_back(&mut self, keys: Vec<Bytes>) -> Result<(), CommitError> {
+        for some in keys.chunks(KEYS_AT_ONCE) {
+            // A key without a copy is skipped, because its batch has not been written yet.
+            let mut puts =
+                Attaching::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
+            while let Some(writes) = puts.next_puts() {
+                puts.settle(match Box::pin(self.repair(writes)).await {
+                    Err(CommitError::Standby(refused @ WriteError::Refused(_))) => Err(refused),
+                    written => Ok(written?),
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes all shared keys of the stream, page by page: each key needs its own comparison, so
+    /// one transaction may be too small.
+    pub(super) async fn withdraw_all(&mut self) -> Result<(), CommitError> {
+        let scope = Arc::clone(&self.options.scope);
+        if !scope.is_shared() {
+            return Ok(());
+        }
+        for range in scope.standby_ranges() {
+            let mut pager = Pager::new(range.clone(), PageSize::Keys(KEYS_AT_ONCE));
+            while let Some(request) = pager.request() {
+                let page = self.writer.revisions(&request.range, request.limit).await?;
+                pager.advance(&request, PageSummary::of_keys(&request, &page));
+                if page.is_empty() {
+                    continue;
+                }
+                self.checkpoint.phase = Phase::BY_CONTENT;
+                let deletes = page
+                    .iter()
+                    .map(|(key, _)| Write::Delete(KeyRange::single(key)))
+                    .collect();
+                Box::pin(self.repair(deletes)).await?;
+            }
+        }
+        Ok(())
+    }
+}

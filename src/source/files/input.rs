@@ -1,0 +1,239 @@
+//! Opens and validates the input of a replay (data directories, captured logs, a saved snapshot),
+//! and provides its entries. IO.
+
+use std::path::{Path, PathBuf};
+
+use super::report::Tail;
+use super::{ReplayFrom, ReplayOptions};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use crate::etcd::version::Version;
+use crate::exit::{Exit, Fatal, with_causes};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::CommittedEntry;
+use crate::snapshot::{self, Contents, DbFile};
+use crate::source::files::offline::{MemberDir, Recovery, RecoveryError, Undetermined};
+
+/// The input files of a replay, all from one primary.
+#[derive(Debug)]
+pub(super) struct ReplayFiles {
+    pub(super) recovery: Option<Recovery>,
+    pub(super) saved: Option<Saved>,
+    /// Overrides the etcd version in the files.
+    given_release: Option<Version>,
+    tails: Vec<Undetermined>,
+    /// The member whose undetermined entries are applied.
+    taken: Option<MemberId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Saved {
+    pub(super) path: PathBuf,
+    pub(super) contents: Contents,
+}
+
+impl ReplayFiles {
+    /// Opens and validates all files.
+    pub(super) fn open(options: &ReplayOptions) -> Result<Self, Fatal> {
+        let (saved, dirs) = match &options.from {
+            ReplayFrom::DataDirs(paths) => (None, paths.as_slice()),
+            ReplayFrom::Snapshot { file, wal } => (Some(Saved::read(file)?), wal.as_slice()),
+        };
+        let mut source = Self {
+            recovery: None,
+            saved,
+            given_release: options.primary_version,
+            tails: Vec::new(),
+            taken: None,
+        };
+        if !dirs.is_empty() {
+            let dirs = dirs.iter().map(|path| MemberDir::open(path));
+            let mut recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;
+            recovery.check_members()?;
+            source.tails = recovery.undetermined();
+            if options.include_undetermined && !source.tails.is_empty() {
+                recovery = recovery.with_undetermined()?;
+                source.taken = Some(recovery.source_member());
+            }
+            source.recovery = Some(recovery);
+            source.check_origin()?;
+        }
+        Ok(source)
+    }
+
+    /// The primary's cluster id; `given` is from the command line.
+    pub(super) fn cluster(&self, given: Option<ClusterId>) -> Result<ClusterId, Fatal> {
+        match (self.recovery.as_ref().map(Recovery::cluster), given) {
+            (Some(found), Some(given)) if found != given => Err(Fatal::new(
+                Exit::ClusterMismatch,
+                format!("the files are of cluster {found}, and --primary-cluster-id is {given}"),
+            )),
+            (Some(cluster), _) | (None, Some(cluster)) => Ok(cluster),
+            (None, None) => Err(Fatal::new(
+                Exit::Usage,
+                "a saved snapshot does not say of which cluster it is: give the log of a member with \
+                 --wal, or --primary-cluster-id, the cluster_id in the header of `etcdctl endpoint \
+                 status -w json` in hexadecimal",
+            )),
+        }
+    }
+
+    /// Returns the committed entries after a checkpoint; none if the standby is ahead of the files.
+    pub(super) fn entries(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> Result<impl Iterator<Item = Result<CommittedEntry, Fatal>>, Fatal> {
+        let after = self.recovery.as_ref().map(|files| files.after(checkpoint));
+        let entries = match after.transpose() {
+            Ok(entries) => entries,
+            Err(RecoveryError::NothingNew { checkpoint, bound }) => {
+                tracing::info!(%checkpoint, %bound, "the standby holds more than these files");
+                None
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let entries = entries.into_iter().flatten();
+        Ok(entries.map(|entry| entry.map_err(Fatal::from)))
+    }
+
+    /// The etcd version that applied an entry, if it was specified or captured.
+    pub(super) fn release_of(&self, index: RaftIndex) -> Option<Version> {
+        let captured = || self.recovery.as_ref()?.release_of(index);
+        self.given_release.or_else(captured)
+    }
+
+    /// The etcd version of the last entry, if it was specified or captured.
+    pub(super) fn last_release(&self) -> Option<Version> {
+        self.release_of(RaftIndex(u64::MAX))
+    }
+
+    /// The data directories and captured logs.
+    pub(super) fn dirs(&self) -> &[MemberDir] {
+        self.recovery.as_ref().map_or(&[], Recovery::dirs)
+    }
+
+    /// The cluster version that the newest database records: the lowest minor version among the
+    /// members.
+    pub(super) fn cluster_version(&self) -> Result<Option<String>, Fatal> {
+        if let Some(saved) = &self.saved {
+            return Ok(saved.contents.cluster.version.clone());
+        }
+        let newest = self.dirs().iter().filter_map(MemberDir::database);
+        let newest = newest.max_by_key(|database| database.position.index);
+        let Some(database) = newest else {
+            return Ok(None);
+        };
+        let cluster = snapshot::cluster(&database.file);
+        let cluster = cluster.map_err(|error| unreadable(&database.path, &error))?;
+        Ok(cluster.version)
+    }
+
+    /// Checks that a saved snapshot knows the member that wrote the log. Needed only up to etcd
+    /// 3.4: later databases record a term, which is checked instead.
+    fn check_origin(&self) -> Result<(), Fatal> {
+        let (Some(saved), Some(recovery)) = (&self.saved, &self.recovery) else {
+            return Ok(());
+        };
+        let contents = &saved.contents;
+        if contents.raft.term.is_some() {
+            return Ok(());
+        }
+        let listed = contents.cluster.members.iter().map(|member| member.id);
+        let mut known = listed.chain(contents.cluster.removed.iter().copied());
+        let member = recovery.source_member();
+        if known.any(|id| id == member) {
+            return Ok(());
+        }
+        let path = saved.path.display();
+        let message = format!(
+            "{path}: the snapshot knows no member {member}, whose log --wal is: they are of different \
+             clusters, or the member was added later; use the log of another member"
+        );
+        Err(Fatal::new(Exit::ClusterMismatch, message))
+    }
+
+    /// The undetermined entries beyond the standby's checkpoint.
+    pub(super) fn undetermined(&self, held: &Checkpoint) -> Result<Vec<Tail>, RecoveryError> {
+        let Some(recovery) = &self.recovery else {
+            return Ok(Vec::new());
+        };
+        let mut tails = Vec::new();
+        for tail in &self.tails {
+            let first = tail.first.max(held.index.next());
+            if tail.last < first {
+                continue;
+            }
+            let mut shown = Tail::new(tail.member, self.taken == Some(tail.member));
+            for entry in recovery.tail(Undetermined { first, ..*tail })? {
+                let entry = entry?;
+                // An entry of an earlier term cannot follow the checkpoint.
+                if entry.term >= held.term {
+                    shown.push(&entry);
+                }
+            }
+            if shown.count > 0 {
+                tails.push(shown);
+            }
+        }
+        Ok(tails)
+    }
+}
+
+impl Saved {
+    fn read(path: &Path) -> Result<Self, Fatal> {
+        let file = DbFile::open(path).map_err(RecoveryError::from)?;
+        // Check the structure first: its error for a truncated file is more useful.
+        let contents = snapshot::read(&file).map_err(|error| unreadable(path, &error))?;
+        snapshot::check_hash(&file).map_err(|error| unreadable(path, &error))?;
+        if contents.raft.index == RaftIndex(0) {
+            let message = format!(
+                "{}: it does not say up to which entry it holds the primary's effects",
+                path.display()
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        let path = path.to_owned();
+        Ok(Self { path, contents })
+    }
+}
+
+/// Fails unless each path is the data directory of a stopped member.
+pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
+    for dir in dirs {
+        MemberDir::open(dir)?;
+    }
+    Ok(())
+}
+
+pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
+    let text = format!("{}: {}", path.display(), with_causes(error));
+    Fatal::new(Exit::Failed, text)
+}
+
+impl From<RecoveryError> for Fatal {
+    fn from(error: RecoveryError) -> Self {
+        use RecoveryError as E;
+        let exit = match &error {
+            E::NoDirectory => Exit::Usage,
+            E::OtherCluster { .. } => Exit::ClusterMismatch,
+            E::HistoryConflict { .. }
+            | E::Installing
+            | E::Restored { .. }
+            | E::NothingNew { .. }
+            | E::NotHeld { .. } => Exit::CannotResume,
+            E::DatabaseFile(error) => return Self::new(Exit::DataDir, with_causes(error)),
+            E::Io { .. }
+            | E::Wal { .. }
+            | E::Suspect { .. }
+            | E::Database { .. }
+            | E::LogTooShort { .. }
+            | E::CommitBeyondLog { .. }
+            | E::DatabaseTooOld { .. }
+            | E::SameMember { .. }
+            | E::Contradiction { .. }
+            | E::NotAMember { .. }
+            | E::NoMembers { .. }
+            | E::Membership(_) => Exit::Failed,
+        };
+        Self::new(exit, error)
+    }
+}

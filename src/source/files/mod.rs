@@ -1,0 +1,186 @@
+//! Replays a primary's data directories, a saved snapshot or a captured log into the standby,
+//! through the same path as entries from a running primary. This directory opens the files, plans
+//! the replay, feeds the entries to the replica and builds the report. IO.
+//!
+//! ```text
+//! data directories --+
+//! saved snapshot ----+--check---plan--> database, if needed  --install--+--> standby
+//! captured log ------+             `--> entries after it -----apply-----+
+//! ```
+//!
+//! All possible checks run before the first write. That write fences any instance that is
+//! replicating the same stream, as a write by any other instance would.
+
+mod etcd_version;
+mod feed;
+mod input;
+pub mod offline;
+mod plan;
+mod report;
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
+use crate::etcd::version::Version;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline;
+use crate::pipeline::Judge;
+use crate::pipeline::resolve::Rules;
+use crate::replica::{self, Claimable, Replica, Shown, dump_state};
+use crate::standby::Etcd;
+use feed::FileFeed;
+use input::ReplayFiles;
+use plan::ReplayPlan;
+
+pub use input::check_data_dirs;
+pub use report::{ReplayReport, Tail, TailEntry};
+
+/// The files to replay.
+#[derive(Clone, Debug)]
+pub enum ReplayFrom {
+    /// Data directories of stopped members of one primary, and captured logs.
+    DataDirs(Vec<PathBuf>),
+    /// A saved snapshot, and the log after it.
+    Snapshot { file: PathBuf, wal: Option<PathBuf> },
+}
+
+#[derive(Clone, Debug)]
+pub struct ReplayOptions {
+    pub from: ReplayFrom,
+    /// Overrides the etcd version that the files indicate.
+    pub primary_version: Option<Version>,
+    /// For files that do not record their cluster id.
+    pub primary_cluster: Option<ClusterId>,
+    /// Also apply entries that may not have been committed.
+    pub include_undetermined: bool,
+    /// The last entry to apply.
+    pub until_index: Option<RaftIndex>,
+    /// The last revision to apply.
+    pub until_revision: Option<Revision>,
+    pub replica: replica::ReplicaOptions,
+    /// Where to write the primary's state at the end.
+    pub dump_state: Option<PathBuf>,
+}
+
+const NAMESPACE: &str = ". If the watch went through grpc-proxy --namespace, DO NOT DO THAT: these \
+                         files have the keys of all tenants. Continue without them";
+
+/// Runs a replay. After an error the standby is at its checkpoint, and the same command resumes
+/// from there.
+pub async fn run(
+    standby: Etcd,
+    options: ReplayOptions,
+    stop: CancellationToken,
+) -> Result<ReplayReport, Fatal> {
+    let started = Instant::now();
+    let source = tokio::task::block_in_place(|| ReplayFiles::open(&options))?;
+    let primary = source.cluster(options.primary_cluster)?;
+    let rules = etcd_version::rules(&source)?;
+    let replica = options.replica.clone();
+    let searching = Claimable::search(standby, replica, (primary, rules), &stop, |_| {});
+    let found = Box::pin(searching).await?.ok_or_else(stopped)?;
+    let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
+    let plan = tokio::task::block_in_place(planned)?;
+    let undetermined = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))?;
+    let (primary, from) = (found.checkpoint().primary, found.checkpoint().index);
+    let shown = Shown::default();
+    let taking = found.take(shown.clone(), &stop);
+    let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
+    let installed = plan.install.as_ref().map(|target| target.index);
+    if let Some(target) = plan.install {
+        tracing::info!(index = %target.index, "installing {}", target.path.display());
+        let is_watched = replica.checkpoint().is_watched();
+        let installing = Box::pin(replica.install(target, rules));
+        let done = stop.run_until_cancelled(installing).await;
+        done.ok_or_else(stopped)?.map_err(|error| {
+            let fatal = Fatal::new(error.halt().exit, &error);
+            match is_watched && error.is_new_history() {
+                true => fatal.followed_by(NAMESPACE),
+                false => fatal,
+            }
+        })?;
+    }
+    replica.until(options.until_revision);
+    let applying = apply_entries(source, &mut replica, rules, options.until_index, &stop);
+    let stopped_by = Box::pin(applying).await?;
+    if let Some(path) = &options.dump_state {
+        dump_state::write(path, replica.state())?;
+    }
+    let (at, view) = (replica.checkpoint(), shown.follow.borrow());
+    Ok(ReplayReport {
+        stream: options.replica.stream,
+        primary,
+        from,
+        installed,
+        to: at.index,
+        term: at.term,
+        revision: at.revision,
+        tallies: view.tallies.iter().copied().collect(),
+        batches: view.batches,
+        disagreements: view.disagreements.clone(),
+        undetermined,
+        stopped_by,
+        seconds: started.elapsed().as_secs_f64(),
+    })
+}
+
+fn stopped() -> Fatal {
+    let message = "stopped before the end; the same command goes on where this one was";
+    Fatal::new(Exit::Failed, message)
+}
+
+/// Applies the entries after the replica's checkpoint. Returns a description of the first entry
+/// beyond `--until-revision`, if there is one.
+async fn apply_entries(
+    source: ReplayFiles,
+    replica: &mut Replica<Etcd>,
+    rules: Rules,
+    until: Option<RaftIndex>,
+    stop: &CancellationToken,
+) -> Result<Option<String>, Fatal> {
+    let checkpoint = replica.checkpoint().clone();
+    let (entries_in, entries) = mpsc::unbounded_channel();
+    let (durable_in, durable) = watch::channel(checkpoint.index);
+    let (judge_in, judge) = watch::channel(Ok(Judge::Rules(rules)));
+    let feed = FileFeed::new(entries_in, durable, judge_in, until);
+    let feeding = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
+    let input = replica::Input {
+        entries,
+        durable: durable_in,
+        primary: None,
+        judge,
+        hurry: None,
+    };
+    let end = Box::pin(replica.follow(input, stop)).await;
+    let fed = feeding.await;
+    let fed = fed.map_err(|_| Fatal::new(Exit::Failed, "reading ended in a panic"))?;
+    let at = replica.checkpoint();
+    let failed = |exit, reason: &dyn std::fmt::Display| {
+        let (index, revision) = (at.index, at.revision);
+        let place = format!("the standby is at index {index}, revision {revision}");
+        Fatal::new(exit, format!("{reason}; {place}"))
+    };
+    match &end {
+        replica::End::Closed => match fed {
+            Ok(()) => Ok(None),
+            Err(fatal) => Err(failed(fatal.exit, &fatal)),
+        },
+        replica::End::Pipeline(beyond @ pipeline::PipelineError::Beyond { .. }) => {
+            Ok(Some(beyond.to_string()))
+        }
+        replica::End::Stopped
+        | replica::End::StoppedInFlight
+        | replica::End::Pipeline(_)
+        | replica::End::Version(_)
+        | replica::End::Write(_)
+        | replica::End::TooLarge { .. } => {
+            let halt = end.halt();
+            let halt = halt.ok_or_else(|| failed(Exit::Failed, &stopped()))?;
+            Err(failed(halt.exit, &halt.reason))
+        }
+    }
+}

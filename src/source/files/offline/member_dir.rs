@@ -1,0 +1,231 @@
+//! Opens and validates one stopped member's data directory, and reads its entries, commit index and
+//! membership. IO.
+
+use std::path::{Path, PathBuf};
+
+use super::convert_entry::{CONF_CHANGE, committed};
+use super::error::RecoveryError;
+use super::snap_dir::{MemberDatabase, SnapFolder};
+use super::snap_file::SnapName;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use crate::etcd::pb::raftpb;
+use crate::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
+use crate::pipeline::entry::Committed;
+use crate::source::raft::learner::{Membership, MembershipError, conf_change, conf_state_to_raft};
+
+#[derive(Debug)]
+pub struct MemberDir {
+    path: PathBuf,
+    wal: Wal<Directory>,
+    snaps: SnapFolder,
+    database: Option<MemberDatabase>,
+}
+
+impl MemberDir {
+    /// Opens and checks a stopped member's data directory.
+    /// Without a database, the commit index comes from the log alone.
+    pub fn open(path: &Path) -> Result<Self, RecoveryError> {
+        let of_wal = |source| RecoveryError::Wal {
+            dir: path.display().to_string(),
+            source,
+        };
+        let snaps = SnapFolder::of(path)?;
+        let directory = wal::locate(path).map_err(of_wal)?;
+        // Lock the database first: a running server would change the log too.
+        let _held = snaps.database(RaftIndex(0))?;
+        let wal = Wal::open(directory).map_err(of_wal)?;
+        let start = wal.start().map_or(RaftIndex(0), |start| start.index);
+        let dir = Self {
+            path: path.to_owned(),
+            database: snaps.database(start)?,
+            wal,
+            snaps,
+        };
+        dir.check()?;
+        Ok(dir)
+    }
+
+    fn check(&self) -> Result<(), RecoveryError> {
+        let dir = self.name();
+        if let WalEnd::Suspect {
+            file,
+            offset,
+            records,
+            ..
+        } = self.wal.end()
+        {
+            return Err(RecoveryError::Suspect {
+                dir,
+                file: file.to_string(),
+                offset: *offset,
+                what: if *records {
+                    "there are records"
+                } else {
+                    "something was written"
+                },
+            });
+        }
+        let last = self.last().1;
+        let commit = self.wal.commit();
+        if commit > last {
+            return Err(RecoveryError::CommitBeyondLog { dir, commit, last });
+        }
+        let Some(database) = &self.database else {
+            return Ok(());
+        };
+        let applied = database.position.index;
+        if applied > last {
+            return Err(RecoveryError::LogTooShort { dir, applied, last });
+        }
+        let start = self.wal.start().map_or(RaftIndex(0), |start| start.index);
+        // Index 0 means that none was stored: a server that was killed early has applied nothing on
+        // disk, and its log starts at the first entry.
+        if applied < start && applied != RaftIndex(0) {
+            return Err(RecoveryError::DatabaseTooOld {
+                dir,
+                applied,
+                start,
+            });
+        }
+        Ok(())
+    }
+
+    /// The directory's path, for messages.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    #[must_use]
+    pub fn member(&self) -> MemberId {
+        self.wal.metadata().member
+    }
+
+    #[must_use]
+    pub fn cluster(&self) -> ClusterId {
+        self.wal.metadata().cluster
+    }
+
+    #[must_use]
+    pub fn wal(&self) -> &Wal<Directory> {
+        &self.wal
+    }
+
+    #[must_use]
+    pub fn database(&self) -> Option<&MemberDatabase> {
+        self.database.as_ref()
+    }
+
+    /// The highest index that this directory alone proves to be committed.
+    #[must_use]
+    pub fn commit(&self) -> RaftIndex {
+        let database = self.database.as_ref();
+        let applied = database.map_or(RaftIndex(0), |database| database.position.index);
+        self.wal.commit().max(applied)
+    }
+
+    /// Term and index of the last entry.
+    #[must_use]
+    pub fn last(&self) -> (Term, RaftIndex) {
+        let (index, term) = self.wal.last().unwrap_or_default();
+        (term, index)
+    }
+
+    /// Returns the membership at a committed entry, or `None` if the files do not reach back far
+    /// enough.
+    pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, RecoveryError> {
+        let Some((base, mut membership)) = self.membership_base(index)? else {
+            return Ok(None);
+        };
+        self.conf_changes(base.next(), index, |index, change| {
+            membership.apply(index, change).map(drop)
+        })?;
+        Ok(Some(membership))
+    }
+
+    /// Finds an index at or before `index` at which the membership is known and from which the log
+    /// continues. Prefers the newest `.snap` file, then the newest snapshot record.
+    fn membership_base(
+        &self,
+        index: RaftIndex,
+    ) -> Result<Option<(RaftIndex, Membership)>, RecoveryError> {
+        let first = self.wal.first();
+        let reaches = |at: RaftIndex| at <= index && at.next() >= first;
+        for name in self.snaps.names() {
+            let SnapName { index: at, term } = name;
+            if !reaches(at) || self.wal.term_of(at).is_some_and(|held| held != term) {
+                continue;
+            }
+            // etcd skips unreadable snapshots too.
+            if let Some(snap) = self.snaps.read(name)? {
+                return Ok(Some((at, snap.membership())));
+            }
+        }
+        for record in self.wal.snapshots().rev() {
+            if let Some(state) = &record.conf_state
+                && reaches(record.index)
+                && record.index <= self.wal.commit()
+            {
+                let membership = Membership::new([], &conf_state_to_raft(state));
+                return Ok(Some((record.index, membership)));
+            }
+        }
+        let begins = reaches(RaftIndex(0));
+        Ok(begins.then(|| (RaftIndex(0), Membership::default())))
+    }
+
+    /// Calls `visit` with every conf change among the entries `first ..= last`.
+    pub(super) fn conf_changes(
+        &self,
+        first: RaftIndex,
+        last: RaftIndex,
+        mut visit: impl FnMut(RaftIndex, &raftpb::ConfChange) -> Result<(), MembershipError>,
+    ) -> Result<(), RecoveryError> {
+        for entry in self.entries(first, last)? {
+            let entry = entry?;
+            if entry.kind == CONF_CHANGE {
+                visit(entry.index, &conf_change(entry.index, entry.data)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn entries(
+        &self,
+        first: RaftIndex,
+        last: RaftIndex,
+    ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
+        let failed = |source| self.wal_error(source);
+        let entries = self.wal.entries(first, last).map_err(failed)?;
+        Ok(entries.map(move |entry| entry.map(committed).map_err(failed)))
+    }
+
+    pub(super) fn wal_error(&self, source: wal::WalError) -> RecoveryError {
+        let dir = self.name();
+        RecoveryError::Wal { dir, source }
+    }
+}
+
+/// Returns the index at which the member was restored from a saved snapshot, if its log starts with
+/// that restore: conf changes, then a snapshot record. The log does not contain the keys from
+/// before the restore.
+///
+/// # Source
+/// etcd `etcdutl/snapshot/v3_snapshot.go`, `saveWALAndSnap`.
+pub fn restored_at<S: Segments>(wal: &Wal<S>) -> Result<Option<RaftIndex>, wal::WalError> {
+    let taken = wal
+        .snapshots()
+        .find(|snapshot| snapshot.index > RaftIndex(0));
+    let begins = wal.first() == RaftIndex(1) && !wal.is_captured();
+    let Some(snapshot) = taken.filter(|_| begins) else {
+        return Ok(None);
+    };
+    let last = wal.last().map_or(RaftIndex(0), |(last, _)| last);
+    // A cluster that was not restored has other kinds of entries before its first snapshot.
+    for entry in wal.entries(RaftIndex(1), snapshot.index.min(last))? {
+        if entry?.r#type != CONF_CHANGE {
+            return Ok(None);
+        }
+    }
+    Ok(Some(snapshot.index))
+}

@@ -1,0 +1,45 @@
+//! Reads the primary's raft log without a running primary, from its members' data directories and
+//! from captured logs. This directory parses one member's files, and decides which entries of
+//! several members' logs are committed.
+//!
+//! ```text
+//!  data directory --MemberDir--> log, snapshots, commit index
+//!        one or several --Recovery--> committed entries --> those after a checkpoint
+//! ```
+//!
+//! No single file records the true commit index: a member's own may lag behind writes that clients
+//! saw succeed. Given a majority of the voters, the log that wins raft's election rule contains
+//! every committed entry. With fewer, entries beyond the known commit index are undetermined: they
+//! are listed, but not applied by default.
+//!
+//! This is true of directories as their members left them. A directory from an old backup lacks
+//! entries that its member had acknowledged, yet counts as a voter, and nothing in it reveals that.
+//! Such a copy must not be combined with other directories.
+//!
+//! Only `files` and `member` do IO.
+//!
+//! # Source
+//! etcd `server/etcdserver/bootstrap.go`, `server/etcdserver/api/snap/snapshotter.go`,
+//! `server/storage/backend.go`; raft `raft.go`, `raftLog.isUpToDate`.
+
+mod convert_entry;
+mod effects;
+mod election;
+mod error;
+mod member_dir;
+mod recovery;
+mod snap_dir;
+mod snap_file;
+mod v2_store;
+
+#[cfg(test)]
+mod tests;
+
+pub use convert_entry::{committed, with_members};
+pub use effects::{Compared, Effects};
+pub use election::{Candidate, Election, decide};
+pub use error::RecoveryError;
+pub use member_dir::{MemberDir, restored_at};
+pub use recovery::{CommitEvidence, Recovery, Undetermined};
+pub use snap_dir::MemberDatabase;
+pub use snap_file::{SnapError, SnapFile, SnapName};

@@ -1,0 +1,400 @@
+//! Combines the data directories of one cluster, decides which entries are committed, and iterates
+//! over them for a replay. Does no IO other than reading the logs.
+
+use std::collections::BTreeSet;
+
+use itertools::Itertools as _;
+
+use super::convert_entry::with_members;
+use super::election::{Candidate, Election, decide};
+use super::error::RecoveryError;
+use super::member_dir::{MemberDir, restored_at};
+use super::snap_dir::MemberDatabase;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use crate::etcd::pb::raftpb;
+use crate::etcd::version::Version;
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::pipeline::CommittedEntry;
+use crate::pipeline::entry::Committed;
+use crate::source::raft::learner::{Membership, conf_state_to_raft};
+
+/// The evidence that the entries up to the bound are committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CommitEvidence {
+    /// A member's commit index. Later entries are undetermined, as too few voters are available.
+    Known,
+    /// A majority of the voters is available, and this member has the most up-to-date log.
+    Elected { member: MemberId },
+}
+
+/// Entries in one member's log whose commit only the missing members could confirm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Undetermined {
+    pub member: MemberId,
+    pub first: RaftIndex,
+    pub last: RaftIndex,
+}
+
+type ReadEntry = Result<CommittedEntry, RecoveryError>;
+
+/// Entries to read from one directory.
+struct LogSpan<'a> {
+    dir: &'a MemberDir,
+    first: RaftIndex,
+    last: RaftIndex,
+}
+
+/// The surviving data directories of a primary.
+#[derive(Debug)]
+pub struct Recovery {
+    dirs: Vec<MemberDir>,
+    /// Index of the directory with the authoritative log.
+    source: usize,
+    known: RaftIndex,
+    bound: RaftIndex,
+    basis: CommitEvidence,
+}
+
+impl Recovery {
+    /// Fails if the directories are unrelated or contradictory, or the voters are unknown.
+    pub fn of(dirs: Vec<MemberDir>) -> Result<Self, RecoveryError> {
+        check_identities(&dirs)?;
+        // The most up-to-date log among those with the highest commit index.
+        let best = dirs.iter().enumerate();
+        let best = best.max_by_key(|(_, dir)| (dir.commit(), dir.last()));
+        let (reference, dir) = best.ok_or(RecoveryError::NoDirectory)?;
+        let known = dir.commit();
+        let members = dir
+            .membership_at(known)?
+            .ok_or_else(|| RecoveryError::NoMembers {
+                dir: dir.name(),
+                index: known,
+            })?;
+        let candidates = dirs.iter().map(|dir| candidate(dir, known, &members));
+        let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+        let Election { winner, bound } = decide(known, &voters(&members), &candidates);
+        let elected = winner.and_then(|winner| candidates.get(winner));
+        let recovery = Self {
+            basis: match elected {
+                Some(&Candidate { member, .. }) => CommitEvidence::Elected { member },
+                None => CommitEvidence::Known,
+            },
+            dirs,
+            source: winner.unwrap_or(reference),
+            known,
+            bound,
+        };
+        recovery.check_agreement()?;
+        Ok(recovery)
+    }
+
+    fn source(&self) -> &MemberDir {
+        &self.dirs[self.source]
+    }
+
+    /// The chosen log must agree with every directory at that directory's commit index.
+    fn check_agreement(&self) -> Result<(), RecoveryError> {
+        let source = self.source();
+        for dir in &self.dirs {
+            let index = dir.commit();
+            let terms = source.wal().term_of(index).zip(dir.wal().term_of(index));
+            if index > source.last().1 || terms.is_some_and(|(one, other)| one != other) {
+                return Err(RecoveryError::Contradiction {
+                    first: source.name(),
+                    second: dir.name(),
+                    index,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    #[must_use]
+    pub fn cluster(&self) -> ClusterId {
+        self.source().cluster()
+    }
+
+    #[must_use]
+    pub fn dirs(&self) -> &[MemberDir] {
+        &self.dirs
+    }
+
+    /// The last entry that some member knew to be committed.
+    #[must_use]
+    pub fn known(&self) -> RaftIndex {
+        self.known
+    }
+
+    /// The last entry that is treated as committed.
+    #[must_use]
+    pub fn bound(&self) -> RaftIndex {
+        self.bound
+    }
+
+    #[must_use]
+    pub fn basis(&self) -> &CommitEvidence {
+        &self.basis
+    }
+
+    /// Entries beyond the bound that may have been committed.
+    #[must_use]
+    pub fn undetermined(&self) -> Vec<Undetermined> {
+        let is_elected = matches!(self.basis, CommitEvidence::Elected { .. });
+        let dirs = self.dirs.iter().enumerate();
+        // The uncommitted entries of the members that lose the election would be overwritten.
+        let open = dirs.filter(|(at, _)| !is_elected || *at == self.source);
+        open.map(|(_, dir)| Undetermined {
+            member: dir.member(),
+            first: self.bound.next(),
+            last: dir.last().1,
+        })
+        .filter(|tail| tail.first <= tail.last)
+        .collect()
+    }
+
+    /// Treats the undetermined entries of the best available log as committed.
+    pub fn with_undetermined(mut self) -> Result<Self, RecoveryError> {
+        if self.basis == CommitEvidence::Known {
+            let dirs = self.dirs.iter().enumerate();
+            let best = dirs.max_by_key(|(_, dir)| dir.last());
+            self.source = best.map_or(self.source, |(at, _)| at);
+        }
+        self.bound = self.source().last().1;
+        self.check_agreement()?;
+        Ok(self)
+    }
+
+    /// Reads the undetermined entries of one member's log.
+    pub fn tail(
+        &self,
+        tail: Undetermined,
+    ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
+        let mut dirs = self.dirs.iter();
+        let dir = dirs.find(|dir| dir.member() == tail.member);
+        let dir = dir.ok_or(RecoveryError::NoDirectory)?;
+        dir.entries(tail.first, tail.last)
+    }
+
+    /// Returns the newest database whose index is at most `until`, with its directory.
+    #[must_use]
+    pub fn database(&self, until: RaftIndex) -> Option<(&MemberDir, &MemberDatabase)> {
+        let until = until.min(self.bound);
+        let held = self.dirs.iter();
+        let held = held.filter_map(|dir| Some((dir, dir.database()?)));
+        // Index 0 means that the member has applied nothing.
+        let usable = held.filter(|(_, database)| {
+            let index = database.position.index;
+            index > RaftIndex(0) && index <= until
+        });
+        usable.max_by_key(|(_, database)| database.position.index)
+    }
+
+    /// Fails if a directory belongs to a member that was removed from the cluster.
+    pub fn check_members(&self) -> Result<(), RecoveryError> {
+        let source = self.source();
+        let index = self.known;
+        let known = source.membership_at(index)?;
+        let latest = source.membership_at(self.bound)?;
+        let (Some(known), Some(latest)) = (known, latest) else {
+            return Ok(());
+        };
+        // A captured log contains only committed entries, so its member does not matter.
+        for dir in self.dirs.iter().filter(|dir| !dir.wal().is_captured()) {
+            let member = dir.member();
+            let mut members = known.members().chain(latest.members());
+            if members.all(|listed| listed.id != member) {
+                let dir = dir.name();
+                return Err(RecoveryError::NotAMember { dir, member, index });
+            }
+        }
+        Ok(())
+    }
+
+    /// The member with the authoritative log.
+    #[must_use]
+    pub fn source_member(&self) -> MemberId {
+        self.source().member()
+    }
+
+    /// The etcd version that applied an entry, if a captured log records it.
+    #[must_use]
+    pub fn release_of(&self, index: RaftIndex) -> Option<Version> {
+        let last = |dir: &&MemberDir| dir.last().1;
+        let captured = self.dirs.iter().filter(|dir| dir.wal().is_captured());
+        let reaching = captured.clone().filter(|dir| last(dir) >= index);
+        let log = reaching.min_by_key(last).or(captured.max_by_key(last))?;
+        log.wal().release_of(index)
+    }
+
+    /// Returns the committed entries after a checkpoint, in order and without gaps. The iterator
+    /// ends after the first error.
+    pub fn after(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
+        let dir = self.source();
+        let (index, ours) = (checkpoint.index, checkpoint.term);
+        if checkpoint.primary != self.cluster() {
+            return Err(RecoveryError::OtherCluster {
+                dir: dir.name(),
+                found: self.cluster(),
+                wanted: checkpoint.primary,
+            });
+        }
+        match checkpoint.phase {
+            Phase::Streaming => {}
+            Phase::Installing { .. } => return Err(RecoveryError::Installing),
+        }
+        for dir in &self.dirs {
+            let restored = restored_at(dir.wal()).map_err(|error| dir.wal_error(error))?;
+            if let Some(restored) = restored.filter(|restored| index < *restored) {
+                let dir = dir.name();
+                return Err(RecoveryError::Restored { dir, restored });
+            }
+        }
+        if index > self.bound {
+            return Err(RecoveryError::NothingNew {
+                checkpoint: index,
+                bound: self.bound,
+            });
+        }
+        for (at, dir) in self.dirs.iter().enumerate() {
+            let is_decided = index <= dir.commit() || at == self.source;
+            if let Some(theirs) = dir.wal().term_of(index).filter(|_| is_decided)
+                && theirs != ours
+            {
+                return Err(RecoveryError::HistoryConflict {
+                    dir: dir.name(),
+                    index,
+                    theirs,
+                    ours,
+                });
+            }
+        }
+        let spans = self.spans(index.next())?.into_iter();
+        let mut membership = self.membership_behind(checkpoint)?;
+        Ok(spans
+            .map(|span| span.dir.entries(span.first, span.last))
+            .flatten_ok()
+            .map(move |entry| Ok(with_members(&mut membership, entry??)?))
+            .take_while_inclusive(Result::is_ok))
+    }
+
+    /// Assigns index ranges to directories. Entries before the start of the chosen log come from
+    /// any log in which they are committed.
+    fn spans(&self, first: RaftIndex) -> Result<Vec<LogSpan<'_>>, RecoveryError> {
+        let mut spans = Vec::new();
+        let mut next = first;
+        let begins = self.source().wal().first();
+        while next < begins && next <= self.bound {
+            let holders = self.dirs.iter().filter(|dir| dir.wal().first() <= next);
+            let farthest = holders.max_by_key(|dir| dir.commit());
+            let Some(dir) = farthest.filter(|dir| dir.commit() >= next) else {
+                let firsts = self.dirs.iter().map(|dir| dir.wal().first());
+                let first = firsts.filter(|first| *first > next).min();
+                let first = first.unwrap_or(begins);
+                return Err(RecoveryError::NotHeld {
+                    wanted: next,
+                    first,
+                });
+            };
+            let last = dir.commit().min(RaftIndex(begins.0 - 1));
+            spans.push(LogSpan {
+                dir,
+                first: next,
+                last,
+            });
+            next = last.next();
+        }
+        if next <= self.bound {
+            spans.push(LogSpan {
+                dir: self.source(),
+                first: next,
+                last: self.bound,
+            });
+        }
+        Ok(spans)
+    }
+
+    /// The membership at a checkpoint: with URLs from a directory if possible, otherwise only the
+    /// ids from the checkpoint.
+    fn membership_behind(&self, checkpoint: &Checkpoint) -> Result<Membership, RecoveryError> {
+        for (at, dir) in self.dirs.iter().enumerate() {
+            // Beyond its commit index, only the chosen log is free of overwritten entries.
+            if (dir.commit() >= checkpoint.index || at == self.source)
+                && let Some(membership) = dir.membership_at(checkpoint.index)?
+            {
+                return Ok(membership);
+            }
+        }
+        let ids = |members: &[MemberId]| members.iter().map(|member| member.0).collect();
+        let group = raftpb::ConfState {
+            voters: ids(&checkpoint.voters),
+            learners: ids(&checkpoint.learners),
+            ..raftpb::ConfState::default()
+        };
+        Ok(Membership::new([], &conf_state_to_raft(&group)))
+    }
+}
+
+fn check_identities(dirs: &[MemberDir]) -> Result<(), RecoveryError> {
+    let Some(first) = dirs.first() else {
+        return Err(RecoveryError::NoDirectory);
+    };
+    for (at, dir) in (1..).zip(dirs) {
+        if dir.cluster() != first.cluster() {
+            return Err(RecoveryError::OtherCluster {
+                dir: dir.name(),
+                found: dir.cluster(),
+                wanted: first.cluster(),
+            });
+        }
+        let others = dirs.get(at..).unwrap_or_default();
+        // A member has several captured logs if `--capture` was changed.
+        let is_second = |other: &&MemberDir| {
+            other.member() == dir.member()
+                && !(other.wal().is_captured() && dir.wal().is_captured())
+        };
+        if let Some(same) = others.iter().find(is_second) {
+            return Err(RecoveryError::SameMember {
+                first: dir.name(),
+                second: same.name(),
+                member: dir.member(),
+            });
+        }
+    }
+    Ok(())
+}
+
+fn voters(members: &Membership) -> BTreeSet<MemberId> {
+    let voters = members.members().filter(|member| !member.is_learner);
+    voters.map(|member| member.id).collect()
+}
+
+/// Describes a directory for the election: its last entry, and how the voters change after `known`.
+fn candidate(
+    dir: &MemberDir,
+    known: RaftIndex,
+    members: &Membership,
+) -> Result<Candidate, RecoveryError> {
+    let last: (Term, RaftIndex) = dir.last();
+    let mut changes = Vec::new();
+    if last.1 > known {
+        let mut members = members.clone();
+        let mut before = voters(&members);
+        dir.conf_changes(known.next(), last.1, |index, change| {
+            members.apply(index, change)?;
+            let after = voters(&members);
+            if after != before {
+                changes.push((index, after.clone()));
+                before = after;
+            }
+            Ok(())
+        })?;
+    }
+    Ok(Candidate {
+        member: dir.member(),
+        last,
+        changes,
+    })
+}

@@ -1,0 +1,111 @@
+//! Decodes etcd's `.snap` files, which contain the membership of a raft snapshot but no v3 keys.
+//! Pure.
+//!
+//! # Source
+//! etcd `server/etcdserver/api/snap/snapshotter.go`, `Read`.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::v2_store;
+use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::member::Member;
+use crate::etcd::pb::{raftpb, storagepb};
+use crate::etcd::wal::number_pair;
+use crate::source::raft::learner::{Membership, conf_state_to_raft};
+
+/// The file name `<term>-<index>.snap`: the term and index of the last entry, each as 16
+/// hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SnapName {
+    pub term: Term,
+    pub index: RaftIndex,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct SnapFile {
+    /// The last entry in the snapshot.
+    pub index: RaftIndex,
+    pub term: Term,
+    pub conf_state: raftpb::ConfState,
+    /// The members according to the v2 store.
+    pub members: Vec<Member>,
+    /// Removed members, whose ids are never reused.
+    pub removed: Vec<MemberId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SnapError {
+    #[error("{0} does not decode: {1}")]
+    Undecodable(&'static str, String),
+    #[error("it is empty")]
+    Empty,
+    #[error("checksum {computed:08x} instead of {stated:08x}")]
+    Checksum { stated: u32, computed: u32 },
+    #[error("it holds the snapshot of index {0}, term {1}")]
+    OtherThanNamed(RaftIndex, Term),
+    /// The v2 store's tree of members is unreadable.
+    #[error("{0}")]
+    Tree(String),
+}
+
+impl SnapName {
+    /// Parses a file name. Returns `None` for any other file, such as a snapshot that etcd has
+    /// renamed (`.broken`) or a database (`.snap.db`).
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let (term, index) = number_pair(name.strip_suffix(".snap")?)?;
+        Some(Self {
+            term: Term(term),
+            index: RaftIndex(index),
+        })
+    }
+}
+
+impl std::fmt::Display for SnapName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:016x}-{:016x}.snap", self.term.0, self.index.0)
+    }
+}
+
+impl SnapFile {
+    pub fn decode(name: SnapName, file: Bytes) -> Result<Self, SnapError> {
+        let undecodable = |what: &'static str| {
+            move |error: prost::DecodeError| SnapError::Undecodable(what, error.to_string())
+        };
+        let file = storagepb::SnapFile::decode(file).map_err(undecodable("the file"))?;
+        if file.data.is_empty() || file.crc == 0 {
+            return Err(SnapError::Empty);
+        }
+        let computed = crc32c::crc32c(&file.data);
+        if computed != file.crc {
+            let stated = file.crc;
+            return Err(SnapError::Checksum { stated, computed });
+        }
+        let snapshot = raftpb::Snapshot::decode(file.data).map_err(undecodable("the snapshot"))?;
+        let metadata = snapshot.metadata.ok_or(SnapError::Empty)?;
+        let (index, term) = (RaftIndex(metadata.index), Term(metadata.term));
+        if (index, term) != (name.index, name.term) {
+            return Err(SnapError::OtherThanNamed(index, term));
+        }
+        let tree = v2_store::parse(&snapshot.data).map_err(SnapError::Tree)?;
+        Ok(Self {
+            index,
+            term,
+            conf_state: metadata.conf_state.unwrap_or_default(),
+            members: tree.members,
+            removed: tree.removed,
+        })
+    }
+
+    /// The ids come from raft's configuration, the URLs from the v2 store.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        let state = &self.conf_state;
+        let is_member =
+            |id: MemberId| state.voters.contains(&id.0) || state.learners.contains(&id.0);
+        let members = self.members.iter().filter(|member| is_member(member.id));
+        Membership::new(members.cloned(), &conf_state_to_raft(state))
+            .without(self.removed.iter().copied())
+    }
+}

@@ -1,0 +1,291 @@
+//! Plans a replay from the files and the standby's checkpoint: decides whether a database must be
+//! installed before entries are applied, and which one. IO.
+
+use std::path::{Path, PathBuf};
+
+use super::ReplayOptions;
+use super::input::{ReplayFiles, unreadable};
+use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::replica::install::Target;
+use crate::snapshot::{self, Contents, DbFile};
+use crate::source::files::offline::{MemberDir, RecoveryError};
+use crate::text::{Command, message};
+
+#[derive(Debug)]
+pub(super) struct ReplayPlan {
+    /// A database to install first.
+    pub(super) install: Option<Target>,
+    /// The checkpoint after that installation.
+    pub(super) checkpoint: Checkpoint,
+}
+
+/// A database that may be installed.
+struct Installable<'a> {
+    path: PathBuf,
+    contents: Contents,
+    /// The data directory that contains the database.
+    dir: Option<&'a MemberDir>,
+}
+
+impl ReplayPlan {
+    /// Also checks that the entries are available. Writes nothing.
+    pub(super) fn of(
+        source: &ReplayFiles,
+        held: &Checkpoint,
+        is_first: bool,
+        options: &ReplayOptions,
+    ) -> Result<Self, Fatal> {
+        check_until(held, options)?;
+        let database = source.database(options)?;
+        if held.is_watched() && !held.is_by_content() {
+            let database = database.filter(|database| database.contents.revision >= held.revision);
+            let database = database.ok_or_else(|| watched(held))?;
+            check_history(&database, held)?;
+            return Self::installing(source, &database, held);
+        }
+        // Only a database can repair a standby whose installation was interrupted.
+        let is_between = held.phase != Phase::Streaming;
+        let is_usable = |database: &Installable<'_>| {
+            let index = database.contents.raft.index;
+            let is_newer = index > held.index || (is_between && index == held.index);
+            is_first || held.is_by_content() || is_newer
+        };
+        let usable = database.filter(is_usable);
+        // A standby that must be compared by content may be of any history.
+        if !is_first && !held.is_by_content() {
+            let settled = Checkpoint {
+                phase: Phase::Streaming,
+                ..held.clone()
+            };
+            let reaches = source.reaches(&settled)?;
+            if reaches && !is_between {
+                return Self::continuing(source, held);
+            }
+        }
+        let Some(database) = usable else {
+            if is_between {
+                return Err(between(held));
+            }
+            return Self::continuing(source, held);
+        };
+        Self::installing(source, &database, held)
+    }
+
+    fn installing(
+        source: &ReplayFiles,
+        database: &Installable<'_>,
+        held: &Checkpoint,
+    ) -> Result<Self, Fatal> {
+        let target = source.target(database)?;
+        let then = Checkpoint {
+            index: target.index,
+            term: target.term,
+            fingerprint: None,
+            revision: database.contents.revision,
+            compact_revision: database.contents.compaction.revision(),
+            phase: Phase::Streaming,
+            ..held.clone()
+        };
+        if !held.is_by_content() && then.revision < held.revision {
+            return Err(older(&database.path, &then, held));
+        }
+        drop(source.entries(&then)?);
+        Ok(Self {
+            install: Some(target),
+            checkpoint: then,
+        })
+    }
+
+    fn continuing(source: &ReplayFiles, held: &Checkpoint) -> Result<Self, Fatal> {
+        drop(source.entries(held)?);
+        Ok(Self {
+            install: None,
+            checkpoint: held.clone(),
+        })
+    }
+}
+
+/// Fails if the database may be from a restored primary. The keys alone may not reveal that: a
+/// compaction hides that the database never had the standby's keys.
+fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fatal> {
+    let Contents { raft, revision, .. } = &database.contents;
+    // Before etcd 3.5, a database does not record the index of every entry.
+    let is_other = match raft.term {
+        Some(_) => held.is_other_history(raft.index, *revision),
+        None => held.is_disowned(),
+    };
+    if !is_other {
+        return Ok(());
+    }
+    let path = database.path.display();
+    let message = message![
+        "the primary was restored from a backup, and {path} may be of that history. The standby may \
+         hold the only copy of later writes: go without the files, or give those writes up with ",
+        Command::syncer("resync")
+    ];
+    Err(Fatal::new(Exit::CannotResume, message))
+}
+
+fn watched(held: &Checkpoint) -> Fatal {
+    let revision = held.revision;
+    let message = message![
+        "a watch wrote this standby, so it has no place in the raft log, and no database in these \
+         files is as new as its revision {revision}. Go without the files; or, if `etcd-syncer dump \
+         wal` shows later writes, run ",
+        Command::syncer("resync"),
+        " and ",
+        Command::syncer("replay --data-dir DIR")
+    ];
+    Fatal::new(Exit::CannotResume, message)
+}
+
+fn between(held: &Checkpoint) -> Fatal {
+    let index = held.index;
+    let message = format!(
+        "{}; it takes one of entry {index} or later, and none beyond --until-index and \
+         --until-revision, if those are given",
+        RecoveryError::Installing
+    );
+    Fatal::new(Exit::CannotResume, message)
+}
+
+fn older(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
+    let (path, found, held) = (path.display(), then.revision, held.revision);
+    let message = message![
+        "{path}: the database is at revision {found}, and the standby holds {held} of this primary \
+         already: the primary was restored from a backup, or lost entries; ",
+        Command::syncer("resync"),
+        " lets the standby be made its copy again"
+    ];
+    Fatal::new(Exit::CannotResume, message)
+}
+
+/// A replay cannot roll the standby back.
+fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
+    let index = options
+        .until_index
+        .filter(|until| *until < held.index && !held.is_watched());
+    let revision = options
+        .until_revision
+        .filter(|until| *until < held.revision && held.index > RaftIndex(0));
+    let named = match (index, revision) {
+        (Some(index), _) => format!("--until-index {index}"),
+        (None, Some(revision)) => format!("--until-revision {revision}"),
+        (None, None) => return Ok(()),
+    };
+    let message = format!(
+        "{named}: the standby is at index {}, revision {} already, and nothing is taken back; replay \
+         into an empty standby",
+        held.index, held.revision
+    );
+    Err(Fatal::new(Exit::CannotResume, message))
+}
+
+impl ReplayFiles {
+    /// Returns the newest database, unless it is beyond `--until-index` or `--until-revision`.
+    fn database(&self, options: &ReplayOptions) -> Result<Option<Installable<'_>>, Fatal> {
+        let until = options.until_index.unwrap_or(RaftIndex(u64::MAX));
+        let is_beyond = |contents: &Contents| {
+            let revision = options.until_revision;
+            until < contents.raft.index || revision.is_some_and(|last| last < contents.revision)
+        };
+        if let Some(saved) = &self.saved {
+            if is_beyond(&saved.contents) {
+                let message = format!(
+                    "{}: the snapshot is at index {}, revision {} already, beyond what is wanted; use \
+                     an earlier one",
+                    saved.path.display(),
+                    saved.contents.raft.index,
+                    saved.contents.revision
+                );
+                return Err(Fatal::new(Exit::CannotResume, message));
+            }
+            return Ok(Some(Installable {
+                path: saved.path.clone(),
+                contents: saved.contents.clone(),
+                dir: None,
+            }));
+        }
+        let Some(recovery) = &self.recovery else {
+            return Ok(None);
+        };
+        let Some((dir, database)) = recovery.database(until) else {
+            return Ok(None);
+        };
+        let contents = snapshot::read(&database.file);
+        let contents = contents.map_err(|error| unreadable(&database.path, &error))?;
+        // If the database is too new, the log alone may still reach back far enough.
+        Ok((!is_beyond(&contents)).then(|| Installable {
+            path: database.path.clone(),
+            contents,
+            dir: Some(dir),
+        }))
+    }
+
+    /// True if the log continues from the standby's checkpoint; false if a database is needed to
+    /// close the gap.
+    fn reaches(&self, held: &Checkpoint) -> Result<bool, Fatal> {
+        let saved = self.saved.as_ref();
+        let has_nothing_newer = saved.is_none_or(|saved| saved.contents.raft.index <= held.index);
+        let Some(recovery) = &self.recovery else {
+            return Ok(has_nothing_newer);
+        };
+        match recovery.after(held) {
+            Ok(_) => Ok(true),
+            Err(RecoveryError::NothingNew { .. }) => Ok(has_nothing_newer),
+            Err(RecoveryError::NotHeld { .. } | RecoveryError::Restored { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn target(&self, database: &Installable<'_>) -> Result<Target, Fatal> {
+        let Installable {
+            path,
+            contents,
+            dir,
+        } = database;
+        let index = contents.raft.index;
+        let (voters, learners) = self.members_at(database, index)?;
+        // The file may have been deleted or locked meanwhile.
+        DbFile::open(path).map_err(RecoveryError::from)?;
+        let mut dirs = dir.iter().copied().chain(self.dirs());
+        let term = contents.raft.term;
+        let term = term.or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
+        let term = term.ok_or_else(|| {
+            let message = format!(
+                "{}: a database of 3.4 does not say of which term entry {index} is: give the log of a \
+                 member that holds the entry with --wal",
+                path.display()
+            );
+            Fatal::new(Exit::CannotResume, message)
+        })?;
+        Ok(Target {
+            path: path.clone(),
+            index,
+            term,
+            voters,
+            learners,
+        })
+    }
+
+    /// Returns the voters and learners at a database's index.
+    fn members_at(
+        &self,
+        database: &Installable<'_>,
+        index: RaftIndex,
+    ) -> Result<(Vec<MemberId>, Vec<MemberId>), Fatal> {
+        for dir in database.dir.into_iter().chain(self.dirs()) {
+            if dir.commit() < index {
+                continue;
+            }
+            if let Some(membership) = dir.membership_at(index)? {
+                let state = membership.conf_state();
+                let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect();
+                return Ok((ids(state.get_voters()), ids(state.get_learners())));
+            }
+        }
+        Ok(database.contents.conf_state())
+    }
+}

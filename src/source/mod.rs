@@ -1,0 +1,6 @@
+//! The sources of changes.
+
+pub mod files;
+pub mod raft;
+pub mod watch;
+pub mod zookeeper;

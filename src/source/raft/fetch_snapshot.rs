@@ -1,0 +1,255 @@
+//! Fetches a snapshot from a running primary, with the metadata that only a running member can
+//! report. `seed` and `switch --back` use it, as does the raft source.
+//!
+//! From etcd 3.5 on, a database records the index and the term of its last entry. A database of 3.4
+//! has no term, so the term is derived from the member's status before and after the snapshot.
+//! Terms only increase, so an entry applied between two entries of the same term has that term.
+//! This requires that a key is written after the first status, or that the last applied entry wrote
+//! a key.
+//!
+//! # Source
+//! etcd 3.4 `etcdserver/server.go`, `apply`: a member reports the term of its last applied entry,
+//! and sets it right after the index. `mvcc/kvstore_txn.go`, `End`: the database's index is that of
+//! the last entry that changed keys.
+
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
+use tempfile::NamedTempFile;
+
+use crate::client::{Cluster, Role};
+use crate::config::Client;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use crate::etcd::member::Member;
+use crate::exit::{Exit, Fatal, with_causes};
+use crate::replica::install::Target;
+use crate::snapshot::{self, Contents, DbFile, Raft};
+
+/// The metadata that a database file does not contain, as far as it is known.
+#[derive(Clone, Debug)]
+pub(crate) struct DatabaseOrigin {
+    pub(crate) cluster: ClusterId,
+    /// `None` for a snapshot that was saved earlier.
+    around: Option<Around>,
+}
+
+/// What a member reported identically before and after its snapshot.
+#[derive(Clone, Debug)]
+struct Around {
+    members: Vec<Member>,
+    /// The term of every entry in the snapshot from this index on. `None` if the term increased.
+    term: Option<(RaftIndex, Term)>,
+}
+
+struct View {
+    cluster: ClusterId,
+    member: MemberId,
+    members: Vec<Member>,
+    /// The term of the last applied entry, from two consecutive status requests.
+    terms: [Term; 2],
+    /// The index of an applied entry, no earlier than the entry of the first term.
+    applied: RaftIndex,
+}
+
+/// How long to wait for a client to write a key to a primary that runs etcd 3.4.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// etcd's error messages for a user that lacks permission to take a snapshot.
+const REFUSALS: [&str; 3] = [
+    "permission denied",
+    "user name is empty",
+    "invalid user ID or password",
+];
+
+/// Fetches a snapshot from the first member that serves one. `ours` is a key that etcd-syncer may
+/// write in the primary, which on etcd 3.4 avoids waiting for a client's write.
+pub(crate) async fn fetch(
+    primary: &Client,
+    file: &File,
+    ours: Option<&Bytes>,
+) -> Result<DatabaseOrigin, Fatal> {
+    let mut causes = Vec::new();
+    for endpoint in &primary.endpoints {
+        let member = Client {
+            endpoints: vec![endpoint.clone()],
+            ..primary.clone()
+        };
+        match Box::pin(fetch_from(&member, file, ours)).await {
+            Ok(origin) => return Ok(origin),
+            Err(fatal) => causes.push(fatal.to_string()),
+        }
+    }
+    let mut message = causes.join("; ");
+    if REFUSALS.iter().any(|text| message.contains(text)) {
+        message += ": --primary-user and --primary-password-file must name a user with role root, \
+                    or --primary-cert its certificate. With --source watch, `seed` and `run` need only \
+                    the right to read all keys";
+    }
+    Err(Fatal::new(Exit::Failed, message))
+}
+
+/// Fetches a snapshot and determines its position in the raft log, ready for installation.
+pub async fn fetch_target(
+    primary: &Client,
+    file: &NamedTempFile,
+    ours: Option<&Bytes>,
+) -> Result<Target, Fatal> {
+    let fetching = fetch(primary, file.as_file(), ours);
+    let origin = Box::pin(fetching).await?;
+    let unreadable = |error: &dyn std::error::Error| {
+        let message = format!("cannot read the primary's database: {}", with_causes(error));
+        Fatal::new(Exit::Failed, message)
+    };
+    let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
+    let raft = snapshot::position(source).map_err(|error| unreadable(&error))?;
+    origin.target(file.path(), &raft)
+}
+
+async fn fetch_from(
+    member: &Client,
+    file: &File,
+    ours: Option<&Bytes>,
+) -> Result<DatabaseOrigin, Fatal> {
+    let cluster = member.connect(Role::PRIMARY).await?;
+    let before = View::of(&cluster).await?;
+    wait_for_write(&cluster, ours).await?;
+    let copy = emptied(file).map_err(|error| {
+        let message = format!("cannot write what the primary sends to a file: {error}");
+        Fatal::new(Exit::Failed, message)
+    })?;
+    cluster.save(copy).await?;
+    // Log in again: the auth token may have expired during the transfer.
+    let cluster = member.connect(Role::PRIMARY).await?;
+    let after = View::of(&cluster).await?;
+    if (before.member, &before.members) != (after.member, &after.members) {
+        let message =
+            "the members of the primary changed while a snapshot was taken: run this again";
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    let [term, ..] = before.terms;
+    let is_one = before.terms.iter().chain(&after.terms).all(|t| *t == term);
+    Ok(DatabaseOrigin {
+        cluster: before.cluster,
+        around: Some(Around {
+            members: before.members,
+            term: is_one.then_some((before.applied, term)),
+        }),
+    })
+}
+
+/// Truncates the file, which may contain a partial snapshot from another member.
+fn emptied(file: &File) -> io::Result<File> {
+    file.set_len(0)?;
+    let mut copy = file.try_clone()?;
+    copy.rewind()?;
+    Ok(copy)
+}
+
+/// On etcd 3.4, writes the key `ours`, or else waits a limited time for a client to write a key.
+async fn wait_for_write(cluster: &Cluster, ours: Option<&Bytes>) -> Result<(), Fatal> {
+    let status = cluster.status().await?;
+    if !status.version().starts_with("3.4.") {
+        return Ok(());
+    }
+    if let Some(key) = ours {
+        let put = Txn::new().and_then([TxnOp::put(key.as_ref(), "", None)]);
+        let written = cluster.txn(&put).await.map(drop);
+        return written.map_err(|failure| cluster.fatal("write to", &failure));
+    }
+    let revision = |status: &StatusResponse| status.header().map(ResponseHeader::revision);
+    let (first, began) = (revision(&status), Instant::now());
+    while began.elapsed() < WRITTEN_WITHIN {
+        if revision(&cluster.status().await?) != first {
+            break;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+impl View {
+    async fn of(cluster: &Cluster) -> Result<Self, Fatal> {
+        let first = cluster.status().await?;
+        let second = cluster.status().await?;
+        let members = cluster.member_list().await?;
+        let header = second.header().ok_or_else(|| {
+            let message = "the primary's status has no header: is there a proxy between?";
+            Fatal::new(Exit::Failed, message)
+        })?;
+        Ok(Self {
+            cluster: ClusterId(header.cluster_id()),
+            member: MemberId(header.member_id()),
+            members,
+            terms: [first.raft_term(), second.raft_term()].map(Term),
+            applied: RaftIndex(second.raft_applied_index()),
+        })
+    }
+}
+
+impl DatabaseOrigin {
+    /// The origin of a saved snapshot, of which only the cluster id is known.
+    pub(crate) fn of(cluster: ClusterId) -> Self {
+        let around = None;
+        Self { cluster, around }
+    }
+
+    /// The term of the database's last entry.
+    pub(crate) fn term_of(&self, raft: &Raft) -> Result<Term, Fatal> {
+        if let Some(term) = raft.term {
+            return Ok(term);
+        }
+        let index = raft.index;
+        let known = self.around.as_ref().map(|around| around.term);
+        if let Some(Some((first, term))) = known
+            && index >= first
+        {
+            return Ok(term);
+        }
+        let remedy = match known {
+            None => "fetch it with this program, by --primary-endpoints in place of --from",
+            Some(_) => "run this again, and write any key to the primary meanwhile",
+        };
+        let message = format!(
+            "a database of etcd 3.4 does not say of which term its last entry is, {index}: {remedy}"
+        );
+        Err(Fatal::new(Exit::Failed, message))
+    }
+
+    pub(crate) fn conf_state(&self, contents: &Contents) -> (Vec<MemberId>, Vec<MemberId>) {
+        self.told().unwrap_or_else(|| contents.conf_state())
+    }
+
+    /// The voters and the learners, as the running member reported them.
+    fn told(&self) -> Option<(Vec<MemberId>, Vec<MemberId>)> {
+        let members = &self.around.as_ref()?.members;
+        let of_kind = |is_learner| {
+            let members = members.iter();
+            let members = members.filter(|member| member.is_learner == is_learner);
+            members.map(|member| member.id).collect()
+        };
+        Some((of_kind(false), of_kind(true)))
+    }
+
+    /// Describes the database at `path` for installation.
+    fn target(&self, path: &Path, raft: &Raft) -> Result<Target, Fatal> {
+        let (voters, learners) = self.told().unwrap_or_default();
+        Ok(Target {
+            path: path.to_owned(),
+            index: raft.index,
+            term: self.term_of(raft)?,
+            voters,
+            learners,
+        })
+    }
+
+    pub(crate) fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
+        let around = self.around.as_ref().map(|around| &around.members);
+        let members = around.unwrap_or(&contents.cluster.members).iter();
+        members.filter(|member| !member.is_learner)
+    }
+}

@@ -1,0 +1,82 @@
+//! Makes each new leader resend the learner's last committed entry, so that `RaftNode` can compare
+//! it before accepting later entries. Pure.
+//!
+//! raft assumes that index and term identify an entry. That fails when a member is restored from an
+//! old data directory and wins the same term a second time.
+//!
+//! ```text
+//!   learner   .. 7  8  9  10         the primary lost 9 and 10, as in a failed upgrade
+//!   leader    .. 7  8  9' 10' 11'    all of the same term
+//!                      ^
+//!                      a new leader sends from here, or from the end of its log
+//! ```
+//!
+//! If a leader's first append starts after the last committed entry, it is rejected once, with a
+//! hint just before that entry. A leader whose match index already covers the entry does not go
+//! back to it.
+//!
+//! # Source
+//! raft v3.7.0 `tracker/progress.go` MaybeDecrTo; likewise in etcd 3.4.23.
+
+use super::restore_check::NewHistory;
+use crate::etcd::fingerprint::Fingerprint;
+use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::pb::raftpb::{Entry, Message};
+use crate::peer::message_kind::MessageKind;
+
+#[derive(Debug)]
+pub(super) struct Overlap {
+    /// The last committed entry; `None` if it was only received as part of a snapshot.
+    last: Option<(RaftIndex, Fingerprint)>,
+    /// The leader whose first append has been seen.
+    met: Option<(MemberId, Term)>,
+}
+
+impl Overlap {
+    pub(super) fn new(index: RaftIndex, fingerprint: Option<Fingerprint>) -> Self {
+        Self {
+            last: fingerprint.map(|fingerprint| (index, fingerprint)),
+            met: None,
+        }
+    }
+
+    /// Records a newly committed entry.
+    pub(super) fn note(&mut self, index: RaftIndex, data: &[u8]) {
+        self.last = Some((index, Fingerprint::of(data)));
+    }
+
+    /// Returns a rejection if this is a new leader's first append and it starts after the last
+    /// committed entry.
+    pub(super) fn ask(&mut self, us: MemberId, append: &Message) -> Option<Message> {
+        let leader = Some((MemberId(append.from), Term(append.term)));
+        if std::mem::replace(&mut self.met, leader) == leader {
+            return None;
+        }
+        let (last, _) = self.last.filter(|(last, _)| last.0 <= append.index)?;
+        Some(Message {
+            index: append.index,
+            reject: true,
+            reject_hint: last.0 - 1,
+            ..MessageKind::AppResp.answer(us, append)
+        })
+    }
+
+    /// Compares the last committed entry with the leader's copy. The caller has compared the terms.
+    pub(super) fn check(&self, leader: MemberId, entries: &[Entry]) -> Result<(), NewHistory> {
+        let Some((index, ours)) = self.last else {
+            return Ok(());
+        };
+        let theirs = entries.iter().find(|entry| entry.index == index.0);
+        match theirs {
+            Some(entry) if Fingerprint::of(&entry.data) != ours => {
+                let term = Term(entry.term);
+                Err(NewHistory::OtherEntry {
+                    leader,
+                    index,
+                    term,
+                })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}

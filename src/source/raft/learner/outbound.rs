@@ -1,0 +1,165 @@
+//! The part of the learner's task that sends responses to the primary, decides when to withhold
+//! them, and cancels snapshot requests that stay open too long. IO.
+//!
+//! A leader sends almost nothing to a member that does not respond, and compacts its log regardless
+//! of that member's progress. So the learner stops responding while the standby accepts no writes.
+//! Only an open snapshot request makes a leader retain its log; see `LeaderWait` for that limit.
+
+use std::time::{Duration, Instant};
+
+use super::snapshot_deadline::{self, LeaderWait};
+use super::task::{Learner, LearnerState};
+use crate::etcd::ids::MemberId;
+use crate::etcd::pb::raftpb::Message;
+use crate::peer::Received;
+use crate::peer::message_kind::MessageKind;
+use crate::peer::stats::Channel;
+
+/// How long to withhold responses from a leader whose msgapp stream is not connected. After a
+/// response the leader would POST its backlog, overflow its pipeline queue of 64 messages, and
+/// start over.
+const DETACHED_PATIENCE: Duration = Duration::from_secs(3);
+
+/// How often open snapshot requests are checked.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+impl Learner {
+    pub(super) fn answer(&mut self, now: Instant) {
+        let LearnerState::Following(buffer) = &mut self.state else {
+            return;
+        };
+        let answers: Vec<_> = std::iter::from_fn(|| buffer.node.poll_message()).collect();
+        if answers.is_empty() {
+            return;
+        }
+        let (streams, is_voter) = (self.transport.streams(), self.is_voter());
+        for message in answers {
+            let to = MemberId(message.to);
+            let is_read = streams
+                .iter()
+                .any(|link| link.member == to && link.msgapp_dialled);
+            if is_read || is_voter {
+                self.detached.remove(&to);
+            } else if now - *self.detached.entry(to).or_insert(now) < DETACHED_PATIENCE {
+                continue;
+            }
+            self.send(&message);
+        }
+    }
+
+    pub(super) fn send(&mut self, message: &Message) {
+        if self.is_silent() {
+            return;
+        }
+        let to = MemberId(message.to);
+        match self.transport.send(to, message) {
+            Ok(()) if message.r#type == MessageKind::AppResp.number() && !message.reject => {
+                self.unheard.note_sent(Instant::now(), message);
+            }
+            Ok(()) => {}
+            Err(refused) => {
+                tracing::debug!(member = %to, %refused, "cannot send an answer");
+            }
+        }
+    }
+
+    /// Returns false while the leader's heartbeats show that acknowledgements are not reaching it,
+    /// and then switches to a new connection.
+    pub(super) fn is_heard(&mut self, now: Instant, message: &Message) -> bool {
+        let is_heartbeat = message.r#type == MessageKind::Heartbeat.number();
+        if is_heartbeat && self.unheard.note_heartbeat(now, message) {
+            let leader = MemberId(message.from);
+            tracing::warn!(%leader, "the leader does not get our answers, trying another connection");
+            self.transport.change_connection(leader);
+        }
+        !self.unheard.is_late()
+    }
+
+    /// Completes a covered snapshot's request once its index is durable. Any earlier, the leader
+    /// would continue from the durable index, which it has compacted, and send the snapshot again.
+    pub(super) fn answer_covered(&mut self) {
+        let LearnerState::Following(buffer) = &self.state else {
+            return;
+        };
+        let durable = buffer.node.durable();
+        let is_durable = |snapshot: &mut Received| snapshot.offer().index <= durable;
+        if let Some(snapshot) = self.covered.take_if(is_durable) {
+            snapshot.installed();
+        }
+    }
+
+    fn is_silent(&self) -> bool {
+        self.stuck_since.is_some() && !self.is_voter()
+    }
+
+    fn is_voter(&self) -> bool {
+        *self.is_voter.borrow()
+    }
+
+    /// If this member is a voter, keeps the primary's writes from waiting for the standby.
+    /// Acknowledges immediately while the buffer keeps up; otherwise stops replicating, and lets
+    /// the transport acknowledge and discard everything.
+    pub(super) fn serve_as_voter(&mut self) {
+        if !*self.is_voter.borrow_and_update() {
+            return;
+        }
+        let keeps_up = match &mut self.state {
+            LearnerState::Following(buffer) => {
+                buffer.node.acknowledge_at_once();
+                let dropped = buffer.counts().dropped;
+                dropped <= *self.dropped_before.get_or_insert(dropped)
+            }
+            LearnerState::Waiting(_) | LearnerState::Installing(_) => false,
+        };
+        if !keeps_up && !self.is_given_up {
+            self.is_given_up = true;
+            tracing::error!(
+                "the standby gets no more entries from this member: the primary counts it as a voter \
+                 and cannot wait, so the rest is acknowledged and dropped"
+            );
+            self.transport.set_muted(true);
+        }
+    }
+
+    /// Tracks whether the standby is stuck, and cancels snapshot requests that last too long.
+    pub(super) fn watch_standby(&mut self, now: Instant) {
+        let is_stuck = self.channels.trouble.borrow_and_update().is_some();
+        self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
+        let stuck = self.stuck_since.map(|since| now - since);
+        let bytes_per_second = self.bytes_per_second(now);
+        for snapshot in self.waits() {
+            let wait = LeaderWait {
+                lasted: now.saturating_duration_since(snapshot.began()),
+                database_bytes: snapshot.database.bytes(),
+                // A leader that receives responses would resend a cancelled snapshot immediately.
+                is_answered: self.covered.as_ref() == Some(snapshot),
+            };
+            if let Some(why) = snapshot_deadline::end(wait, stuck, bytes_per_second) {
+                snapshot.cancel(why);
+            }
+        }
+    }
+
+    /// When to check the open snapshot requests next, if there are any.
+    pub(super) fn poll_waits(&self) -> Option<Instant> {
+        let mut waits = self.waits();
+        waits.next().map(|_| Instant::now() + LOOK_PERIOD)
+    }
+
+    /// The snapshots whose leaders are still waiting for a response.
+    fn waits(&self) -> impl Iterator<Item = &Received> {
+        let installing = match &self.state {
+            LearnerState::Installing(installing) => [&installing.snapshot, &installing.newer],
+            LearnerState::Following(_) | LearnerState::Waiting(_) => [&None, &None],
+        };
+        let all = installing.into_iter().chain([&self.covered]).flatten();
+        all.filter(|snapshot| snapshot.cancelled().is_none())
+    }
+
+    /// The average receive rate, as an estimate of the primary's write rate.
+    fn bytes_per_second(&self, now: Instant) -> u64 {
+        let stats = self.transport.stats();
+        let bytes = stats.bytes_received(Channel::MsgApp) + stats.bytes_received(Channel::Post);
+        bytes / (now - self.started).as_secs().max(1)
+    }
+}

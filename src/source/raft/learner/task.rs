@@ -1,0 +1,462 @@
+//! The learner's task, spawned by the raft source: receives messages from the transport, responds
+//! to the leader, and delivers committed entries and snapshots to the replica. IO.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::ack_loss::Unheard;
+use super::delivery::{Delivery, Installed};
+use super::error::LearnerError;
+use super::lag::LagClock;
+use super::membership::MemberChange;
+use super::memory_log::Cut;
+use super::node::{Event, Offered, RaftNode, check_snapshot, cut_at};
+use super::receive::ReceiveBuffer;
+use super::snapshot_wait::{Reaction, Waiting};
+use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::pb::raftpb::Message;
+use crate::exit::{Exit, Halt};
+use crate::peer::{Inbound, Received, Transport};
+use crate::status::LearnerView;
+use crate::text::{Command, ToMessage, message};
+
+#[derive(Debug)]
+pub struct Learner {
+    pub(super) us: MemberId,
+    receive_bytes_max: usize,
+    pub(super) transport: Transport,
+    pub(super) channels: Channels,
+    pub(super) state: LearnerState,
+    lag: LagClock,
+    /// The first commit index received from the primary.
+    joined_at: Option<RaftIndex>,
+    pub(super) started: Instant,
+    /// Since when the standby has accepted no writes.
+    pub(super) stuck_since: Option<Instant>,
+    /// A snapshot that the local log covers. Its request is completed once its index is durable.
+    pub(super) covered: Option<Received>,
+    /// Members whose msgapp stream is not connected, and since when responses to them are withheld.
+    pub(super) detached: BTreeMap<MemberId, Instant>,
+    pub(super) unheard: Unheard,
+    /// Whether the primary counts this member as a voter.
+    pub(super) is_voter: watch::Receiver<bool>,
+    /// The number of dropped messages when this member became a voter.
+    pub(super) dropped_before: Option<u64>,
+    /// Set once a voter has fallen behind. The transport then acknowledges messages itself, and
+    /// delivers no more.
+    pub(super) is_given_up: bool,
+}
+
+#[derive(Debug)]
+pub struct Channels {
+    pub inbox: mpsc::Receiver<Inbound>,
+    /// Unbounded in length: entries count against the receive limit in bytes until they are
+    /// durable.
+    pub deliveries: mpsc::UnboundedSender<Delivery>,
+    /// The last delivered index that is durable in the standby.
+    pub durable: watch::Receiver<RaftIndex>,
+    /// Set while the standby accepts no writes.
+    pub trouble: watch::Receiver<Option<crate::text::Message>>,
+    /// Up to this index, no unwritten entry changes a key, so those entries do not count as lag.
+    pub covered: watch::Receiver<RaftIndex>,
+    pub view: watch::Sender<LearnerView>,
+}
+
+#[derive(Debug)]
+pub(super) enum LearnerState {
+    Following(Box<ReceiveBuffer>),
+    Waiting(Waiting),
+    Installing(Installing),
+}
+
+/// Messages are ignored during an installation.
+#[derive(Debug)]
+pub(super) struct Installing {
+    done: oneshot::Receiver<()>,
+    at: Cut,
+    /// `None` if the standby is being emptied to replay the log from its first entry.
+    pub(super) snapshot: Option<Received>,
+    /// A snapshot that arrived during the installation.
+    pub(super) newer: Option<Received>,
+}
+
+/// Why the learner stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum LearnerEnd {
+    #[error("stopped")]
+    Stopped,
+    #[error("{}", self.to_message())]
+    Removed(String),
+    #[error(transparent)]
+    Raft(#[from] LearnerError),
+    #[error("member {from} sends something that this version does not know: {what}; upgrade")]
+    Unknown { from: MemberId, what: String },
+    /// The learner's channels were closed.
+    #[error("the rest of the process has stopped")]
+    Alone,
+}
+
+impl ToMessage for LearnerEnd {
+    fn to_message(&self) -> crate::text::Message {
+        match self {
+            Self::Removed(why) => message![
+                "this member was removed from the primary ({why}): add it again with ",
+                Command::add_learner(),
+                ", then start this process again"
+            ],
+            Self::Raft(error) => error.to_message(),
+            Self::Stopped | Self::Unknown { .. } | Self::Alone => self.to_string().into(),
+        }
+    }
+}
+
+impl LearnerEnd {
+    /// `None` if the learner stopped as part of a shutdown.
+    #[must_use]
+    pub fn halt(&self) -> Option<Halt> {
+        let exit = match self {
+            Self::Stopped | Self::Alone => return None,
+            Self::Removed(_) => Exit::Removed,
+            Self::Raft(_) | Self::Unknown { .. } => Exit::Halted,
+        };
+        Some(Halt::new(exit, self))
+    }
+}
+
+/// How many messages are taken from the inbox before other events are handled.
+const MESSAGES_PER_TURN: usize = 256;
+
+impl Learner {
+    /// Creates a learner that waits for a snapshot until `follow` is called. `receive_bytes_max`
+    /// limits all data that is received and not yet durable.
+    #[must_use]
+    pub fn new(
+        us: MemberId,
+        receive_bytes_max: usize,
+        transport: Transport,
+        channels: Channels,
+    ) -> Self {
+        Self {
+            us,
+            receive_bytes_max,
+            is_voter: transport.is_voter(),
+            transport,
+            channels,
+            state: LearnerState::Waiting(Waiting::default()),
+            lag: LagClock::new(RaftIndex(0)),
+            joined_at: None,
+            started: Instant::now(),
+            stuck_since: None,
+            covered: None,
+            detached: BTreeMap::new(),
+            unheard: Unheard::default(),
+            dropped_before: None,
+            is_given_up: false,
+        }
+    }
+
+    /// Resumes from the standby's position. The members' URLs are needed because etcd refuses to
+    /// add a member whose URL is in use. The current URLs are good enough, as they seldom change.
+    pub fn follow(&mut self, from: Cut) -> Result<(), LearnerError> {
+        let index = from.index;
+        let mut members = self.transport.members();
+        let group = &from.members;
+        members.retain(|member| {
+            let mut ids = group.voters.iter().chain(&group.learners);
+            ids.any(|id| *id == member.id.0)
+        });
+        if group.voters.contains(&self.us.0) {
+            self.transport.set_voter();
+        }
+        let node = RaftNode::new(self.us, from, members)?;
+        let buffer = ReceiveBuffer::new(node, self.receive_bytes_max);
+        self.state = LearnerState::Following(Box::new(buffer));
+        let now = Some(Instant::now());
+        let view = &self.channels.view;
+        view.send_modify(|view| view.following_since = now);
+        self.lag = LagClock::new(index);
+        self.transport.set_durable(index);
+        Ok(())
+    }
+
+    /// Runs until it is stopped or fails. Mutes the transport unless `stop` was the cause.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe; use `stop`.
+    pub async fn run(mut self, stop: CancellationToken) -> LearnerEnd {
+        self.publish();
+        let end = loop {
+            if let Err(end) = self.turn(&stop).await {
+                break end;
+            }
+        };
+        if !matches!(end, LearnerEnd::Stopped) {
+            // A response could acknowledge entries that will never be durable, and would make a
+            // leader resend its snapshot at every heartbeat (rules H16 and H13).
+            self.transport.set_muted(true);
+        }
+        self.publish();
+        end
+    }
+
+    async fn turn(&mut self, stop: &CancellationToken) -> Result<(), LearnerEnd> {
+        let timeout = [self.state.poll_timeout(), self.poll_waits()];
+        let timeout = timeout.into_iter().flatten().min();
+        let channels = &mut self.channels;
+        tokio::select! {
+            // The order matters: a new durable index must be acknowledged before stopping, and one
+            // from before an installation belongs to the old log.
+            biased;
+            changed = channels.durable.changed() => {
+                changed.map_err(|_| LearnerEnd::Alone)?;
+                self.take_durable()?;
+            }
+            () = stop.cancelled() => return Err(LearnerEnd::Stopped),
+            installed = self.state.installed() => {
+                installed.map_err(|_| LearnerEnd::Alone)?;
+                self.go_on()?;
+            }
+            inbound = channels.inbox.recv() => {
+                self.receive(inbound.ok_or(LearnerEnd::Alone)?)?;
+                for _ in 1..MESSAGES_PER_TURN {
+                    let Ok(inbound) = self.channels.inbox.try_recv() else { break };
+                    self.receive(inbound)?;
+                }
+            }
+            Ok(()) = channels.trouble.changed() => {}
+            Ok(()) = channels.covered.changed() => {}
+            Ok(()) = self.is_voter.changed() => {}
+            () = at(timeout) => {}
+        }
+        let now = Instant::now();
+        self.watch_standby(now);
+        self.serve_as_voter();
+        if let LearnerState::Following(buffer) = &mut self.state {
+            buffer.handle_timeout(now)?;
+        }
+        self.yield_all(now)
+    }
+
+    fn take_durable(&mut self) -> Result<(), LearnerEnd> {
+        let index = *self.channels.durable.borrow_and_update();
+        if let LearnerState::Following(buffer) = &mut self.state
+            && index > buffer.node.durable()
+        {
+            buffer.handle_durable(Instant::now(), index)?;
+            self.transport.set_durable(index);
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, inbound: Inbound) -> Result<(), LearnerEnd> {
+        match inbound {
+            Inbound::Message(message) => self.receive_message(message),
+            Inbound::Snapshot(snapshot) => self.receive_snapshot(snapshot),
+            Inbound::Removed { by } => Err(LearnerEnd::Removed(format!("member {by} says so"))),
+            Inbound::ClusterMismatch { at, theirs } => {
+                let theirs = theirs.map_or("of another cluster".to_owned(), |id| id.to_string());
+                tracing::warn!(member = %at, cluster = theirs, "another cluster has a member's URL");
+                Ok(())
+            }
+            Inbound::Unknown { from, what } => Err(LearnerEnd::Unknown { from, what }),
+        }
+    }
+
+    fn receive_message(&mut self, message: Message) -> Result<(), LearnerEnd> {
+        let now = Instant::now();
+        let is_heard = self.is_heard(now, &message);
+        match &mut self.state {
+            LearnerState::Following(buffer) => {
+                buffer.handle_message(now, message)?;
+                if buffer.is_in_doubt() || !is_heard {
+                    return Ok(());
+                }
+            }
+            LearnerState::Waiting(waiting) => {
+                match waiting.handle_message(now, self.us, &message) {
+                    Reaction::Ignore => {}
+                    Reaction::Answer(answer) => self.send(&answer),
+                    Reaction::Beginning => {
+                        tracing::info!(
+                            "the leader sends its log from the first entry: emptying the standby for it"
+                        );
+                        self.deliver(Cut::default(), None, Delivery::Beginning)?;
+                    }
+                }
+            }
+            LearnerState::Installing(_) => {}
+        }
+        self.channels
+            .view
+            .send_modify(|view| view.last_heard = Some(now));
+        Ok(())
+    }
+
+    fn receive_snapshot(&mut self, snapshot: Received) -> Result<(), LearnerEnd> {
+        let message = Message::clone(&snapshot.message);
+        match &mut self.state {
+            LearnerState::Following(buffer) => match buffer.handle_snapshot(message)? {
+                Offered::Covered => self.covered = Some(snapshot),
+                Offered::Needed => return self.install(snapshot),
+                Offered::Stale => {
+                    let member = snapshot.offer().from;
+                    tracing::debug!(%member, "ignored a snapshot of a past term");
+                }
+            },
+            LearnerState::Waiting(_) => {
+                check_snapshot(self.us, &message)?;
+                return self.install(snapshot);
+            }
+            LearnerState::Installing(installing) => installing.newer = Some(snapshot),
+        }
+        Ok(())
+    }
+
+    fn install(&mut self, snapshot: Received) -> Result<(), LearnerEnd> {
+        let (database, at) = (snapshot.database.clone(), cut_at(&snapshot.message));
+        self.deliver(at.clone(), Some(snapshot), |installed| Delivery::Snapshot {
+            database,
+            at,
+            installed,
+        })
+    }
+
+    fn deliver(
+        &mut self,
+        at: Cut,
+        snapshot: Option<Received>,
+        delivery: impl FnOnce(Installed) -> Delivery,
+    ) -> Result<(), LearnerEnd> {
+        let (installed, done) = oneshot::channel();
+        // Deliver the earlier entries first.
+        self.yield_all(Instant::now())?;
+        self.state = LearnerState::Installing(Installing {
+            done,
+            at,
+            snapshot,
+            newer: None,
+        });
+        self.pass(delivery(Installed(installed)))
+    }
+
+    fn pass(&self, delivery: Delivery) -> Result<(), LearnerEnd> {
+        let sent = self.channels.deliveries.send(delivery);
+        sent.map_err(|_| LearnerEnd::Alone)
+    }
+
+    /// Resumes following the log after an installation.
+    fn go_on(&mut self) -> Result<(), LearnerEnd> {
+        let LearnerState::Installing(installing) = &mut self.state else {
+            return Ok(());
+        };
+        let at = std::mem::take(&mut installing.at);
+        let (snapshot, newer) = (installing.snapshot.take(), installing.newer.take());
+        self.follow(at)?;
+        match (snapshot, newer) {
+            (Some(snapshot), Some(newer)) => {
+                snapshot.installed();
+                self.receive_snapshot(newer)
+            }
+            (Some(snapshot), None) | (None, Some(snapshot)) => self.receive_snapshot(snapshot),
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// Drains the node's responses, entries and events. The responses acknowledge only durable
+    /// entries, so they can be sent first.
+    fn yield_all(&mut self, now: Instant) -> Result<(), LearnerEnd> {
+        self.answer(now);
+        self.answer_covered();
+        let LearnerState::Following(buffer) = &mut self.state else {
+            return Ok(());
+        };
+        let node = &mut buffer.node;
+        let entries: Vec<_> = std::iter::from_fn(|| node.poll_committed()).collect();
+        let events: Vec<_> = std::iter::from_fn(|| node.poll_event()).collect();
+        let commit = node.leader_commit();
+        self.lag.note(now, commit);
+        if commit > RaftIndex(0) {
+            self.joined_at.get_or_insert(commit);
+        }
+        let covered = *self.channels.covered.borrow_and_update();
+        self.lag.release(node.durable().max(covered));
+        if !entries.is_empty() {
+            self.pass(Delivery::Entries(entries))?;
+        }
+        for event in events {
+            self.note(&event)?;
+        }
+        self.publish();
+        Ok(())
+    }
+
+    fn note(&mut self, event: &Event) -> Result<(), LearnerEnd> {
+        match event {
+            Event::Leader(leader, term) => tracing::info!(%leader, %term, "following a leader"),
+            Event::Members(index, change) => {
+                // Changes that predate joining are not logged.
+                if self.joined_at.is_some_and(|joined| *index > joined) {
+                    tracing::info!(%index, %change, "the primary's membership changes");
+                }
+                self.transport.refresh();
+                if *change == MemberChange::Removed(self.us) {
+                    return Err(LearnerEnd::Removed(format!(
+                        "by the entry at index {index}"
+                    )));
+                }
+                if *change == MemberChange::Promoted(self.us) {
+                    self.transport.set_voter();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn publish(&self) {
+        let LearnerState::Following(buffer) = &self.state else {
+            return;
+        };
+        let node = &buffer.node;
+        let (leader, term) = node.leader();
+        self.channels.view.send_modify(|view| {
+            view.received = node.last_index();
+            view.committed = node.committed();
+            view.leader_commit = node.leader_commit();
+            view.durable = node.durable();
+            view.acknowledged = node.acknowledged();
+            view.leader = leader;
+            view.term = term;
+            view.behind_since = self.lag.behind_since();
+            view.held_bytes = buffer.held_bytes();
+            view.counts = buffer.counts();
+            view.is_waited_for = self.covered.is_some() || buffer.waits_for_standby();
+        });
+    }
+}
+
+impl LearnerState {
+    fn poll_timeout(&self) -> Option<Instant> {
+        match self {
+            Self::Following(buffer) => buffer.poll_timeout(),
+            Self::Waiting(_) | Self::Installing(_) => None,
+        }
+    }
+
+    /// Waits until the installation finishes; never resolves in other states.
+    async fn installed(&mut self) -> Result<(), oneshot::error::RecvError> {
+        match self {
+            Self::Installing(installing) => (&mut installing.done).await,
+            Self::Following(_) | Self::Waiting(_) => std::future::pending().await,
+        }
+    }
+}
+
+async fn at(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time.into()).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,420 @@
+//! Tracks the primary's state for the watch source, and turns watched revisions and poll results
+//! into numbered updates for the replica. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::events::Revised;
+use super::leases::{KnownLeases, Ttls, UNKNOWN_TTL, is_keyless, known_in, polled};
+use super::packed_keys::{KeyState, PackedKeys};
+use crate::etcd::fingerprint::Fingerprint;
+use crate::etcd::ids::{LeaseId, MemberId, Revision, Term};
+use crate::etcd::pb::storagepb::KeyValue;
+use crate::etcd::range::KeyRange;
+use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
+use crate::pipeline::plan::{Update, UpdateOrigin};
+use crate::pipeline::resolve::{Change, Digest, KeyMeta, Position, PrimaryState, Row, Value};
+use crate::pipeline::scope::Scope;
+
+const LEASES_PER_UPDATE: usize = 5_000;
+const USERS_PER_UPDATE: usize = 200;
+/// The fingerprint of a revision whose events were not seen.
+const UNSEEN: Fingerprint = Fingerprint(0);
+
+/// Returns a lower bound of the primary's raft index minus its revision, if the checkpoint's
+/// history can be trusted.
+pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
+    match checkpoint.source {
+        _ if checkpoint.is_by_content() || checkpoint.resync => None,
+        RecordedSource::Watch(lead) => lead,
+        RecordedSource::Raft if checkpoint.index.0 > 1 => {
+            Some(checkpoint.index.0.cast_signed() - checkpoint.revision.0)
+        }
+        RecordedSource::Raft | RecordedSource::ZooKeeper(_) => None,
+    }
+}
+
+/// Converts a checkpoint of the raft source into one of the watch source. The index continues as a
+/// plain counter.
+pub fn adopt(checkpoint: &mut Checkpoint) {
+    checkpoint.member = MemberId(0);
+    if checkpoint.source == RecordedSource::Raft {
+        checkpoint.source = RecordedSource::Watch(index_lead(checkpoint));
+        (checkpoint.term, checkpoint.fingerprint, checkpoint.releases) = (Term(0), None, None);
+    }
+}
+
+/// Splits the change from a poll into small parts, because the replica never splits a numbered
+/// update.
+#[must_use]
+pub fn in_parts(change: Change) -> Vec<Change> {
+    let fits = |part: &Change| {
+        part.leases.len() <= LEASES_PER_UPDATE
+            && part
+                .auth
+                .as_ref()
+                .is_none_or(|auth| auth.count() <= USERS_PER_UPDATE)
+    };
+    change.split_until(&fits)
+}
+
+/// Returns an update with the next index and the same revision as `after`.
+#[must_use]
+pub fn next_update(after: Position, fingerprint: Option<Fingerprint>, change: Change) -> Update {
+    let position = Position {
+        index: after.index.next(),
+        ..after
+    };
+    Update::new(
+        UpdateOrigin::Entry(Term(0), fingerprint.unwrap_or(UNSEEN)),
+        position,
+        change,
+    )
+}
+
+/// The primary's state after the last update that was sent. The replica's state cannot be used
+/// instead: it lags by the backlog, and the primary may have compacted that revision.
+///
+/// The mirror exists in addition to the replica's state, so it keeps only what the watch needs, in
+/// packed form.
+pub struct Mirror {
+    /// The position, users and roles, without keys and leases.
+    pub(super) keyless: PrimaryState,
+    pub(super) keys: PackedKeys,
+    pub(super) leases: KnownLeases,
+    /// Digests of the values that the last revision wrote. No other values are compared again.
+    digests: BTreeMap<Bytes, Digest>,
+    fingerprint: Fingerprint,
+}
+
+fn key_state(meta: &KeyMeta, is_attached: bool) -> KeyState {
+    KeyState {
+        created: meta.created,
+        modified: meta.modified,
+        version: meta.version,
+        lease: meta.lease,
+        is_attached,
+    }
+}
+
+impl Mirror {
+    #[must_use]
+    pub fn new(state: &PrimaryState, fingerprint: Option<Fingerprint>) -> Self {
+        let mut keyless = PrimaryState::new(state.settings().clone(), state.position());
+        keyless.restore_auth(state.auth().clone());
+        let mut digests = BTreeMap::new();
+        let keys = PackedKeys::from_sorted(state.keys().map(|(key, meta)| {
+            if meta.modified == state.position().revision {
+                digests.insert(Bytes::copy_from_slice(key), meta.digest);
+            }
+            let lease = state.lease(meta.lease);
+            let is_attached = lease.is_some_and(|lease| lease.has_key(key));
+            (key, key_state(meta, is_attached))
+        }));
+        Self {
+            keyless,
+            keys,
+            leases: known_in(state),
+            digests,
+            fingerprint: fingerprint.unwrap_or(UNSEEN),
+        }
+    }
+
+    pub(super) fn position(&self) -> Position {
+        self.keyless.position()
+    }
+
+    pub(super) fn revision(&self) -> Revision {
+        self.position().revision
+    }
+
+    /// True if the resent events of the last revision match the mirror. Keys out of scope may be
+    /// missing from the mirror, because the user may have lacked permission to read them earlier.
+    pub(super) fn recognises(&self, revised: &Revised, scope: &Scope) -> bool {
+        let change = self.net_effect(
+            revised
+                .events
+                .iter()
+                .filter(|event| scope.contains(&event.key)),
+        );
+        let is_same = [UNSEEN, revised.fingerprint()].contains(&self.fingerprint);
+        is_same
+            && change
+                .deletes
+                .iter()
+                .all(|range| self.keys.range(range).next().is_none())
+            && change.puts.iter().all(|(key, row)| {
+                let is_same = |known: KeyState| known == key_state(&row.meta, known.is_attached);
+                self.keys.get(key).is_some_and(is_same)
+                    && self.digests.get(key) == Some(&row.meta.digest)
+            })
+    }
+
+    /// Applies the next revision and returns its update. `ttls` has the primary's responses for the
+    /// leases that `in_doubt` returned.
+    pub(super) fn advance(
+        &mut self,
+        revised: &Revised,
+        ttls: &Ttls,
+        sees_all_keys: bool,
+    ) -> Update {
+        let mut change = self.net_effect(&revised.events);
+        for id in change.puts.values().map(|row| row.meta.lease) {
+            if id.0 != 0 && is_keyless(&self.leases, id) {
+                let known = self.leases.get(&id).map(|lease| lease.ttl);
+                let ttl = ttls.get(&id).copied().flatten().unwrap_or(UNKNOWN_TTL);
+                change
+                    .leases
+                    .extend((known != Some(ttl)).then_some((id, Some(ttl))));
+            }
+        }
+        let previous = revised
+            .events
+            .iter()
+            .filter_map(|event| self.keys.get(&event.key));
+        let ended: BTreeSet<LeaseId> = previous
+            .map(|meta| meta.lease)
+            .filter(|id| ttls.get(id) == Some(&None))
+            .collect();
+        let is_merged = revised.revision.0 != self.revision().0 + 1;
+        self.keyless.restore_position(Position {
+            revision: revised.revision,
+            ..self.position()
+        });
+        let puts = change.puts.iter();
+        self.digests = puts
+            .map(|(key, row)| (key.clone(), row.meta.digest))
+            .collect();
+        self.fingerprint = if sees_all_keys {
+            revised.fingerprint()
+        } else {
+            UNSEEN
+        };
+        let mut update = self.update(change);
+        let ended = polled(
+            &self.leases,
+            ended.into_iter().map(|id| (id, None)).collect(),
+        );
+        self.apply(&ended);
+        update.change.merge(&ended);
+        Update {
+            is_merged,
+            ..update
+        }
+    }
+
+    /// Applies a change that creates no revision, and returns its update.
+    pub(super) fn update(&mut self, change: Change) -> Update {
+        let update = next_update(self.position(), Some(self.fingerprint), change);
+        self.apply(&update.change);
+        self.keyless.restore_position(update.position);
+        update
+    }
+
+    /// The equivalent of [`PrimaryState::apply`]. A lease is removed only when it has no keys.
+    fn apply(&mut self, change: &Change) {
+        for range in change.deletes.iter() {
+            let keys: Vec<_> = self.keys.range(range).collect();
+            for (key, _) in keys {
+                self.set_key(&key, None);
+            }
+        }
+        for (id, ttl) in &change.leases {
+            match ttl {
+                Some(ttl) => self.leases.entry(*id).or_default().ttl = *ttl,
+                None => drop(self.leases.remove(id)),
+            }
+        }
+        for (key, row) in &change.puts {
+            self.set_key(key, Some(&row.meta));
+        }
+        if change.auth.is_some() {
+            self.keyless.apply(&Change {
+                auth: change.auth.clone(),
+                ..Change::default()
+            });
+        }
+    }
+
+    fn set_key(&mut self, key: &[u8], meta: Option<&KeyMeta>) {
+        let new = meta.map(|meta| {
+            let lease = self.leases.get_mut(&meta.lease);
+            let is_attached = lease.is_some();
+            if let Some(lease) = lease {
+                lease.keys += 1;
+            }
+            key_state(meta, is_attached)
+        });
+        if let Some(old) = self.keys.set(key, new).filter(|old| old.is_attached)
+            && let Some(lease) = self.leases.get_mut(&old.lease)
+        {
+            lease.keys -= 1;
+        }
+    }
+
+    /// Records a compaction, which is sent with the next update. A separate update could cost an
+    /// aligned standby a revision.
+    pub(super) fn compact(&mut self, compact_revision: Revision) {
+        self.keyless.restore_position(Position {
+            compact_revision,
+            ..self.position()
+        });
+    }
+
+    fn net_effect<'a>(&self, events: impl IntoIterator<Item = &'a KeyValue>) -> Change {
+        let mut change = Change::default();
+        for event in events {
+            if event.version == 0 {
+                change.delete(KeyRange::single(&event.key));
+                continue;
+            }
+            let meta = KeyMeta {
+                created: Revision(event.create_revision),
+                modified: Revision(event.mod_revision),
+                version: event.version,
+                lease: LeaseId(event.lease),
+                digest: self.keyless.digest_key().digest(&event.value),
+            };
+            change.put(
+                event.key.clone(),
+                Row {
+                    meta,
+                    value: Some(Value::Given(event.value.clone())),
+                },
+            );
+        }
+        change
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
+    use crate::source::watch::leases::{in_doubt, to_poll};
+
+    const LEASE: LeaseId = LeaseId(7);
+
+    fn empty() -> PrimaryState {
+        let settings = ResolverSettings {
+            digest_key: DigestKey::new(&[1; 32]),
+            lease_ttl_min: 2,
+            rules: Rules::newest(),
+            voters: 1,
+        };
+        PrimaryState::new(settings, Position::START)
+    }
+
+    fn mirror() -> Mirror {
+        Mirror::new(&empty(), None)
+    }
+
+    /// A revision that creates a key with `LEASE`, or deletes the key.
+    fn revised(revision: i64, key: &'static str, value: Option<&'static str>) -> Revised {
+        let deletion = KeyValue {
+            key: key.into(),
+            mod_revision: revision,
+            ..KeyValue::default()
+        };
+        let event = match value {
+            Some(value) => KeyValue {
+                create_revision: revision,
+                version: 1,
+                value: value.into(),
+                lease: LEASE.0,
+                ..deletion
+            },
+            None => deletion,
+        };
+        Revised {
+            revision: Revision(revision),
+            events: vec![event],
+        }
+    }
+
+    #[test]
+    fn other_events_in_the_last_revision_are_not_recognised() {
+        let mut mirror = mirror();
+        mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
+        assert!(mirror.recognises(&revised(2, "a", Some("v")), &Scope::all()));
+        for (key, value) in [("a", Some("w")), ("a", None), ("b", Some("v")), ("b", None)] {
+            assert!(
+                !mirror.recognises(&revised(2, key, value), &Scope::all()),
+                "{key} {value:?}"
+            );
+        }
+    }
+
+    /// Starts with a key whose lease does not exist, and occasionally rebuilds the mirror from the
+    /// state.
+    #[test]
+    fn mirror_matches_a_state_that_applies_its_updates() {
+        for seed in 0..50 {
+            let rng = &mut fastrand::Rng::with_seed(seed);
+            let mut state = empty();
+            state.apply(&mirror().net_effect(&revised(1, "a", Some("v")).events));
+            let mut mirror = Mirror::new(&state, None);
+            for revision in 2..100 {
+                let key = ["a", "b", "c", "d"][rng.usize(..4)];
+                let mut next = revised(revision, key, rng.bool().then_some("v"));
+                next.events[0].lease *= rng.i64(0..3);
+                let ttls = Ttls::from([(LEASE, rng.bool().then_some(5))]);
+                let poll = mirror.update(polled(&mirror.leases, ttls.clone()));
+                for update in [poll, mirror.advance(&next, &ttls, false)] {
+                    state.apply(&update.change);
+                    state.restore_position(update.position);
+                }
+                let rebuilt = Mirror::new(&state, None);
+                let all = KeyRange::from(Bytes::new());
+                assert!(mirror.keys.range(&all).eq(rebuilt.keys.range(&all)));
+                assert_eq!(mirror.leases, rebuilt.leases, "seed {seed}");
+                assert_eq!(mirror.digests, rebuilt.digests, "seed {seed}");
+                assert!(rebuilt.recognises(&next, &Scope::all()));
+                if let Some(value) = next.events.iter_mut().find(|event| event.version > 0) {
+                    value.value = "other".into();
+                    assert!(!rebuilt.recognises(&next, &Scope::all()));
+                }
+                if rng.u8(..10) == 0 {
+                    mirror = rebuilt;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_id_that_is_granted_again_gets_its_new_ttl() {
+        let mut mirror = mirror();
+        mirror.advance(
+            &revised(2, "a", Some("v")),
+            &[(LEASE, Some(10))].into(),
+            true,
+        );
+        assert_eq!(in_doubt(&mirror, &[revised(3, "b", Some("v"))]), []);
+        let again = [revised(3, "a", None), revised(4, "a", Some("v"))];
+        assert_eq!(in_doubt(&mirror, &again), [LEASE]);
+        for revised in &again {
+            mirror.advance(revised, &[(LEASE, Some(20))].into(), true);
+        }
+        assert_eq!(mirror.leases[&LEASE].ttl, 20);
+        assert!(
+            polled(&mirror.leases, [(LEASE, Some(10))].into()).is_empty(),
+            "a late answer"
+        );
+        let ended = mirror.advance(&revised(5, "a", None), &[(LEASE, None)].into(), true);
+        assert_eq!(ended.change.leases, [(LEASE, None)].into());
+    }
+
+    #[test]
+    fn an_unknown_ttl_is_queried_again() {
+        let mut mirror = mirror();
+        mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
+        assert_eq!(to_poll(&mirror.leases, &[LEASE]), [LEASE]);
+        assert!(
+            polled(&mirror.leases, [(LEASE, None)].into()).is_empty(),
+            "it still has a key"
+        );
+        mirror.update(polled(&mirror.leases, [(LEASE, Some(5))].into()));
+        assert_eq!(to_poll(&mirror.leases, &[LEASE, LeaseId(8)]), [LeaseId(8)]);
+    }
+}

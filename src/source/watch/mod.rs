@@ -1,0 +1,42 @@
+//! The watch source: replicates a primary that cannot have a learner, using only its client API.
+//! This directory contains the watch reader, the polls for data that produces no events, the full
+//! copy, and the mirror that turns events and polls into updates.
+//!
+//! ```text
+//! watch --reader--> whole revisions --+
+//! polls of leases, users, compaction -+--> mirror --> updates --> Replica::follow
+//!
+//! snapshot, or pages beside a watch --copy--> database file ----> Replica::install
+//! ```
+//!
+//! 1. Every revision has an event, so a watch of all keys shows each lost revision as a gap.
+//! 2. A watch starts at the last replicated revision, not after it. The resent events prove that
+//!    the history is the same, and a compaction at the start revision cannot hide part of the next
+//!    revision.
+//! 3. A watch is either read continuously or closed. A member serves a lagging watch under the lock
+//!    that all writes need, so a standby that is far behind gets a full copy instead.
+
+mod events;
+mod follower;
+mod full_copy;
+pub mod leases;
+mod mirror;
+mod namespace_check;
+mod packed_keys;
+mod page_merge;
+mod poll_and_audit;
+mod primary;
+mod progress;
+mod reader;
+mod restore_check;
+mod users;
+
+pub use events::Interruption;
+pub use follower::Follower;
+pub use full_copy::{Attempt, Copied, FIRST_INDEX, target};
+pub use mirror::{Mirror, adopt, in_parts, next_update};
+pub use namespace_check::verify_saved;
+pub use primary::WatchedPrimary;
+pub use progress::{Poll, Progress};
+pub use reader::Reader;
+pub use users::{NOT_ROOT, NOT_SHARED, Users, users_change};

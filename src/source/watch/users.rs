@@ -1,0 +1,197 @@
+//! Polls the primary's users, roles and password hashes for the watch source. IO.
+//!
+//! Each auth request is an entry in the primary's raft log, and password hashes are available only
+//! from a snapshot. The lists are therefore read only if the auth revision has changed or is
+//! unavailable, and the interval between snapshots grows with their size.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use super::WatchedPrimary;
+use super::full_copy::save;
+use crate::client::{Cluster, Failure};
+use crate::exit::with_causes;
+use crate::pipeline::plan::auth::Store;
+use crate::pipeline::resolve::{
+    AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
+};
+use crate::snapshot::{self, bbolt::PageSource as _};
+use crate::standby::{Auth as _, Etcd, read_users};
+
+pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does not \
+    enable auth on the standby: give --primary-user role root";
+pub const NOT_SHARED: &str = "are not copied by a shared stream";
+/// Matches no hash, so the standby's status lists the user as unable to log in.
+const UNREAD: Password = Password::Digest([0xff; 16]);
+const MINUTE: Duration = Duration::from_secs(60);
+
+pub struct Users {
+    folder: PathBuf,
+    has_listed: bool,
+    /// When the last snapshot was attempted, and the pause that must follow.
+    tried: Option<(Instant, Duration)>,
+    /// Why the last snapshot failed.
+    failed: Option<String>,
+    /// Why passwords may be outdated.
+    pub warning: Option<String>,
+    /// The minimum pause until the next poll: one second for each raft entry that the last poll
+    /// cost.
+    pub(super) pause: Duration,
+}
+
+impl Users {
+    /// Snapshots are stored in `folder` while they are read.
+    #[must_use]
+    pub fn new(folder: PathBuf) -> Self {
+        Self {
+            folder,
+            has_listed: false,
+            tried: None,
+            failed: None,
+            warning: None,
+            pause: Duration::ZERO,
+        }
+    }
+
+    /// Lets the next change trigger a snapshot immediately, unless the last snapshot failed.
+    pub fn hurry(&mut self) {
+        if let (Some((_, pause)), None) = (&mut self.tried, &self.failed) {
+            *pause = Duration::ZERO;
+        }
+    }
+
+    /// Returns the current users and roles. Until a snapshot is read, the passwords and the auth
+    /// revision remain those of `known`.
+    pub async fn read(
+        &mut self,
+        primary: &WatchedPrimary,
+        known: &AuthState,
+    ) -> Result<AuthState, Failure> {
+        let status = primary.cluster.auth_status().await?;
+        (self.warning, self.pause) = (None, Duration::ZERO);
+        let is_current = status == Some((known.is_enabled(), known.revision()));
+        // A different history can have the same auth revision, so the lists are read at least once.
+        if is_current && self.has_listed {
+            return Ok(known.clone());
+        }
+        // Use one connection, so that the snapshot is no older than the lists (unless a load
+        // balancer spreads the requests).
+        let mut member = Etcd::new(primary.connect());
+        let mut store = read_users(&mut member).await?;
+        store.enabled = match status {
+            Some((enabled, _)) => enabled,
+            None => member.is_auth_enabled().await?,
+        };
+        self.has_listed = true;
+        if status.is_none() {
+            self.pause = Duration::from_secs((store.users.len() + store.roles.len()) as u64)
+                .min(10 * MINUTE);
+        }
+        if store.users.is_empty() {
+            return Ok(listed(
+                store,
+                known,
+                status.map_or(known.revision(), |status| status.1),
+            ));
+        }
+        let listed = listed(store, known, known.revision());
+        if is_current && listed == *known {
+            return Ok(listed);
+        }
+        let has_unread = listed.users().values().any(|user| user.password == UNREAD);
+        let has_changed = status.is_some() || has_unread || listed != *known;
+        if self.is_due(has_changed) {
+            match self
+                .snapshot(member.cluster(), primary.snapshot_bytes_max)
+                .await
+            {
+                // The snapshot is from a lagging member; the next poll retries.
+                Ok(auth) if status.is_some_and(|(_, revision)| auth.revision() < revision) => {}
+                Ok(auth) => return Ok(auth),
+                Err(why) => (self.tried, self.failed) = (Some((Instant::now(), MINUTE)), Some(why)),
+            }
+        }
+        let waits = has_changed.then_some("their hashes come with the next snapshot");
+        self.warning = self
+            .failed
+            .as_deref()
+            .or(waits)
+            .map(|why| format!("passwords may be old: {why}"));
+        Ok(listed)
+    }
+
+    /// Without an auth revision a password change is invisible, so snapshots are also taken
+    /// periodically.
+    fn is_due(&self, has_changed: bool) -> bool {
+        self.tried.is_none_or(|(at, pause)| {
+            at.elapsed()
+                >= if has_changed {
+                    pause
+                } else {
+                    (24 * pause).max(10 * MINUTE)
+                }
+        })
+    }
+
+    async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, String> {
+        let file = tempfile::tempfile_in(&self.folder);
+        let file =
+            file.map_err(|error| format!("cannot write to {}: {error}", self.folder.display()))?;
+        let saved = save(member, &file, bytes_max).await;
+        let database = saved.map_err(|why| format!("cannot save a snapshot: {why}"))?;
+        // One second per megabyte.
+        let pause = Duration::from_micros(database.size()).min(60 * MINUTE);
+        (self.tried, self.failed) = (Some((Instant::now(), pause)), None);
+        snapshot::auth(database).map_err(|error| with_causes(&error))
+    }
+}
+
+fn listed(store: Store, known: &AuthState, revision: u64) -> AuthState {
+    let mut auth = AuthState::new(store.enabled, revision);
+    for (name, roles) in store.users {
+        let user = known.users().get(&name);
+        let (password, login) = user.map_or((UNREAD, Login::Password), |user| {
+            (user.password.clone(), user.login)
+        });
+        auth.insert_user(
+            name,
+            User {
+                password,
+                login,
+                roles: Vec::from_iter(roles),
+            },
+        );
+    }
+    for (name, permissions) in store.roles {
+        // For the role root, etcd returns a permission that it does not store.
+        let role = match name.as_str() {
+            "root" => known.roles().get(&name).cloned().unwrap_or_default(),
+            _ => Role::new(permissions),
+        };
+        auth.insert_role(name, role);
+    }
+    auth
+}
+
+/// Returns the change from the users and roles in `state` to `new`. Passwords are compared by
+/// digest, because a ledger stores only the digest of a hash.
+#[must_use]
+pub fn users_change(state: &PrimaryState, new: &AuthState) -> Change {
+    let known = state.auth();
+    let mut auth = AuthChange::between(known, new);
+    let comparable = |user: &User| {
+        (
+            user.password.to_digest("", state.digest_key()),
+            user.login,
+            user.roles.clone(),
+        )
+    };
+    auth.users.retain(|name, user| {
+        known.users().get(name).map(comparable) != user.as_ref().map(comparable)
+    });
+    let is_news = auth.count() > 0 || known.revision() != new.revision();
+    Change {
+        auth: is_news.then_some(auth),
+        ..Change::default()
+    }
+}

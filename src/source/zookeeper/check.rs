@@ -1,0 +1,187 @@
+//! Compares a ZooKeeper tree with its keys in the standby while both change, for the `check`
+//! command. IO.
+//!
+//! ZooKeeper cannot be read at an earlier zxid, so a change in flight looks like a difference. A
+//! path is reported only if it still differs on every reread within a few seconds.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::read_queue::Walk;
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline::scope::Scope;
+use crate::standby::shared::{Copies, Detail, Pair, Standing};
+use crate::zookeeper::codec::{Aspect, ReadOutcome};
+use crate::zookeeper::path;
+use crate::zookeeper::{Disconnect, Ensemble, ZooKeeperSession};
+
+const PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Finding {
+    /// A node that has no key.
+    Missing,
+    /// A key of the stream that has no node.
+    Extra,
+    Value,
+    Unreadable,
+    /// Another writer's key occupies the node's path.
+    Shadowed,
+    /// A key without a node that has a lease or belongs to another stream.
+    Foreign,
+    /// A key without a node that nothing will ever delete.
+    Leftover,
+}
+
+impl Finding {
+    #[must_use]
+    pub fn is_difference(self) -> bool {
+        matches!(self, Self::Missing | Self::Extra | Self::Value)
+    }
+
+    fn of(node: Option<&ReadOutcome>, pair: &Pair, is_preview: bool) -> Option<Self> {
+        if is_preview && let (Some(ReadOutcome::Node(node)), Some(key)) = (node, &pair.public) {
+            return (key.value != node.data || key.lease != LeaseId(0)).then_some(Self::Shadowed);
+        }
+        match (node, &pair.copy, pair.standing()) {
+            (Some(ReadOutcome::Denied), ..) => Some(Self::Unreadable),
+            (Some(ReadOutcome::Node(node)), Some(copy), _) if node.data != copy.value => {
+                Some(Self::Value)
+            }
+            (Some(_), _, Standing::Ours) | (None, _, Standing::Absent) => None,
+            (Some(_), _, Standing::Shadowed) => Some(Self::Shadowed),
+            (Some(_), ..) => Some(Self::Missing),
+            (None, Some(_), _) => Some(Self::Extra),
+            (None, None, _) => Some(Self::Foreign),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Comparison {
+    pub nodes: usize,
+    pub zxid: i64,
+    pub findings: BTreeMap<Bytes, Finding>,
+}
+
+impl From<Disconnect> for Fatal {
+    fn from(reason: Disconnect) -> Self {
+        Self::new(Exit::CannotTell, format!("cannot read ZooKeeper: {reason}"))
+    }
+}
+
+/// Compares the whole scope, and rereads each difference for up to `patience`. Without a stream
+/// this is a preview: the keys that a first copy would adopt count as equal.
+pub async fn compare(
+    ensemble: &Ensemble,
+    standby: &Cluster,
+    (stream, scope): (Option<&str>, &Scope),
+    patience: Duration,
+) -> Result<Comparison, Fatal> {
+    let (roots, copies) = (
+        &scope.prefixes().include,
+        Copies::of(stream.unwrap_or_default()),
+    );
+    let session = ensemble.connect(roots, 0).await;
+    let mut session = session.map_err(|reason| Fatal::new(Exit::CannotTell, reason))?;
+    let mut tree = read(&mut session, roots, Some(scope)).await?;
+    let (nodes, mut findings) = (tree.len(), BTreeMap::new());
+    let scan = copies.scan(
+        standby,
+        scope.standby_ranges(),
+        Detail::Values,
+        |key, pair| {
+            findings.extend(
+                Finding::of(tree.remove(&key).as_ref(), &pair, stream.is_none())
+                    .map(|it| (key, it)),
+            );
+        },
+    );
+    scan.await?;
+    findings.extend(tree.into_keys().map(|path| (path, Finding::Missing)));
+    let began = Instant::now();
+    loop {
+        let suspects = having(&findings, Finding::is_difference);
+        if suspects.is_empty() || began.elapsed() > patience {
+            break;
+        }
+        session.sync().await?;
+        let tree = read(&mut session, &suspects, None).await?;
+        let mut pairs = copies.pairs(standby, &suspects, Detail::Values).await?;
+        for path in suspects {
+            match Finding::of(
+                tree.get(&path),
+                &pairs.remove(&path).unwrap_or_default(),
+                stream.is_none(),
+            ) {
+                Some(finding) => findings.insert(path, finding),
+                None => findings.remove(&path),
+            };
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    let foreign = having(&findings, |finding| finding == Finding::Foreign);
+    let unclaimed = copies.unclaimed(standby, &foreign).await?;
+    findings.extend(unclaimed.into_iter().map(|key| (key, Finding::Leftover)));
+    Ok(Comparison {
+        nodes,
+        zxid: session.zxid,
+        findings,
+    })
+}
+
+fn having(findings: &BTreeMap<Bytes, Finding>, is_wanted: fn(Finding) -> bool) -> Vec<Bytes> {
+    let wanted = findings.iter().filter(|(_, finding)| is_wanted(**finding));
+    wanted.map(|(key, _)| key.clone()).collect()
+}
+
+/// Reads the nodes at these paths and, if `below` is set, their descendants in that scope.
+async fn read(
+    session: &mut ZooKeeperSession,
+    paths: &[Bytes],
+    below: Option<&Scope>,
+) -> Result<BTreeMap<Bytes, ReadOutcome>, Disconnect> {
+    let (mut walk, mut tree) = (Walk::of(paths.to_vec()), BTreeMap::new());
+    while !walk.is_empty() {
+        let reads = walk.next_batch();
+        let outcomes = session.read(&reads).await?;
+        session.take_events();
+        walk.adapt(&outcomes);
+        for ((_, path), outcome) in reads.into_iter().zip(outcomes) {
+            match &outcome {
+                ReadOutcome::Children(names) => {
+                    let children = names.iter().map(|name| path::child(&path, name));
+                    let wanted =
+                        children.filter(|it| below.is_some_and(|scope| scope.contains(it)));
+                    wanted.for_each(|child| walk.push((Aspect::Data, child)));
+                    continue;
+                }
+                ReadOutcome::Missing => continue,
+                ReadOutcome::Node(node) if node.has_children && below.is_some() => {
+                    walk.push((Aspect::Children, path.clone()));
+                }
+                ReadOutcome::Node(_) | ReadOutcome::Denied => {}
+            }
+            tree.insert(path, outcome);
+        }
+    }
+    Ok(tree)
+}
+
+/// Returns the unclaimed keys that have no node, and the unclaimed keys that shadow a node.
+pub async fn leftovers(
+    standby: &Cluster,
+    stream: &str,
+    scope: &Scope,
+) -> Result<[Vec<Bytes>; 2], Failure> {
+    let copies = Copies::of(stream);
+    let survey = copies.survey(standby, scope.standby_ranges()).await?;
+    let foreign = copies.unclaimed(standby, &survey.foreign).await?;
+    let shadowed = copies.unclaimed(standby, &survey.shadowed).await?;
+    Ok([foreign, shadowed])
+}

@@ -1,0 +1,161 @@
+//! Passes an operator's request, such as `allow-deletions`, through the standby to the instance
+//! that replicates a ZooKeeper stream. IO.
+//!
+//! The request is a key with an empty value, and the instance writes its response into that value.
+//! The key has a short lease, so that a stale permission to delete cannot apply to a later outage.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
+use tokio_util::sync::CancellationToken;
+
+use crate::client::{Cluster, Failure, Wait};
+use crate::etcd::ids::LeaseId;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::scope::{Mode, Scope};
+use crate::replica::lock::lease_of;
+use crate::standby::shared::stream_names;
+
+const TTL_SECONDS: i64 = 3;
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Report which deletions are held back, and why.
+    Describe,
+    AllowDeletions,
+    Compare,
+    /// Take over the unclaimed keys that shadow nodes.
+    Take,
+}
+
+/// Returns the scope of a ZooKeeper stream, or `None` if the standby has no ZooKeeper stream under
+/// any name.
+pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, Fatal> {
+    let mut others = Vec::new();
+    for name in stream_names(standby).await? {
+        let stored = standby.read(&reserved::checkpoint_key(&name)).await?;
+        match stored.map(|stored| Checkpoint::decode(&stored.value)) {
+            Some(Ok(found)) if found.scope.mode != Mode::ZooKeeper => {}
+            Some(Ok(found)) if name == stream => {
+                return Scope::new(found.scope)
+                    .map(Some)
+                    .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error.to_string()));
+            }
+            Some(Ok(_)) => others.push(name),
+            Some(Err(error)) if name == stream => {
+                return Err(Fatal::new(Exit::ForeignCheckpoint, error.to_string()));
+            }
+            Some(Err(_)) | None => {}
+        }
+    }
+    if others.is_empty() {
+        return Ok(None);
+    }
+    let message = format!(
+        "the standby has no stream {stream:?} from ZooKeeper: give --stream {}",
+        others.join(" or ")
+    );
+    Err(Fatal::new(Exit::Failed, message))
+}
+
+fn prefix(stream: &str) -> String {
+    reserved::stream_prefix(stream) + "request/"
+}
+
+impl Request {
+    fn key(self, stream: &str) -> Bytes {
+        let name = match self {
+            Self::AllowDeletions => "allow-deletions",
+            Self::Compare => "compare",
+            Self::Describe => "describe",
+            Self::Take => "take",
+        };
+        (prefix(stream) + name).into()
+    }
+
+    /// Sends the request and returns the running instance's response. Withdraws the request on
+    /// `stop`.
+    pub async fn send(
+        self,
+        standby: &Cluster,
+        stream: &str,
+        stop: &CancellationToken,
+    ) -> Result<String, Fatal> {
+        let lock = standby.look_at_leases(&[lease_of(stream)]).await?;
+        if lock.iter().all(Option::is_none) {
+            let message = format!("no process runs for stream {stream:?}: start it first");
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        let (key, lease) = (self.key(stream), LeaseId(fastrand::i64(1..)));
+        for granted in standby.grant(&[(lease, TTL_SECONDS)]).await {
+            granted?;
+        }
+        let put = TxnOp::put(
+            key.as_ref(),
+            "",
+            Some(PutOptions::new().with_lease(lease.0)),
+        );
+        standby.txn(&Txn::new().and_then([put])).await?;
+        let mut wait = Wait::new(ANSWER_WITHIN);
+        let (mut answer, why) = (None, "it answers once it has read the whole tree");
+        let mut goes_on = true;
+        while answer.is_none() && goes_on {
+            let pause = stop.run_until_cancelled(wait.again("the running process", &why));
+            goes_on = pause.await == Some(true);
+            standby.renew(&[lease]).await?;
+            answer = standby.read(&key).await?.filter(|it| !it.value.is_empty());
+        }
+        standby.revoke(&[lease]).await?;
+        let silent = "withdrew the request without an answer: see `etcd-syncer status`";
+        let answer = answer.ok_or_else(|| Fatal::new(Exit::Failed, silent))?;
+        Ok(String::from_utf8_lossy(&answer.value).into_owned())
+    }
+
+    /// Returns a pending request, with the revision at which it was written.
+    pub(super) async fn next(
+        standby: &Cluster,
+        stream: &str,
+    ) -> Result<Option<(Self, i64)>, Failure> {
+        let found = standby
+            .get(prefix(stream).as_bytes(), GetOptions::new().with_prefix())
+            .await?;
+        let mut open = found.kvs().iter().filter(|kv| kv.value().is_empty());
+        Ok(open.find_map(|kv| {
+            let mut known = [
+                Self::Describe,
+                Self::AllowDeletions,
+                Self::Compare,
+                Self::Take,
+            ]
+            .into_iter();
+            Some((
+                known.find(|it| it.key(stream) == kv.key())?,
+                kv.mod_revision(),
+            ))
+        }))
+    }
+
+    pub(super) async fn answer(
+        self,
+        standby: &Cluster,
+        stream: &str,
+        revision: i64,
+        text: &str,
+    ) -> Result<(), Failure> {
+        let key = self.key(stream);
+        let is_open = Compare::mod_revision(key.as_ref(), CompareOp::Equal, revision);
+        let put = TxnOp::put(
+            key.as_ref(),
+            text,
+            Some(PutOptions::new().with_ignore_lease()),
+        );
+        standby
+            .txn(&Txn::new().when([is_open]).and_then([put]))
+            .await
+            .map(drop)
+    }
+}

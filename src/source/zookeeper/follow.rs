@@ -1,0 +1,349 @@
+//! The main loop of the ZooKeeper source: connects, performs the mirror's reads, writes the changes
+//! to the standby, serves operator requests, and reconnects after errors. IO.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::control::Request;
+use super::mirror::Mirror;
+use super::write::{recover, stored_mark, write};
+use super::{ZooKeeperSettings, ZooKeeperView};
+use crate::client::Failure;
+use crate::etcd::backoff::Backoff;
+use crate::etcd::plural::counted;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::resolve::Change;
+use crate::replica::{self, Replica};
+use crate::standby::Etcd;
+use crate::standby::shared::{Adoption, Copies, Sample};
+use crate::zookeeper::{Disconnect, ZooKeeperSession};
+
+/// The longest wait for an event: holds expire, and deleted keys are restored, without any event.
+const IDLE: Duration = Duration::from_millis(100);
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+const RETRY_EVERY: Duration = Duration::from_secs(5);
+/// After this long without a session, a server that is behind the last seen zxid is accepted.
+const INSIST_FOR: Duration = Duration::from_secs(5);
+/// A session that shows a different tree is dropped after this time, in case the server name
+/// resolves to the original ensemble again.
+const DOUBTED_SESSION: Duration = Duration::from_secs(15);
+
+#[derive(Debug, thiserror::Error)]
+enum Interruption {
+    #[error(transparent)]
+    ZooKeeper(#[from] Disconnect),
+    #[error(transparent)]
+    Standby(#[from] replica::CommitError),
+}
+
+/// Replicates until a write to the standby fails. The future may be dropped at any time, together
+/// with the replica: each write is guarded by the checkpoint, and the next instance compares the
+/// whole tree.
+pub async fn follow(
+    settings: &ZooKeeperSettings,
+    replica: &mut Replica<Etcd>,
+    show: &(dyn Fn(&ZooKeeperView) + Sync),
+) -> Result<Infallible, replica::CommitError> {
+    Box::pin(recover(replica)).await?;
+    let (scope, mut mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
+    if mark.began_at == 0 {
+        mark.began_at = replica.standby_revision();
+    }
+    let outside = replica
+        .state()
+        .keys()
+        .filter(|(key, _)| !scope.contains(key))
+        .count();
+    let mut follower = Follower {
+        mirror: Mirror::new(scope, settings.hold_deletions, &mark, replica.state()),
+        started: (
+            Instant::now(),
+            SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+        ),
+        fenced: Instant::now(),
+        backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
+        view: ZooKeeperView {
+            outside,
+            ..ZooKeeperView::default()
+        },
+        settings,
+        replica,
+        show,
+    };
+    follower.view.error = Some("connecting to ZooKeeper".to_owned());
+    follower.publish();
+    loop {
+        let mut session = Box::pin(follower.connect()).await?;
+        match Box::pin(follower.run(&mut session)).await {
+            Ok(()) => {}
+            Err(Interruption::Standby(error)) => return Err(error),
+            Err(Interruption::ZooKeeper(reason)) => {
+                follower.failed(format!("lost ZooKeeper at {}: {reason}", session.server));
+            }
+        }
+    }
+}
+
+struct Follower<'a> {
+    settings: &'a ZooKeeperSettings,
+    replica: &'a mut Replica<Etcd>,
+    mirror: Mirror,
+    /// The start time on the monotonic clock and on the system clock: a jump of the system clock
+    /// must not end a hold.
+    started: (Instant, Duration),
+    fenced: Instant,
+    backoff: Backoff,
+    view: ZooKeeperView,
+    show: &'a (dyn Fn(&ZooKeeperView) + Sync),
+}
+
+/// Returns true once per period; never if the period is zero.
+fn is_due(last: &mut Instant, period: Duration) -> bool {
+    let is_due = !period.is_zero() && last.elapsed() >= period;
+    if is_due {
+        *last = Instant::now();
+    }
+    is_due
+}
+
+impl Follower<'_> {
+    fn now(&self) -> Duration {
+        self.started.1 + self.started.0.elapsed()
+    }
+
+    async fn connect(&mut self) -> Result<ZooKeeperSession, replica::CommitError> {
+        let (ensemble, roots) = (&self.settings.ensemble, &self.mirror.roots().to_vec());
+        let (began, zxid) = (Instant::now(), self.mirror.identity.zxid);
+        let is_doubted = self.mirror.identity.doubt().is_some();
+        loop {
+            let pause = self.backoff.next_wait();
+            let yields = zxid > 0 && (is_doubted || began.elapsed() > INSIST_FOR);
+            let mut attempt = Box::pin(async move {
+                sleep(pause).await;
+                match ensemble.connect(roots, zxid).await {
+                    Err(_) if yields => ensemble.connect(roots, 0).await,
+                    connected => connected,
+                }
+            });
+            let connected = loop {
+                match timeout(IDLE, &mut attempt).await {
+                    Ok(connected) => break connected,
+                    Err(_pending) => self.tend_standby().await?,
+                }
+            };
+            match connected {
+                Ok(session) => return Ok(session),
+                Err(reason) => self.failed(reason),
+            }
+        }
+    }
+
+    fn failed(&mut self, reason: String) {
+        if self.view.error.as_ref() != Some(&reason) {
+            tracing::warn!("{reason}");
+        }
+        self.view.error = Some(reason);
+        self.view.failures += 1;
+        self.publish();
+    }
+
+    async fn run(&mut self, session: &mut ZooKeeperSession) -> Result<(), Interruption> {
+        tracing::info!(server = %session.server, watches = ?session.watches, "connected to ZooKeeper");
+        self.mirror
+            .connected(session.watches, session.zxid, self.replica.state());
+        (self.view.server, self.view.watches) = (session.server.clone(), session.watches);
+        (self.view.error, self.view.is_compared) = (None, false);
+        let [
+            mut synced,
+            mut retried,
+            mut compared,
+            mut round,
+            mut trusted,
+        ] = [Instant::now(); 5];
+        loop {
+            if self.mirror.is_round_over() {
+                if is_due(&mut synced, SYNC_EVERY) {
+                    session.sync().await?;
+                    self.backoff.reset();
+                }
+                round = Instant::now();
+                self.mirror.begin_round(session.take_events());
+            }
+            Box::pin(self.step(session)).await?;
+            self.view.synced = Some(synced);
+            if self.mirror.is_compared() && self.mirror.is_round_over() {
+                self.view.handled = Some(round);
+            }
+            self.publish();
+            self.tend_standby().await?;
+            if self.mirror.identity.doubt().is_none() || !self.mirror.is_compared() {
+                trusted = Instant::now();
+            } else if trusted.elapsed() > DOUBTED_SESSION {
+                return Ok(());
+            }
+            if self.mirror.reads_left() > 0 {
+                continue;
+            }
+            if is_due(&mut compared, self.settings.compare_every) {
+                self.mirror.compare(self.replica.state());
+            } else if is_due(&mut retried, RETRY_EVERY) {
+                self.mirror.retry(self.replica.state());
+            } else if let Ok(changed) = timeout(IDLE, session.changed()).await {
+                changed?;
+            }
+        }
+    }
+
+    /// Reads one batch, and writes the result.
+    async fn step(&mut self, session: &mut ZooKeeperSession) -> Result<(), Interruption> {
+        let reads = self.mirror.next_batch();
+        let outcomes = session.read(&reads).await?;
+        self.view.reads += reads.len() as u64;
+        self.view.zxid = session.zxid;
+        let is_first_copy = !stored_mark(self.replica).is_copied;
+        let change = Change {
+            puts: self.mirror.absorb(outcomes, self.replica.state()),
+            ..Change::deleting(
+                self.mirror
+                    .deletions(session.zxid, self.now())
+                    .iter()
+                    .map(KeyRange::single),
+            )
+        };
+        if self.settings.logs_events {
+            log_events(&change);
+        }
+        self.replica.standby().adopt(match is_first_copy {
+            true => Adoption::SameValue {
+                before: self.mirror.mark().began_at,
+            },
+            false => Adoption::Never,
+        });
+        let mut skipped = Vec::new();
+        for (key, failure) in write(self.replica, change, self.mirror.mark()).await? {
+            self.view.refusal = failure.to_string();
+            skipped.push(key);
+        }
+        self.mirror.skipped(skipped, self.replica.state());
+        self.view.is_copied = stored_mark(self.replica).is_copied;
+        if is_first_copy && self.view.is_copied {
+            self.replica.survey_again();
+        }
+        Ok(())
+    }
+
+    /// Periodic work on the standby that no event triggers: auditing keys, checking the fence, and
+    /// serving operator requests.
+    async fn tend_standby(&mut self) -> Result<(), replica::CommitError> {
+        Box::pin(self.replica.check_some(None, &CancellationToken::new())).await?;
+        self.mirror.rewrite(self.replica.take_damaged());
+        if !is_due(&mut self.fenced, SYNC_EVERY) {
+            return Ok(());
+        }
+        self.replica.check_fence().await?;
+        if let Err(failure) = Box::pin(self.serve_request()).await? {
+            tracing::warn!(error = %failure, "cannot serve the requests of operators, retrying");
+        }
+        Ok(())
+    }
+
+    /// Serves one operator request. On an inner error the request stays pending.
+    async fn serve_request(&mut self) -> Result<Result<(), Failure>, replica::CommitError> {
+        let options = self.replica.options().clone();
+        let (stream, cluster) = (&options.stream, self.replica.standby().cluster());
+        let (request, revision) = match Request::next(cluster, stream).await {
+            Ok(Some(open)) => open,
+            none => return Ok(none.map(drop)),
+        };
+        let is_current = self.view.error.is_none() && self.mirror.is_compared();
+        let answer = match request {
+            Request::Describe => self.view.summary(),
+            _ if !is_current => return Ok(Ok(())),
+            Request::AllowDeletions => {
+                self.mirror.allow_deletions(self.replica.state());
+                format!(
+                    "allowed the deletion of {}",
+                    counted(self.mirror.missing(), "key")
+                )
+            }
+            Request::Compare => {
+                self.mirror.compare(self.replica.state());
+                self.replica.check_now();
+                "comparing".to_owned()
+            }
+            Request::Take => {
+                let survey = match Copies::of(stream)
+                    .survey(cluster, options.scope.standby_ranges())
+                    .await
+                {
+                    Ok(survey) => survey,
+                    Err(failure) => return Ok(Err(failure)),
+                };
+                self.replica.standby().adopt(Adoption::Orphans);
+                self.replica.put_back(survey.shadowed).await?;
+                self.replica.standby().adopt(Adoption::Never);
+                self.replica.survey_again();
+                "took over the unclaimed keys".to_owned()
+            }
+        };
+        tracing::info!("at an operator's request: {answer}");
+        let cluster = self.replica.standby().cluster();
+        Ok(request.answer(cluster, stream, revision, &answer).await)
+    }
+
+    fn publish(&mut self) {
+        let (mirror, ledger) = (&self.mirror, self.replica.state());
+        let applications = KeyRange::prefix(&Bytes::from_static(b"/services/"));
+        let view = ZooKeeperView {
+            backlog: mirror.backlog(),
+            is_compared: mirror.is_compared(),
+            nodes: mirror.live,
+            missing: mirror.missing(),
+            held: mirror.held(self.now()),
+            absent_prefixes: Sample::of(mirror.absent_roots(ledger).iter()),
+            unreadable: Sample::of(mirror.unreadable.iter()),
+            too_large: Sample::of(mirror.too_large.iter()),
+            has_applications: ledger.keys_in(&applications).next().is_some(),
+            fixed: mirror.fixed,
+            ..self.view.clone()
+        };
+        log_news(&self.view, &view);
+        (self.show)(&view);
+        self.view = view;
+    }
+}
+
+fn log_news(previous: &ZooKeeperView, view: &ZooKeeperView) {
+    if view.is_compared && !previous.is_compared {
+        let (nodes, missing) = (view.nodes.nodes, view.missing);
+        tracing::info!(nodes, missing, zxid = %format_args!("{:#x}", view.zxid), "compared the tree");
+        if view.absent_prefixes.count > 0 {
+            tracing::warn!(prefixes = %view.absent_prefixes, "cannot find or read a prefix");
+        }
+    }
+    match (&previous.held, &view.held) {
+        (None, Some(held)) => tracing::error!(reason = held.reason, "holding back deletions"),
+        (Some(_), None) => tracing::info!("deletions are no longer held back"),
+        (None, None) | (Some(_), Some(_)) => {}
+    }
+    if view.unreadable.count > 0 && previous.unreadable.count == 0 {
+        tracing::warn!(keys = %view.unreadable, "ZooKeeper denies reading nodes");
+    }
+    if view.too_large.count > previous.too_large.count {
+        tracing::error!(keys = %view.too_large, reason = view.refusal, "nodes are too large");
+    }
+}
+
+fn log_events(change: &Change) {
+    for (key, _) in change.puts.iter().filter(|(_, row)| row.value.is_some()) {
+        tracing::info!(key = %String::from_utf8_lossy(key), "put");
+    }
+    for range in change.deletes.iter() {
+        tracing::info!(key = %String::from_utf8_lossy(range.start()), "delete");
+    }
+}

@@ -1,0 +1,437 @@
+//! The state machine of the ZooKeeper source: decides which nodes to read and which keys to write.
+//! The main loop performs the IO. Pure; the time is an argument.
+//!
+//! ```text
+//! events ------> round ------+                        +--> puts, at once
+//!                            +--> batch --> outcomes -+
+//! connection --> comparison -+                        +--> missing --> identity, hold --> deletes
+//! ```
+//!
+//! An event only triggers a read. A key is deleted only after the server has returned "no node" for
+//! that exact path. Each step is written before the next batch is read, so an older read never
+//! overwrites a newer one.
+//!
+//! A comparison first determines which nodes exist, at a cost that grows with the number of
+//! changes, not of providers. Only then does it read the data of the known ephemeral nodes.
+//! Deletions therefore proceed even if no connection lasts for a whole comparison.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::deletion_guard::Brake;
+use super::read_queue::Walk;
+use super::status::HeldDeletions;
+use super::tree_identity::Identity;
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::ledger::checkpoint::zookeeper::{Census, Mark};
+use crate::pipeline::resolve::{KeyMeta, PrimaryState, Row, Value};
+use crate::pipeline::scope::Scope;
+use crate::zookeeper::Watches;
+use crate::zookeeper::codec::{Aspect, Read, ReadOutcome, Znode};
+use crate::zookeeper::path;
+
+/// The ledger's `version` field of a key stores the kind of the node.
+const PERSISTENT: i64 = 1;
+const EPHEMERAL: i64 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    Round,
+    Comparison,
+}
+
+#[derive(Debug)]
+pub(super) struct Mirror {
+    scope: Arc<Scope>,
+    watches: Watches,
+    /// The reads for one set of events. Later events wait for the next round, so every round
+    /// terminates.
+    round: Walk,
+    comparison: Walk,
+    /// Known ephemeral nodes that no child list has contained yet in this comparison. The others
+    /// move to `listed`.
+    unlisted: BTreeSet<Bytes>,
+    listed: Vec<Bytes>,
+    /// It is known which nodes exist in this session.
+    is_counted: bool,
+    /// The batch in flight. Data sorts before children: see [`Self::absorb`].
+    asked: BTreeMap<Read, Lane>,
+    /// The whole tree has been read in this session.
+    is_compared: bool,
+    is_copied: bool,
+    began_at: i64,
+    /// Keys in the ledger whose nodes no longer exist.
+    missing: BTreeSet<Bytes>,
+    /// Counts of the ledger's keys whose nodes still exist.
+    pub(super) live: Census,
+    pub(super) unreadable: BTreeSet<Bytes>,
+    pub(super) too_large: BTreeSet<Bytes>,
+    /// Keys to write to the standby again, even if they match the ledger.
+    damaged: BTreeSet<Bytes>,
+    pub(super) fixed: u64,
+    pub(super) identity: Identity,
+    brake: Brake,
+}
+
+impl Mirror {
+    pub(super) fn new(
+        scope: Arc<Scope>,
+        hold: Duration,
+        mark: &Mark,
+        ledger: &PrimaryState,
+    ) -> Self {
+        let live = census(&scope, ledger, &BTreeSet::new());
+        Self {
+            scope,
+            watches: Watches::default(),
+            round: Walk::of([]),
+            comparison: Walk::of([]),
+            asked: BTreeMap::new(),
+            is_compared: false,
+            is_copied: mark.is_copied,
+            began_at: mark.began_at,
+            unlisted: BTreeSet::new(),
+            listed: Vec::new(),
+            is_counted: false,
+            missing: BTreeSet::new(),
+            live,
+            unreadable: BTreeSet::new(),
+            too_large: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            fixed: 0,
+            identity: Identity::new(mark),
+            brake: Brake::new(hold, mark.peak.unwrap_or(live), mark.hold),
+        }
+    }
+
+    pub(super) fn roots(&self) -> &[Bytes] {
+        &self.scope.prefixes().include
+    }
+
+    /// The prefixes that have no node.
+    pub(super) fn absent_roots(&self, ledger: &PrimaryState) -> Vec<Bytes> {
+        let is_absent = |root: &&Bytes| !self.is_live(root, ledger);
+        self.roots().iter().filter(is_absent).cloned().collect()
+    }
+
+    /// Called when a new session has set its watches at `zxid`.
+    pub(super) fn connected(&mut self, watches: Watches, zxid: i64, ledger: &PrimaryState) {
+        self.watches = watches;
+        (self.is_counted, self.is_compared) = (false, false);
+        self.round = Walk::of([]);
+        self.identity.connected(zxid);
+        self.compare(ledger);
+    }
+
+    /// Starts a comparison, which rereads every known node. Child lists reveal missing nodes that
+    /// were created again.
+    pub(super) fn compare(&mut self, ledger: &PrimaryState) {
+        let mut known = Vec::new();
+        (self.unlisted, self.listed) = Default::default();
+        for (key, meta) in ledger.keys() {
+            if !self.scope.contains(key) || self.missing.contains(key) {
+                continue;
+            }
+            match meta.version {
+                EPHEMERAL => self.unlisted.extend([Bytes::copy_from_slice(key)]),
+                _ => known.push(Bytes::copy_from_slice(key)),
+            }
+        }
+        let skipped = self.unreadable.iter().chain(&self.too_large).cloned();
+        let roots = self.absent_roots(ledger).into_iter();
+        self.comparison = Walk::of(roots.chain(known).chain(skipped));
+    }
+
+    /// Rereads the nodes for which no event may arrive: an ACL change produces no event, and a
+    /// missing node has no one-shot watch.
+    pub(super) fn retry(&mut self, ledger: &PrimaryState) {
+        if std::mem::take(&mut self.identity.lost_anchor) {
+            self.compare(ledger);
+        } else if self.comparison.is_empty() {
+            let unreadable = self.unreadable.iter().cloned();
+            self.comparison = Walk::of(unreadable.chain(self.absent_roots(ledger)));
+        }
+    }
+
+    pub(super) fn is_round_over(&self) -> bool {
+        self.round.is_empty()
+    }
+
+    pub(super) fn begin_round(&mut self, events: Vec<Read>) {
+        for read in events.into_iter().rev() {
+            if self.scope.contains(&read.1) {
+                self.round.push(read);
+            }
+        }
+    }
+
+    pub(super) fn reads_left(&self) -> usize {
+        self.round.len() + self.comparison.len() + self.unlisted.len() + self.listed.len()
+    }
+
+    /// The number of pending reads that may reveal a change. Excludes a periodic comparison, which
+    /// is not expected to find any.
+    pub(super) fn backlog(&self) -> usize {
+        if self.is_compared {
+            self.round.len()
+        } else {
+            self.reads_left()
+        }
+    }
+
+    pub(super) fn rewrite(&mut self, keys: Vec<Bytes>) {
+        for key in keys {
+            self.comparison.push((Aspect::Data, key.clone()));
+            self.damaged.insert(key);
+        }
+    }
+
+    /// True if it is known which nodes existed at the start of the last round.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_counted && self.is_round_over()
+    }
+
+    pub(super) fn is_compared(&self) -> bool {
+        self.is_compared
+    }
+
+    pub(super) fn missing(&self) -> usize {
+        self.missing.len()
+    }
+
+    pub(super) fn next_batch(&mut self) -> Vec<Read> {
+        let compared = self.comparison.next_batch().into_iter();
+        self.asked = compared.map(|read| (read, Lane::Comparison)).collect();
+        let named = self.round.next_batch().into_iter();
+        self.asked.extend(named.map(|read| (read, Lane::Round)));
+        self.asked.keys().cloned().collect()
+    }
+
+    /// Processes the outcomes of the last batch, and returns the puts. Child lists are read and
+    /// processed last, so a node that is recreated right after it was found missing is discovered
+    /// again.
+    pub(super) fn absorb(
+        &mut self,
+        outcomes: Vec<ReadOutcome>,
+        ledger: &PrimaryState,
+    ) -> BTreeMap<Bytes, Row> {
+        self.round.adapt(&outcomes);
+        self.comparison.adapt(&outcomes);
+        let mut puts = BTreeMap::new();
+        for (((aspect, path), lane), outcome) in
+            std::mem::take(&mut self.asked).into_iter().zip(outcomes)
+        {
+            match outcome {
+                ReadOutcome::Node(node) => puts.extend(self.found(path, node, lane, ledger)),
+                ReadOutcome::Children(names) => {
+                    for name in names {
+                        let child = path::child(&path, &name);
+                        if !self.is_live(&child, ledger) && self.scope.contains(&child) {
+                            self.walk(lane).push((Aspect::Data, child));
+                        } else {
+                            self.listed.extend(self.unlisted.take(&child));
+                        }
+                    }
+                }
+                // The deletion of the node produces its own event.
+                ReadOutcome::Missing if aspect == Aspect::Children => {}
+                ReadOutcome::Missing => {
+                    self.observe(&path, None);
+                    if let Some(known) = ledger.key(&path)
+                        && self.missing.insert(path.clone())
+                    {
+                        count(&mut self.live, &path, known, -1);
+                        self.fixed += u64::from(lane == Lane::Comparison);
+                    }
+                }
+                ReadOutcome::Denied => {
+                    self.revive(&path, ledger);
+                    // No child list will show whether these missing descendants exist again.
+                    let below = self
+                        .missing
+                        .range::<Bytes, _>(&path..)
+                        .take_while(|it| it.starts_with(&path));
+                    if !self.is_counted {
+                        self.unlisted.extend(below.cloned());
+                    }
+                    self.unreadable.insert(path);
+                }
+            }
+        }
+        if self.round.is_empty() && self.comparison.is_empty() {
+            self.next_stage();
+        }
+        puts
+    }
+
+    fn next_stage(&mut self) {
+        if self.unlisted.is_empty() {
+            self.is_counted = true;
+            self.is_compared |= self.listed.is_empty();
+            self.comparison = Walk::of(std::mem::take(&mut self.listed));
+        } else {
+            self.comparison = Walk::of(std::mem::take(&mut self.unlisted));
+        }
+    }
+
+    fn found(
+        &mut self,
+        path: Bytes,
+        node: Znode,
+        lane: Lane,
+        ledger: &PrimaryState,
+    ) -> Option<(Bytes, Row)> {
+        self.observe(&path, Some(&node));
+        self.revive(&path, ledger);
+        if node.has_children || (self.watches == Watches::OneShot && !node.is_ephemeral) {
+            self.walk(lane).push((Aspect::Children, path.clone()));
+        }
+        let meta = KeyMeta {
+            created: Revision(node.czxid),
+            modified: Revision(node.mzxid),
+            version: if node.is_ephemeral {
+                EPHEMERAL
+            } else {
+                PERSISTENT
+            },
+            lease: LeaseId(0),
+            digest: ledger.digest_key().digest(&node.data),
+        };
+        let (known, is_intact) = (ledger.key(&path), !self.damaged.remove(&path));
+        match known {
+            Some(known) if is_intact && *known == meta => return None,
+            Some(known) => count(&mut self.live, &path, known, -1),
+            None => {}
+        }
+        count(&mut self.live, &path, &meta, 1);
+        self.fixed += u64::from(self.is_copied && lane == Lane::Comparison);
+        // Skip an unchanged value, so that a provider that registers again causes no event for its
+        // consumers.
+        let is_same = is_intact && known.is_some_and(|known| known.digest == meta.digest);
+        let value = (!is_same).then_some(Value::Given(node.data));
+        Some((path, Row { meta, value }))
+    }
+
+    fn observe(&mut self, path: &Bytes, node: Option<&Znode>) {
+        self.unreadable.remove(path);
+        self.too_large.remove(path);
+        self.identity
+            .observe(&self.scope.prefixes().include, path, node);
+    }
+
+    fn revive(&mut self, path: &Bytes, ledger: &PrimaryState) {
+        if self.missing.remove(path)
+            && let Some(known) = ledger.key(path)
+        {
+            count(&mut self.live, path, known, 1);
+        }
+    }
+
+    fn is_live(&self, path: &Bytes, ledger: &PrimaryState) -> bool {
+        ledger.key(path).is_some() && !self.missing.contains(path)
+    }
+
+    fn walk(&mut self, lane: Lane) -> &mut Walk {
+        match lane {
+            Lane::Round => &mut self.round,
+            Lane::Comparison => &mut self.comparison,
+        }
+    }
+
+    /// The keys that may be deleted `now`.
+    pub(super) fn deletions(&mut self, zxid: i64, now: Duration) -> BTreeSet<Bytes> {
+        if !self.is_settled() {
+            return BTreeSet::new();
+        }
+        // A first start with a wrong address or login must not count as the first copy, which alone
+        // may adopt existing keys.
+        self.is_copied |= self.live.nodes > 0 && self.unreadable.is_empty();
+        self.identity.settle(zxid, !self.missing.is_empty());
+        if self.identity.doubt().is_some() || !self.brake.allows(self.live, now) {
+            return BTreeSet::new();
+        }
+        std::mem::take(&mut self.missing)
+    }
+
+    /// Accepts the tree in its current state, at an operator's request.
+    pub(super) fn allow_deletions(&mut self, ledger: &PrimaryState) {
+        self.brake.release(self.live);
+        if self.identity.doubt().is_some() {
+            self.identity = Identity::new(&Mark::default());
+            // The comparison finds the new anchors.
+            self.compare(ledger);
+        }
+    }
+
+    /// Called after each step is written, with the keys that were too large to write.
+    pub(super) fn skipped(&mut self, paths: Vec<Bytes>, ledger: &PrimaryState) {
+        if !paths.is_empty() {
+            self.too_large.extend(paths);
+            self.live = census(&self.scope, ledger, &self.missing);
+        }
+    }
+
+    pub(super) fn held(&self, now: Duration) -> Option<HeldDeletions> {
+        let keys = self.missing.len();
+        if let Some(doubt) = self.identity.doubt() {
+            return Some(HeldDeletions {
+                keys,
+                reason: doubt.to_string(),
+                seconds_left: None,
+            });
+        }
+        let (before, live) = (self.brake.hold?.before?, self.live);
+        Some(HeldDeletions {
+            keys,
+            reason: format!(
+                "too many nodes vanished within a minute: ZooKeeper has {} of {} nodes, {} of {} \
+                 ephemeral ones and {} of {} providers",
+                live.nodes,
+                before.nodes,
+                live.ephemeral,
+                before.ephemeral,
+                live.providers,
+                before.providers
+            ),
+            seconds_left: Some(self.brake.deadline()?.saturating_sub(now).as_secs()),
+        })
+    }
+
+    /// The state to store in the checkpoint, from which the next instance resumes.
+    pub(super) fn mark(&self) -> Mark {
+        Mark {
+            zxid: self.identity.zxid,
+            anchors: self.identity.anchors.clone(),
+            is_rewound: self.identity.is_rewound,
+            is_copied: self.is_copied,
+            hold: self.brake.hold,
+            peak: Some(self.brake.peak()),
+            began_at: self.began_at,
+        }
+    }
+}
+
+fn count(census: &mut Census, path: &[u8], meta: &KeyMeta, change: i64) {
+    // Count providers separately: Dubbo's consumers are ephemeral too, and may outnumber them.
+    if path.rsplit(|byte| *byte == b'/').nth(1) == Some(b"providers") {
+        census.providers = census.providers.saturating_add_signed(change);
+    }
+    census.nodes = census.nodes.saturating_add_signed(change);
+    if meta.version == EPHEMERAL {
+        census.ephemeral = census.ephemeral.saturating_add_signed(change);
+    }
+}
+
+fn census(scope: &Scope, ledger: &PrimaryState, missing: &BTreeSet<Bytes>) -> Census {
+    let mut census = Census::default();
+    for (key, meta) in ledger
+        .keys()
+        .filter(|(key, _)| scope.contains(key) && !missing.contains(*key))
+    {
+        count(&mut census, key, meta, 1);
+    }
+    census
+}

@@ -1,0 +1,115 @@
+//! The status that the ZooKeeper source publishes for the status page. Pure.
+
+use std::time::Instant;
+
+use crate::etcd::plural::counted;
+use crate::ledger::checkpoint::zookeeper::Census;
+use crate::standby::shared::Sample;
+use crate::text::{Command, Message, ToMessage, message};
+use crate::zookeeper::Watches;
+
+#[derive(Clone, Debug, Default)]
+pub struct ZooKeeperView {
+    /// Why there is no session.
+    pub error: Option<String>,
+    pub server: String,
+    pub watches: Watches,
+    pub zxid: i64,
+    /// When the last successful `sync` request was sent.
+    pub synced: Option<Instant>,
+    /// Every event before this time has been handled.
+    pub handled: Option<Instant>,
+    /// Reads still pending for events, or for the first comparison of a session.
+    pub backlog: usize,
+    pub is_compared: bool,
+    /// The first copy of the stream is complete.
+    pub is_copied: bool,
+    pub nodes: Census,
+    /// Keys whose nodes no longer exist.
+    pub missing: usize,
+    /// Keys that were replicated under earlier prefixes and are now out of scope.
+    pub outside: usize,
+    pub held: Option<HeldDeletions>,
+    pub absent_prefixes: Sample,
+    pub unreadable: Sample,
+    pub too_large: Sample,
+    /// etcd's error for the last oversized node, with the flag to raise.
+    pub refusal: String,
+    pub has_applications: bool,
+    pub reads: u64,
+    pub failures: u64,
+    /// Changes that a comparison found before an event did.
+    pub fixed: u64,
+}
+
+/// Describes the deletions that are being held back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldDeletions {
+    pub keys: usize,
+    pub reason: String,
+    /// `None` if only an operator can end the hold.
+    pub seconds_left: Option<u64>,
+}
+
+impl ToMessage for HeldDeletions {
+    fn to_message(&self) -> Message {
+        let (keys, reason) = (counted(self.keys, "key"), &self.reason);
+        let left = self
+            .seconds_left
+            .map(|left| format!(" for another {left} s"));
+        message![
+            "holding back the deletion of {keys}",
+            left.unwrap_or_default(),
+            ": {reason}. If that is intended, run ",
+            Command::syncer("allow-deletions")
+        ]
+    }
+}
+
+impl ZooKeeperView {
+    pub(super) fn summary(&self) -> String {
+        match (&self.error, &self.held) {
+            (Some(error), _) => error.clone(),
+            (None, Some(HeldDeletions { keys, reason, .. })) => format!(
+                "following {}, and holding back the deletion of {}: {reason}",
+                self.server,
+                counted(keys, "key")
+            ),
+            (None, None) => format!("following {}, and holding back no deletions", self.server),
+        }
+    }
+
+    /// Why the keys may differ from the tree although a session is open.
+    #[must_use]
+    pub fn not_in_sync(&self) -> Option<Message> {
+        if let Some(held) = &self.held {
+            return Some(held.to_message());
+        }
+        let why = if !self.is_compared {
+            format!(
+                "comparing the tree with the keys, {} nodes so far",
+                self.nodes.nodes
+            )
+        } else if self.unreadable.count > 0 {
+            format!(
+                "ZooKeeper denies reading the nodes of {}: set --zookeeper-user and \
+                 --zookeeper-password-file to a user that may (ZooKeeper does not report a wrong \
+                 password)",
+                self.unreadable
+            )
+        } else if self.too_large.count > 0 {
+            format!("cannot write {}: {}", self.too_large, self.refusal)
+        } else if self.nodes.nodes == 0 {
+            format!(
+                "ZooKeeper at {} has no node for any prefix: check --zookeeper-prefix and the chroot",
+                self.server
+            )
+        } else if self.missing > 0 && self.backlog == 0 {
+            let keys = counted(self.missing, "key");
+            format!("many nodes are vanishing: the deletion of {keys} waits for a few seconds")
+        } else {
+            return None;
+        };
+        Some(why.into())
+    }
+}

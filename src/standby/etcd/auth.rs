@@ -1,0 +1,427 @@
+//! Implements `Auth` for a real etcd cluster. Uses raw gRPC requests, because the client library
+//! cannot send password hashes or permission types that it does not know.
+//!
+//! # Source
+//! etcd `api/etcdserverpb/rpc.proto`, service Auth; `api/v3rpc/rpctypes/error.go` for the error
+//! texts.
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt as _};
+use prost::Message;
+
+use super::Etcd;
+use crate::etcd::auth_session::{Connection, LoginOutcome};
+use crate::etcd::base64;
+use crate::etcd::pb::etcdpb;
+use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
+use crate::pipeline::resolve::Permission;
+use crate::standby::{Auth, Failure, Standby as _};
+use crate::text::{Command, Side, message};
+
+/// A response whose content is not needed.
+type Done = etcdpb::AuthDone;
+
+/// Concurrent auth reads. Up to etcd 3.6, each one costs the standby a commit.
+const QUESTIONS_AT_A_TIME: usize = 32;
+
+/// Concurrent auth changes. Hashing a new user's password occupies one CPU of the standby for about
+/// 60 ms.
+const HASHES_AT_A_TIME: usize = 4;
+
+impl Etcd {
+    /// A login that is expected to fail. Only etcd's error text matters.
+    async fn log_in_without_password(&self, name: &str) -> Result<(), Failure> {
+        let request = etcdpb::AuthenticateRequest {
+            name: name.to_owned(),
+            ..etcdpb::AuthenticateRequest::default()
+        };
+        let asked: Result<etcdpb::AuthenticateResponse, _> =
+            self.cluster.send(AUTHENTICATE, &request).await;
+        asked.map(drop)
+    }
+}
+
+impl Auth for Etcd {
+    /// Probes with a login, because an `AuthStatus` request crashes 3.4 members during a rolling
+    /// upgrade.
+    async fn is_auth_enabled(&mut self) -> Result<bool, Failure> {
+        if self.cluster.session().credentials().is_some() {
+            let connection = self.cluster.connection().await?;
+            return Ok(self.cluster.log_in(&connection).await? == LoginOutcome::Done);
+        }
+        match self.log_in_without_password("-").await {
+            Err(Failure::Refused(what)) if what.contains("authentication is not enabled") => {
+                Ok(false)
+            }
+            Err(Failure::Refused(what)) if what.contains("authentication failed") => Ok(true),
+            asked => asked.map(|()| true),
+        }
+    }
+
+    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
+        match self.log_in_without_password(ROOT).await {
+            Err(Failure::Refused(what)) if what.contains("authentication failed") => {
+                Ok(!what.contains("no password user"))
+            }
+            asked => asked.map(|()| true),
+        }
+    }
+
+    async fn takes_hashes(&mut self) -> Result<bool, Failure> {
+        self.cluster.takes_hashes().await
+    }
+
+    async fn users(&mut self) -> Result<Vec<String>, Failure> {
+        let request = etcdpb::AuthUserListRequest {};
+        let list: etcdpb::AuthUserListResponse = self.cluster.send(USER_LIST, &request).await?;
+        Ok(list.users)
+    }
+
+    async fn roles_of(&mut self, users: &[String]) -> Result<Vec<Option<Vec<String>>>, Failure> {
+        let request = |name: &String| etcdpb::AuthUserGetRequest { name: name.clone() };
+        let requests = users.iter().map(request).collect();
+        let found: Vec<Option<etcdpb::AuthUserGetResponse>> =
+            self.send_all(USER_GET, requests).await?;
+        let roles = |user: etcdpb::AuthUserGetResponse| user.roles;
+        Ok(found.into_iter().map(|user| user.map(roles)).collect())
+    }
+
+    async fn roles(&mut self) -> Result<Vec<String>, Failure> {
+        let request = etcdpb::AuthRoleListRequest {};
+        let list: etcdpb::AuthRoleListResponse = self.cluster.send(ROLE_LIST, &request).await?;
+        Ok(list.roles)
+    }
+
+    async fn permissions_of(
+        &mut self,
+        roles: &[String],
+    ) -> Result<Vec<Option<Vec<Permission>>>, Failure> {
+        let request = |role: &String| etcdpb::AuthRoleGetRequest { role: role.clone() };
+        let requests = roles.iter().map(request).collect();
+        let found: Vec<Option<etcdpb::AuthRoleGetResponse>> =
+            self.send_all(ROLE_GET, requests).await?;
+        let read = |permission: etcdpb::Permission| Permission {
+            kind: permission.perm_type,
+            key: permission.key,
+            range_end: permission.range_end,
+        };
+        let list =
+            |role: etcdpb::AuthRoleGetResponse| role.perm.into_iter().map(read).collect::<Vec<_>>();
+        Ok(found.into_iter().map(|role| role.map(list)).collect())
+    }
+
+    async fn change_auth(&mut self, calls: &[AuthCall]) -> Vec<Result<(), Failure>> {
+        let all = |failure: &Failure| calls.iter().map(|_| Err(failure.clone())).collect();
+        let connection = match self.cluster.connection().await {
+            Ok(connection) => connection,
+            Err(failure) => return all(&failure),
+        };
+        let (this, to) = (&*self, &connection);
+        let attempts = calls.iter().cloned();
+        let attempts = attempts.map(|call| async move { this.attempt(to, &call).await });
+        let attempts = stream::iter(attempts).buffered(HASHES_AT_A_TIME);
+        let mut answers: Vec<_> = attempts.collect().await;
+        if self.cluster.session().is_refused() {
+            if let Err(failure) = self.cluster.log_in(&connection).await {
+                return all(&failure);
+            }
+            for (call, answer) in calls.iter().zip(&mut answers) {
+                if matches!(answer, Err(Failure::NotApplied(_))) {
+                    *answer = self.attempt(&connection, call).await;
+                }
+            }
+        }
+        for (call, answer) in calls.iter().zip(&mut answers) {
+            *answer = meaning(call, std::mem::replace(answer, Ok(())));
+            if *call == AuthCall::Enable && answer.is_ok() {
+                *answer = self.prove().await;
+            }
+            if *call == AuthCall::Disable && answer.is_ok() {
+                self.cluster.session().forget();
+            }
+        }
+        answers
+    }
+
+    fn log_in_as_user(&mut self, name: &str) {
+        self.cluster = self.cluster.as_user(name);
+        self.ordered.disconnect();
+    }
+
+    fn leave_endpoint(&mut self) {
+        self.try_another_endpoint();
+    }
+}
+
+/// Errors that mean that a change is already in effect, unless the change requires the missing user
+/// or role.
+const DONE_ALREADY: [&str; 6] = [
+    "user name already exists",
+    "role name already exists",
+    "user name not found",
+    "role name not found",
+    "role is not granted to the user",
+    "permission is not granted to the role",
+];
+
+/// Errors that mean that the cached auth store is out of date.
+const PRESUMPTIONS: [&str; 3] = [
+    "root user does not exist",
+    "root user does not have root role",
+    "invalid auth management",
+];
+
+/// Interprets etcd's response to a change.
+fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> {
+    let Err(failure @ (Failure::Refused(_) | Failure::NotApplied(_) | Failure::Unknown(_))) =
+        &answer
+    else {
+        return answer;
+    };
+    let text = failure.reason();
+    let says = |part: &&str| text.contains(*part);
+    // These calls require the user or role to exist.
+    let presumes = match call {
+        AuthCall::GrantRole { .. }
+        | AuthCall::GrantPermission { .. }
+        | AuthCall::SetPassword { .. } => text.contains("name not found"),
+        AuthCall::Enable
+        | AuthCall::Disable
+        | AuthCall::AddUser { .. }
+        | AuthCall::DeleteUser { .. }
+        | AuthCall::RevokeRole { .. }
+        | AuthCall::AddRole { .. }
+        | AuthCall::DeleteRole { .. }
+        | AuthCall::RevokePermission { .. } => false,
+    };
+    if presumes || PRESUMPTIONS.iter().any(says) {
+        return Err(Failure::NotApplied(text.to_owned()));
+    }
+    if DONE_ALREADY.iter().any(says) {
+        return Ok(());
+    }
+    answer
+}
+
+impl Etcd {
+    /// Sends reads concurrently. `None` for a user or role that does not exist.
+    async fn send_all<Q, A>(
+        &mut self,
+        path: &'static str,
+        requests: Vec<Q>,
+    ) -> Result<Vec<Option<A>>, Failure>
+    where
+        Q: Message + Clone + Send + Sync + 'static,
+        A: Message + Default + Send + Sync + 'static,
+    {
+        let connection = self.cluster.connection().await?;
+        let asked = requests.clone().into_iter();
+        let asked = asked.map(|request| self.send_on(&connection, path, request));
+        let asked = stream::iter(asked).buffered(QUESTIONS_AT_A_TIME);
+        let answers: Vec<Result<A, Failure>> = asked.collect().await;
+        let mut found = Vec::with_capacity(answers.len());
+        for (request, answer) in requests.into_iter().zip(answers) {
+            let answer = match answer {
+                Err(Failure::NotApplied(_)) if self.cluster.session().is_somebody() => {
+                    self.cluster.send(path, &request).await
+                }
+                answer => answer,
+            };
+            found.push(match answer {
+                Err(Failure::Refused(what)) if what.contains("name not found") => None,
+                answer => Some(answer?),
+            });
+        }
+        Ok(found)
+    }
+
+    async fn send_on<Q, A>(
+        &self,
+        connection: &Connection,
+        path: &'static str,
+        request: Q,
+    ) -> Result<A, Failure>
+    where
+        Q: Message + Send + Sync + 'static,
+        A: Message + Default + Send + Sync + 'static,
+    {
+        let request = async {
+            let answer = connection.call(path, request).await;
+            answer.map_err(etcd_client::Error::GRpcStatus)
+        };
+        self.cluster.attempt(Box::pin(request)).await
+    }
+
+    /// Makes one attempt at one change.
+    async fn attempt(&self, to: &Connection, call: &AuthCall) -> Result<(), Failure> {
+        let answer: Result<Done, Failure> = match call {
+            AuthCall::Enable => self.send_on(to, ENABLE, etcdpb::AuthEnableRequest {}).await,
+            AuthCall::Disable => {
+                let request = etcdpb::AuthDisableRequest {};
+                self.send_on(to, DISABLE, request).await
+            }
+            AuthCall::AddUser { name, first } => {
+                let request = self.add_user(name, *first)?;
+                self.send_on(to, USER_ADD, request).await
+            }
+            AuthCall::DeleteUser { name } => {
+                let name = name.clone();
+                let request = etcdpb::AuthUserDeleteRequest { name };
+                self.send_on(to, USER_DELETE, request).await
+            }
+            AuthCall::SetPassword { name, password } => {
+                let request = self.set_password(name, password)?;
+                self.send_on(to, USER_CHANGE_PASSWORD, request).await
+            }
+            AuthCall::GrantRole { user, role } => {
+                let (user, role) = (user.clone(), role.clone());
+                let request = etcdpb::AuthUserGrantRoleRequest { user, role };
+                self.send_on(to, USER_GRANT_ROLE, request).await
+            }
+            AuthCall::RevokeRole { user, role } => {
+                let (name, role) = (user.clone(), role.clone());
+                let request = etcdpb::AuthUserRevokeRoleRequest { name, role };
+                self.send_on(to, USER_REVOKE_ROLE, request).await
+            }
+            AuthCall::AddRole { name } => {
+                let name = name.clone();
+                let request = etcdpb::AuthRoleAddRequest { name };
+                self.send_on(to, ROLE_ADD, request).await
+            }
+            AuthCall::DeleteRole { name } => {
+                let role = name.clone();
+                let request = etcdpb::AuthRoleDeleteRequest { role };
+                self.send_on(to, ROLE_DELETE, request).await
+            }
+            AuthCall::GrantPermission { role, permission } => {
+                let request = grant(role, permission);
+                self.send_on(to, ROLE_GRANT_PERMISSION, request).await
+            }
+            AuthCall::RevokePermission {
+                role,
+                key,
+                range_end,
+            } => {
+                let request = etcdpb::AuthRoleRevokePermissionRequest {
+                    role: role.clone(),
+                    key: key.clone(),
+                    range_end: range_end.clone(),
+                };
+                self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
+            }
+        };
+        answer.map(drop)
+    }
+
+    /// The request to add a user. The password is empty only for a `no_password` user.
+    fn add_user(
+        &self,
+        name: &str,
+        first: FirstPassword,
+    ) -> Result<etcdpb::AuthUserAddRequest, Failure> {
+        let password = match first {
+            FirstPassword::Random => random_password()?,
+            FirstPassword::Nothing => String::new(),
+            FirstPassword::Ours => self.our_password()?,
+        };
+        Ok(etcdpb::AuthUserAddRequest {
+            name: name.to_owned(),
+            password,
+            options: Some(etcdpb::UserAddOptions {
+                no_password: first == FirstPassword::Nothing,
+            }),
+            hashed_password: String::new(),
+        })
+    }
+
+    fn set_password(
+        &self,
+        name: &str,
+        password: &NewPassword,
+    ) -> Result<etcdpb::AuthUserChangePasswordRequest, Failure> {
+        let (password, hashed_password) = match password {
+            NewPassword::Random => (random_password()?, String::new()),
+            NewPassword::Ours => (self.our_password()?, String::new()),
+            NewPassword::Clear(clear) => (text(clear.expose())?, String::new()),
+            NewPassword::Hash(hash) => (String::new(), base64::encode(hash.expose())),
+        };
+        if password.is_empty() && hashed_password.is_empty() {
+            return Err(Failure::Refused("an empty password".into()));
+        }
+        Ok(etcdpb::AuthUserChangePasswordRequest {
+            name: name.to_owned(),
+            password,
+            hashed_password,
+        })
+    }
+
+    fn our_password(&self) -> Result<String, Failure> {
+        let credentials = self.cluster.session().credentials();
+        let credentials =
+            credentials.ok_or_else(|| Failure::Refused("no password of our own".into()))?;
+        text(credentials.password.expose())
+    }
+
+    /// Verifies, right after auth was enabled, that the standby accepts etcd-syncer's credentials.
+    async fn prove(&mut self) -> Result<(), Failure> {
+        let proof = match self.cluster.session().credentials() {
+            Some(_) => {
+                let connection = self.cluster.connection().await?;
+                self.cluster.log_in(&connection).await.map(drop)
+            }
+            // There are no credentials to verify. This happens only at the end of a promotion.
+            None if self.cluster.session().certified().is_none() => Ok(()),
+            None => self.users().await.map(drop),
+        };
+        match proof {
+            Err(Failure::Refused(what)) => Err(Failure::Refused(message![
+                "auth was enabled there, as on the primary, and now ",
+                what,
+                "; log in as root with the primary's password and correct that, or ",
+                Command::etcdctl(Side::Standby, "auth disable")
+            ])),
+            other => other,
+        }
+    }
+}
+
+fn grant(role: &str, permission: &Permission) -> etcdpb::AuthRoleGrantPermissionRequest {
+    etcdpb::AuthRoleGrantPermissionRequest {
+        name: role.to_owned(),
+        perm: Some(etcdpb::Permission {
+            perm_type: permission.kind,
+            key: permission.key.clone(),
+            range_end: permission.range_end.clone(),
+        }),
+    }
+}
+
+fn text(password: &Bytes) -> Result<String, Failure> {
+    String::from_utf8(password.to_vec())
+        .map_err(|_| Failure::Refused("a password that is no text".into()))
+}
+
+/// 256 random bits. In base64 they stay below bcrypt's limit of 72 bytes, which etcd enforces.
+fn random_password() -> Result<String, Failure> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random)
+        .map_err(|error| Failure::NotApplied(format!("draw a random password: {error}")))?;
+    Ok(base64::encode(&random))
+}
+
+const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+const ENABLE: &str = "/etcdserverpb.Auth/AuthEnable";
+const DISABLE: &str = "/etcdserverpb.Auth/AuthDisable";
+const USER_LIST: &str = "/etcdserverpb.Auth/UserList";
+const USER_GET: &str = "/etcdserverpb.Auth/UserGet";
+const USER_ADD: &str = "/etcdserverpb.Auth/UserAdd";
+const USER_DELETE: &str = "/etcdserverpb.Auth/UserDelete";
+const USER_CHANGE_PASSWORD: &str = "/etcdserverpb.Auth/UserChangePassword";
+const USER_GRANT_ROLE: &str = "/etcdserverpb.Auth/UserGrantRole";
+const USER_REVOKE_ROLE: &str = "/etcdserverpb.Auth/UserRevokeRole";
+const ROLE_LIST: &str = "/etcdserverpb.Auth/RoleList";
+const ROLE_GET: &str = "/etcdserverpb.Auth/RoleGet";
+const ROLE_ADD: &str = "/etcdserverpb.Auth/RoleAdd";
+const ROLE_DELETE: &str = "/etcdserverpb.Auth/RoleDelete";
+const ROLE_GRANT_PERMISSION: &str = "/etcdserverpb.Auth/RoleGrantPermission";
+const ROLE_REVOKE_PERMISSION: &str = "/etcdserverpb.Auth/RoleRevokePermission";

@@ -1,0 +1,326 @@
+//! Implements the standby traits for a real etcd cluster, through its client API and, for ordered
+//! writes, its peer port. The submodules contain the auth calls, and raising the revision or the
+//! raft index.
+
+mod auth;
+mod raise_revision;
+
+use bytes::Bytes;
+use etcd_client::{Compare, CompareOp, GetOptions, Txn};
+
+use super::ordered::{GROUP_LEN_MAX, OrderedWriter, PeerPort};
+use super::shared::{Adoption, Copies};
+use super::{
+    About, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer, request,
+};
+use crate::client::Cluster;
+use crate::etcd::ids::{LeaseId, MemberId, Revision};
+use crate::etcd::pb::etcdpb::TxnRequest;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
+use crate::pipeline::scope::Scope;
+
+#[derive(Debug)]
+pub struct Etcd {
+    cluster: Cluster,
+    ordered: OrderedWriter,
+    scope: Box<Scope>,
+    /// With a shared scope, reads and writes go to these private copies instead of the keys.
+    copies: Option<Copies>,
+    adoption: Adoption,
+    txn_ops_max: Option<usize>,
+    /// A `--max-request-bytes` that would admit the last transaction.
+    enough_bytes: usize,
+}
+
+impl From<etcd_client::KeyValue> for KeyValue {
+    fn from(kv: etcd_client::KeyValue) -> Self {
+        let (lease, created) = (LeaseId(kv.lease()), Revision(kv.create_revision()));
+        let (key, value) = kv.into_key_value();
+        Self {
+            key: key.into(),
+            value: value.into(),
+            lease,
+            created,
+        }
+    }
+}
+
+/// The upper bound of the probe for `--max-txn-ops`.
+const TXN_OPS_PROBED_MAX: usize = 4096;
+
+impl Etcd {
+    #[must_use]
+    pub fn new(cluster: Cluster) -> Self {
+        Self {
+            cluster,
+            ordered: OrderedWriter::default(),
+            scope: Box::default(),
+            copies: None,
+            adoption: Adoption::Never,
+            txn_ops_max: None,
+            enough_bytes: 0,
+        }
+    }
+
+    /// Enables ordered writes through `port`, if there is one.
+    #[must_use]
+    pub fn with_peer_port(self, port: Option<PeerPort>) -> Self {
+        let ordered = OrderedWriter::new(port);
+        Self { ordered, ..self }
+    }
+
+    /// Sets which keys of other writers subsequent puts take over.
+    pub fn adopt(&mut self, adoption: Adoption) {
+        self.adoption = adoption;
+    }
+
+    /// The endpoint in use.
+    #[must_use]
+    pub fn endpoint(&self) -> &str {
+        self.cluster.endpoint()
+    }
+
+    #[must_use]
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    async fn request(&mut self, transaction: &Transaction) -> Result<TxnRequest, Failure> {
+        let Some(copies) = self.copies.clone() else {
+            return Ok(request::txn(transaction, self.scope.standby_ranges()));
+        };
+        if !transaction.links.is_empty() {
+            return Err(Failure::TooManyOps("a chain on shared keys".to_owned()));
+        }
+        let limit = match self.txn_ops_max {
+            Some(limit) => limit,
+            None => self.txn_ops_max().await?,
+        };
+        self.txn_ops_max = Some(limit);
+        let ops =
+            Box::pin(copies.operations(&self.cluster, &transaction.writes, self.adoption)).await?;
+        let count = ops.len();
+        // The operations include the ledger's records, so the slots reserved for those are free for
+        // the per-key conditions.
+        let ops = nest(ops, list_max(limit)).ok_or_else(|| {
+            let enough = enough_txn_ops(count);
+            Failure::TooManyOps(format!(
+                "{count}; --max-txn-ops={enough} on the standby is enough"
+            ))
+        })?;
+        Ok(request::conditional_txn(transaction, &ops))
+    }
+
+    /// The range in which the stream stores the keys of `range`.
+    fn stored(&self, range: &KeyRange) -> KeyRange {
+        self.copies
+            .as_ref()
+            .map_or_else(|| range.clone(), |copies| copies.range(range))
+    }
+
+    fn named(&self, range: &KeyRange, stored: Bytes) -> Bytes {
+        match &self.copies {
+            Some(copies) => copies.original(range, stored),
+            None => stored,
+        }
+    }
+
+    async fn takes_txn_ops(&self, count: usize) -> Result<bool, Failure> {
+        // A read-only transaction does not enter the raft log, and etcd checks the number of
+        // operations first.
+        let compare = Compare::version("-", CompareOp::Less, 0);
+        let txn = Txn::new().when(vec![compare; count]);
+        match self.cluster.txn(&txn).await {
+            Ok(_) => Ok(true),
+            Err(Failure::TooManyOps(_)) => Ok(false),
+            Err(other) => Err(other),
+        }
+    }
+}
+
+fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
+    let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+    let options = GetOptions::new().with_range(range.request_end());
+    options.with_limit(limit)
+}
+
+impl Standby for Etcd {
+    fn set_scope(&mut self, stream: &str, scope: &Scope) {
+        self.copies = scope.is_shared().then(|| Copies::of(stream));
+        *self.scope = scope.clone();
+    }
+
+    fn client(&self) -> Option<&Cluster> {
+        Some(&self.cluster)
+    }
+
+    async fn reclaim(&mut self) -> Result<Vec<Bytes>, Failure> {
+        let Some(copies) = &self.copies else {
+            return Ok(Vec::new());
+        };
+        self.adoption = Adoption::FromStreams;
+        let mut survey = copies
+            .survey(&self.cluster, self.scope.standby_ranges())
+            .await?;
+        let owned = Box::pin(copies.owned(&self.cluster, &survey.shadowed)).await?;
+        survey
+            .shadowed
+            .retain(|key| owned.get(key).is_none_or(|(_, owner)| owner.is_stream()));
+        Ok([survey.vacated, survey.shadowed].concat())
+    }
+
+    fn enough_bytes(&self, _refused: &Transaction) -> usize {
+        self.enough_bytes
+    }
+
+    fn chain_len_max(&self) -> usize {
+        match self.ordered.is_available() {
+            true => GROUP_LEN_MAX,
+            false => 1,
+        }
+    }
+
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
+        let first = self.request(transaction).await?;
+        self.enough_bytes = request::enough_bytes(&first);
+        let links = request::links(transaction);
+        let sent = Box::pin(self.ordered.send(&self.cluster, first, links)).await?;
+        let (count, revision) = (sent.proposed + 1, sent.revision()?);
+        self.ordered.confirm(&sent, sent.response.succeeded);
+        Ok(match sent.response.succeeded {
+            true if count > transaction.links.len() => TxnAnswer::Applied(revision),
+            true => TxnAnswer::Partial { count, revision },
+            false if sent.proposed > 0 => TxnAnswer::Unconfirmed,
+            false => TxnAnswer::GuardFailed,
+        })
+    }
+
+    async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Failure> {
+        self.cluster.read(key).await
+    }
+
+    async fn read_range(
+        &mut self,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<Vec<KeyValue>, Failure> {
+        let stored = self.stored(range);
+        let (key, options) = (stored.start(), up_to(&stored, limit));
+        let mut response = match limit {
+            1 => self.cluster.get_large(key, options).await?,
+            _ => self.cluster.get(key, options).await?,
+        };
+        Ok(response
+            .take_kvs()
+            .into_iter()
+            .map(KeyValue::from)
+            .map(|kv| KeyValue {
+                key: self.named(range, kv.key),
+                ..kv
+            })
+            .collect())
+    }
+
+    async fn read_revisions(
+        &mut self,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<Vec<(Bytes, [Revision; 2])>, Failure> {
+        let stored = self.stored(range);
+        let options = up_to(&stored, limit).with_keys_only();
+        let mut response = self.cluster.get_large(stored.start(), options).await?;
+        let found = response.take_kvs().into_iter().map(|kv| {
+            let revisions = [kv.create_revision(), kv.mod_revision()].map(Revision);
+            (self.named(range, kv.into_key_value().0.into()), revisions)
+        });
+        Ok(found.collect())
+    }
+
+    async fn about(&mut self) -> Result<About, Failure> {
+        self.cluster.about().await
+    }
+
+    async fn foreign_keys(&mut self, limit: usize) -> Result<Vec<Bytes>, Failure> {
+        let mut found: Vec<Bytes> = Vec::new();
+        for range in self.scope.standby_ranges() {
+            if found.len() >= limit {
+                break;
+            }
+            let options = up_to(range, limit - found.len()).with_keys_only();
+            let mut response = self.cluster.get(range.start(), options).await?;
+            let keys = response.take_kvs().into_iter();
+            found.extend(keys.map(|kv| Bytes::from(kv.into_key_value().0)));
+        }
+        Ok(found)
+    }
+
+    async fn raise_revision(
+        &mut self,
+        padding: &Bytes,
+        record: Option<&(Bytes, i64)>,
+        to: i64,
+    ) -> Result<i64, Failure> {
+        Box::pin(self.pad(&request::padding(padding, record, to), to)).await
+    }
+
+    async fn compact(&mut self, revision: i64) -> Result<(), Failure> {
+        let asked = self
+            .cluster
+            .call(|mut to| async move { to.client.compact(revision, None).await });
+        match asked.await {
+            Ok(_) | Err(Failure::Already(_)) => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn txn_ops_max(&mut self) -> Result<usize, Failure> {
+        // Binary search: the limit is in `lowest..highest`. etcd's default of 128 is tried first.
+        let (mut lowest, mut highest) = (1, TXN_OPS_PROBED_MAX);
+        if self.takes_txn_ops(128).await? {
+            lowest = 128;
+            if !self.takes_txn_ops(129).await? {
+                return Ok(128);
+            }
+        }
+        while lowest + 1 < highest {
+            let middle = lowest.midpoint(highest);
+            if self.takes_txn_ops(middle).await? {
+                lowest = middle;
+            } else {
+                highest = middle;
+            }
+        }
+        Ok(lowest)
+    }
+
+    fn try_another_endpoint(&mut self) {
+        self.cluster.leave_endpoint();
+    }
+}
+
+impl Leases for Etcd {
+    async fn grant(&mut self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
+        self.cluster.grant(leases).await
+    }
+
+    async fn granted(&mut self) -> Result<Vec<LeaseId>, Failure> {
+        self.cluster.leases().await
+    }
+
+    async fn look(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<Granted>>, Failure> {
+        self.cluster.look_at_leases(leases).await
+    }
+
+    async fn renew(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
+        self.cluster.renew(leases).await
+    }
+
+    async fn revoke(&mut self, leases: &[LeaseId]) -> Result<(), Failure> {
+        self.cluster.revoke(leases).await
+    }
+
+    async fn alarms(&mut self) -> Result<Vec<(MemberId, etcd_client::AlarmType)>, Failure> {
+        self.cluster.try_alarms().await
+    }
+}

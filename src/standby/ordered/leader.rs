@@ -1,0 +1,225 @@
+//! Finds the standby's leader among the configured peer URLs, and posts the proposals of ordered
+//! writes to it.
+//!
+//! No peer route reports the responding member's id, and a configured URL may differ from the
+//! advertised one (NAT, proxies). So the leader is identified through the route on which followers
+//! forward lease renewals: for lease 0, which never exists, only the leader responds with "lease
+//! not found".
+//!
+//! # Source
+//! etcd `server/lease/leasehttp/http.go`; `server/etcdserver/api/rafthttp/http.go`.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use hyper::{Method, StatusCode};
+
+use super::validation::Limits;
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::version::Version;
+use crate::exit::with_causes;
+use crate::peer::handshake;
+use crate::tls::Tls;
+use crate::tls::http_client::{HttpCall, HttpConnection, HttpError, Reply};
+
+/// The longest that a write waits before it falls back to the client API.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// etcd closes a peer connection after five idle seconds.
+const IDLE_MAX: Duration = Duration::from_secs(3);
+/// A round trip below this is shorter than applying one proposal.
+const NEAR: Duration = Duration::from_millis(5);
+/// Enough for a member list.
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LeaderError {
+    #[error("cannot query the standby's status: {}", .0.reason())]
+    Status(#[from] Failure),
+    #[error("{url}: {}", with_causes(.error))]
+    Http { url: String, error: Box<HttpError> },
+    #[error("{url} is not a peer URL of etcd (HTTP {status})")]
+    NotPeerPort { url: String, status: StatusCode },
+    #[error("{url} belongs to cluster {found}, and the standby is cluster {expected}")]
+    OtherCluster {
+        url: String,
+        found: ClusterId,
+        expected: ClusterId,
+    },
+    #[error("{url} is not the leader")]
+    Follower { url: String },
+    #[error(
+        "no URL in --standby-peer-urls reaches the standby's leader ({})",
+        itertools::join(.0, "; ")
+    )]
+    NotFound(Vec<LeaderError>),
+    #[error("{url} refused a proposal (HTTP {status})")]
+    Refused { url: String, status: StatusCode },
+    #[error("the standby's leader accepted proposals but did not apply them")]
+    NotApplied,
+}
+
+impl LeaderError {
+    pub(super) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Http { error, .. } if matches!(**error, HttpError::Timeout { .. }))
+    }
+}
+
+/// A connection to the peer port of a member of the standby.
+#[derive(Debug)]
+pub(super) struct Member {
+    url: String,
+    connection: HttpConnection,
+    /// The shortest request duration observed.
+    round_trip: Duration,
+}
+
+impl Member {
+    /// Connects, and verifies the cluster id before sending anything else, because the URL may
+    /// point to the primary by mistake.
+    pub(super) async fn connect(
+        url: &str,
+        tls: Option<&Tls>,
+        expected: ClusterId,
+    ) -> Result<Self, LeaderError> {
+        let asked = HttpCall::get("/members").send_first(tls, url, TIMEOUT, RESPONSE_BYTES_MAX);
+        let (reply, connection) = asked.await.map_err(|error| http_error(url, error))?;
+        let (url, status) = (url.to_owned(), reply.status);
+        match handshake::cluster(&reply.headers) {
+            Some(found) if found == expected => Ok(Self {
+                url,
+                connection,
+                round_trip: TIMEOUT,
+            }),
+            Some(found) => Err(LeaderError::OtherCluster {
+                url,
+                found,
+                expected,
+            }),
+            None => Err(LeaderError::NotPeerPort { url, status }),
+        }
+    }
+
+    /// Tries all URLs at once, so that an unresponsive follower causes no delay.
+    pub(super) async fn find_leader(
+        urls: &[String],
+        tls: Option<&Tls>,
+        cluster: ClusterId,
+    ) -> Result<Self, LeaderError> {
+        let attempts = urls.iter().map(|url| async move {
+            let member = Self::connect(url, tls, cluster).await?;
+            member.verify_leader().await
+        });
+        let mut attempts: FuturesUnordered<_> = attempts.collect();
+        let mut errors = Vec::new();
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(leader) => return Ok(leader),
+                Err(error) => errors.push(error),
+            }
+        }
+        errors.sort_by_cached_key(ToString::to_string);
+        Err(LeaderError::NotFound(errors))
+    }
+
+    async fn verify_leader(mut self) -> Result<Self, LeaderError> {
+        let renewal = HttpCall {
+            method: Method::POST,
+            ..HttpCall::get("/leases")
+        };
+        let reply = self.send(renewal).await?;
+        match reply.status == StatusCode::NOT_FOUND && reply.body.starts_with(b"lease not found") {
+            true => Ok(self),
+            false => Err(LeaderError::Follower { url: self.url }),
+        }
+    }
+
+    async fn send(&mut self, call: HttpCall) -> Result<Reply, LeaderError> {
+        let began = Instant::now();
+        let sent = self
+            .connection
+            .send(call, TIMEOUT, RESPONSE_BYTES_MAX)
+            .await;
+        self.round_trip = self.round_trip.min(began.elapsed());
+        sent.map_err(|error| http_error(&self.url, error))
+    }
+}
+
+fn http_error(url: &str, error: HttpError) -> LeaderError {
+    let (url, error) = (url.to_owned(), Box::new(error));
+    LeaderError::Http { url, error }
+}
+
+/// The standby's leader in one term.
+#[derive(Debug)]
+pub(super) struct Leader {
+    pub(super) id: MemberId,
+    pub(super) term: u64,
+    /// Learned again for each connection, because members may have restarted with different limits.
+    pub(super) limits: Limits,
+    cluster: ClusterId,
+    version: Version,
+    member: Member,
+    used: Instant,
+}
+
+/// The leader, as a member reports it through the client API.
+pub(super) struct LeaderStatus {
+    pub(super) cluster: ClusterId,
+    id: MemberId,
+    term: u64,
+    version: Version,
+}
+
+impl LeaderStatus {
+    pub(super) async fn of(cluster: &Cluster) -> Result<Self, Failure> {
+        let status =
+            cluster.call(|to| async move { to.client.maintenance_client().status().await });
+        let status = status.await?;
+        match (status.header(), Version::parse(status.version())) {
+            (Some(header), Some(version)) if status.leader() != 0 => Ok(Self {
+                cluster: ClusterId(header.cluster_id()),
+                id: MemberId(status.leader()),
+                term: status.raft_term(),
+                version,
+            }),
+            _ => Err(Failure::NotApplied("no leader is reported".to_owned())),
+        }
+    }
+}
+
+impl Leader {
+    pub(super) fn new(member: Member, status: &LeaderStatus) -> Self {
+        Self {
+            id: status.id,
+            term: status.term,
+            limits: Limits::default(),
+            cluster: status.cluster,
+            version: status.version,
+            member,
+            used: Instant::now(),
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.used.elapsed() > IDLE_MAX
+    }
+
+    pub(super) fn is_distant(&self) -> bool {
+        self.member.round_trip > NEAR
+    }
+
+    /// Returns once raft has accepted the message, which does not guarantee that it is applied.
+    pub(super) async fn propose(&mut self, message: Bytes) -> Result<(), LeaderError> {
+        let call = handshake::post_as_outsider(self.cluster, self.version, message);
+        let status = self.member.send(call).await?.status;
+        self.used = Instant::now();
+        if status == StatusCode::NO_CONTENT {
+            return Ok(());
+        }
+        let url = self.member.url.clone();
+        Err(LeaderError::Refused { url, status })
+    }
+}

@@ -1,0 +1,191 @@
+//! Ordered writes: the fast path that sends several transactions to the standby's leader in one
+//! raft proposal. The directory contains leader discovery, proposal encoding and validation, and
+//! the fallback to the client API.
+//!
+//! etcd's client API reorders concurrent requests, and sequential requests cost one fsync each. A
+//! `MsgProp` on the leader's peer port carries any number of entries, which are appended in order:
+//!
+//! ```text
+//! transactions 1 .. n-1 ----MsgProp----> peer port of the leader     no result
+//! transaction n ----------------Txn----> client API                  its guard confirms them all
+//! ```
+//!
+//! The leader has stepped the proposal by the time it responds, so the last transaction is ordered
+//! after it, whichever member receives it. Correctness depends only on the guards: a dropped,
+//! delayed or duplicated proposal does no harm. After any failure, writes use the client API, and
+//! [`PeerPort`] decides when to retry.
+
+mod fallback;
+mod leader;
+mod proposal;
+mod validation;
+
+use etcd_client::proto::PbTxnResponse;
+
+pub use fallback::{OrderedStatus, PeerPort};
+
+use self::leader::{Leader, LeaderError};
+use self::proposal::{Proposal, REQUEST_IDS};
+use super::Failure;
+use super::request::TXN;
+use crate::client::Cluster;
+use crate::etcd::pb::etcdpb::TxnRequest;
+
+/// The maximum number of transactions in a group. etcd's client API rejects writes while 5,000
+/// committed entries are unapplied, and several instances may write to one standby.
+pub(super) const GROUP_LEN_MAX: usize = 1_024;
+/// A long group is split into proposals of this length, so that the standby applies one while the
+/// next is encoded and synced to disk. Groups for a distant leader are not split, because the round
+/// trips would cost more.
+const PROPOSAL_LEN_MAX: usize = 128;
+/// The size limit of a group, equal to raft's maximum message size in etcd.
+pub const GROUP_BYTES_MAX: usize = 1 << 20;
+
+/// Sends transactions in order: in groups if the peer port is available, otherwise one at a time.
+#[derive(Debug, Default)]
+pub(super) struct OrderedWriter {
+    port: Option<PeerPort>,
+    leader: Option<Box<Leader>>,
+    /// The previous group failed. One failure is normal when the leader changes.
+    has_failed: bool,
+}
+
+/// The outcome of [`OrderedWriter::send`].
+pub(super) struct Sent {
+    /// How many transactions were proposed before the one that was sent through the client API.
+    pub(super) proposed: usize,
+    pub(super) response: PbTxnResponse,
+}
+
+impl Sent {
+    pub(super) fn revision(&self) -> Result<i64, Failure> {
+        let header = self.response.header.as_ref();
+        let missing = || Failure::Unknown("a response without a header".to_owned());
+        header.map(|header| header.revision).ok_or_else(missing)
+    }
+}
+
+impl OrderedWriter {
+    pub(super) fn new(port: Option<PeerPort>) -> Self {
+        Self {
+            port,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_available(&self) -> bool {
+        self.port.as_ref().is_some_and(PeerPort::is_available)
+    }
+
+    /// Drops the connection to the leader. The next write goes through the client API, which
+    /// validates the login again.
+    pub(super) fn disconnect(&mut self) {
+        self.leader = None;
+    }
+
+    /// Sends `first` and as many of `later` as fit into a group. The caller must report to
+    /// [`Self::confirm`] whether the proposed transactions were applied.
+    ///
+    /// # Errors
+    /// A refusal always applies to `first`, and means that nothing was proposed.
+    pub(super) async fn send(
+        &mut self,
+        cluster: &Cluster,
+        first: TxnRequest,
+        later: impl ExactSizeIterator<Item = TxnRequest> + Send,
+    ) -> Result<Sent, Failure> {
+        let has_more = later.len() > 0;
+        self.leader.take_if(|leader| leader.is_idle());
+        let (proposed, last) = self.propose(cluster, first, later).await;
+        let response: PbTxnResponse = match cluster.send(TXN, &last).await {
+            Ok(response) => response,
+            Err(failure) => {
+                self.disconnect();
+                // The proposed transactions may still be applied, so the caller must retry to find
+                // out.
+                let is_refusal = !matches!(failure, Failure::Unknown(_) | Failure::NoSpace(_));
+                return Err(match is_refusal && proposed > 0 {
+                    true => Failure::NotApplied(failure.reason().to_owned()),
+                    false => failure,
+                });
+            }
+        };
+        let term = response.header.as_ref().map(|header| header.raft_term);
+        self.leader.take_if(|leader| Some(leader.term) < term);
+        // The write has shown that there is a leader, and that the login is accepted.
+        if has_more && proposed == 0 && self.leader.is_none() {
+            Box::pin(self.connect(cluster)).await;
+        }
+        if let Some(leader) = &mut self.leader {
+            leader.limits.note_accepted(&last);
+        }
+        Ok(Sent { proposed, response })
+    }
+
+    /// Records whether the proposed transactions were applied.
+    pub(super) fn confirm(&mut self, sent: &Sent, were_applied: bool) {
+        let Some(port) = self.port.as_ref().filter(|_| sent.proposed > 0) else {
+            return;
+        };
+        if were_applied {
+            port.note_applied(sent.proposed);
+            self.has_failed = false;
+        } else {
+            self.note_failure(&LeaderError::NotApplied);
+        }
+    }
+
+    /// Proposes all but the last transaction of a group. Returns their number and the transaction
+    /// to send through the client API, which is `first` if nothing is known to have been proposed.
+    async fn propose(
+        &mut self,
+        cluster: &Cluster,
+        first: TxnRequest,
+        later: impl ExactSizeIterator<Item = TxnRequest> + Send,
+    ) -> (usize, TxnRequest) {
+        let Some(leader) = self.leader.as_mut().filter(|_| later.len() > 0) else {
+            return (0, first);
+        };
+        let user = cluster.session().user().unwrap_or_default();
+        let mut proposal = Proposal::new(leader.id, user, fastrand::u64(..REQUEST_IDS));
+        let (mut last, mut count, mut bytes) = (first.clone(), 0, 0);
+        let mut later = later.take(GROUP_LEN_MAX - 1);
+        loop {
+            // A transaction that fails validation becomes the last of the group.
+            while (proposal.len() < PROPOSAL_LEN_MAX || leader.is_distant())
+                && bytes < GROUP_BYTES_MAX
+                && leader.limits.admit(&last)
+                && let Some(next) = later.next()
+            {
+                bytes += proposal.push(std::mem::replace(&mut last, next));
+                count += 1;
+            }
+            let Some(message) = proposal.take() else {
+                return (count, last);
+            };
+            if let Err(error) = Box::pin(leader.propose(message)).await {
+                self.note_failure(&error);
+                return (0, first);
+            }
+        }
+    }
+
+    async fn connect(&mut self, cluster: &Cluster) {
+        let Some(port) = self.port.as_ref().filter(|port| port.is_available()) else {
+            return;
+        };
+        match port.connect(cluster).await {
+            Ok(leader) => self.leader = Some(Box::new(leader)),
+            Err(error) => port.fall_back(&error),
+        }
+    }
+
+    fn note_failure(&mut self, error: &LeaderError) {
+        self.disconnect();
+        let is_lasting = std::mem::replace(&mut self.has_failed, true) || error.is_timeout();
+        match &self.port {
+            Some(port) if is_lasting => port.fall_back(error),
+            _ => tracing::debug!(%error, "a group of ordered writes failed, reconnecting"),
+        }
+    }
+}

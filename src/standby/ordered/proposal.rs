@@ -1,0 +1,109 @@
+//! Encodes transactions as the raft proposal that a follower would forward to its leader. Pure.
+//!
+//! # Source
+//! etcd `server/etcdserver/v3_server.go`, `processInternalRaftRequestOnce`; `server/auth/store.go`,
+//! `isOpPermitted`; `pkg/idutil/id.go`.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::etcd::ids::MemberId;
+use crate::etcd::pb::etcdpb::{InternalRaftRequest, RequestHeader, TxnRequest};
+use crate::etcd::pb::raftpb::{Entry, Message};
+use crate::peer::message_kind::MessageKind;
+
+/// etcd rejects an entry whose auth revision is older than its own, and otherwise checks the user's
+/// current permissions. With the maximum value only the permissions matter, as for a login by
+/// certificate. etcd 3.4 has no call that reports the real auth revision.
+const AUTH_REVISION: u64 = u64::MAX;
+
+/// The sender of the message. etcd only checks that it is not a removed member.
+const SENDER: u64 = 1;
+
+/// The range of request ids to use. A member's ids consist of its 16-bit prefix, 40 bits of its
+/// start time in milliseconds, and a counter. Ids in this range have prefix 0 and a time close to
+/// 0, so no member is ever waiting for one of them.
+pub(super) const REQUEST_IDS: u64 = 1 << 32;
+
+pub(super) struct Proposal {
+    message: Message,
+    header: RequestHeader,
+}
+
+impl Proposal {
+    /// The client API must have accepted a login as `user`, because the peer port trusts the name.
+    pub(super) fn new(leader: MemberId, user: String, request_id: u64) -> Self {
+        Self {
+            message: Message {
+                r#type: MessageKind::Prop.number(),
+                to: leader.0,
+                from: SENDER,
+                ..Message::default()
+            },
+            header: RequestHeader {
+                id: request_id,
+                auth_revision: if user.is_empty() { 0 } else { AUTH_REVISION },
+                username: user,
+            },
+        }
+    }
+
+    /// Appends a transaction, and returns the size of its entry.
+    pub(super) fn push(&mut self, txn: TxnRequest) -> usize {
+        self.header.id = self.header.id % REQUEST_IDS + 1;
+        let request = InternalRaftRequest {
+            header: Some(self.header.clone()),
+            txn: Some(txn),
+            ..InternalRaftRequest::default()
+        };
+        let data = Bytes::from(request.encode_to_vec());
+        let bytes = data.len();
+        self.message.entries.push(Entry {
+            data,
+            ..Entry::default()
+        });
+        bytes
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.message.entries.len()
+    }
+
+    /// Encodes and removes the entries pushed so far. `None` if there are none, because raft panics
+    /// on an empty proposal.
+    pub(super) fn take(&mut self) -> Option<Bytes> {
+        let message = (self.len() > 0).then(|| self.message.encode_to_vec().into());
+        self.message.entries.clear();
+        message
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_proposal_is_never_sent() {
+        assert_eq!(Proposal::new(MemberId(7), String::new(), 0).take(), None);
+    }
+
+    #[test]
+    fn entries_are_normal_ones_with_distinct_nonzero_ids() {
+        let mut proposal = Proposal::new(MemberId(7), "app".to_owned(), REQUEST_IDS - 1);
+        for _ in 0..3 {
+            proposal.push(TxnRequest::default());
+        }
+        let message = Message::decode(proposal.take().unwrap()).unwrap();
+        assert_eq!(proposal.take(), None);
+        assert_eq!((message.r#type, message.to, message.term), (2, 7, 0));
+        let ids = message.entries.into_iter().map(|entry| {
+            assert_eq!((entry.r#type, entry.term, entry.index), (0, 0, 0));
+            let request = InternalRaftRequest::decode(entry.data).unwrap();
+            assert!(request.txn.is_some());
+            let header = request.header.unwrap();
+            assert_eq!(header.username, "app");
+            header.id
+        });
+        assert_eq!(Vec::from_iter(ids), [REQUEST_IDS, 1, 2]);
+    }
+}

@@ -1,0 +1,216 @@
+//! Encodes guarded transactions as etcd `TxnRequest`s, for both the client API and ordered writes.
+//! Pure.
+//!
+//! # Source
+//! etcd `server/etcdserver/v3_server.go`, `processInternalRaftRequestOnce`: the whole raft entry,
+//! including the user name, counts against `--max-request-bytes`.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::{Guard, Transaction};
+use crate::etcd::pb::etcdpb::compare::TargetUnion;
+use crate::etcd::pb::etcdpb::request_op::Request;
+use crate::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::{Nested, Put, Write};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::Value;
+
+/// Allows for the request header with the user name, and for numbers that grow.
+const MARGIN_BYTES: usize = 1 << 10;
+
+pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
+
+/// etcd's `CompareResult`.
+const LESS: i32 = 2;
+
+/// The request for the first transaction of a chain. `scope` lists the ranges that
+/// [`Guard::NothingThere`] requires to be empty.
+pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
+    let key = &transaction.checkpoint_key;
+    let mut success = operations(key, &transaction.checkpoint, &transaction.writes);
+    if let Guard::SeparatePromotion(_) = transaction.guard {
+        let separate = KeyRange::single(&promotion_key(key));
+        success.push(write_op(&Write::Delete(separate)));
+    }
+    TxnRequest {
+        compare: guard(transaction, scope),
+        success,
+        failure: Vec::new(),
+    }
+}
+
+/// The requests for the links of a chain.
+pub(super) fn links(transaction: &Transaction) -> impl ExactSizeIterator<Item = TxnRequest> {
+    let (key, mut before) = (&transaction.checkpoint_key, &transaction.checkpoint);
+    transaction.links.iter().map(move |link| {
+        let before = std::mem::replace(&mut before, &link.checkpoint);
+        TxnRequest {
+            compare: vec![equal(key, TargetUnion::Value(before.clone()))],
+            success: operations(key, &link.checkpoint, &link.writes),
+            failure: Vec::new(),
+        }
+    })
+}
+
+/// An empty put of `key`, guarded by the mod revision in `record`. It has no effect once `key` was
+/// written at revision `to` or later, so delayed or duplicated copies cannot overshoot.
+pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> TxnRequest {
+    let holds = record.map(|(key, at)| equal(key, TargetUnion::ModRevision(*at)));
+    let is_short = Compare {
+        result: LESS,
+        ..equal(key, TargetUnion::ModRevision(to))
+    };
+    TxnRequest {
+        compare: holds.into_iter().chain([is_short]).collect(),
+        success: operations(key, &Bytes::new(), &[]),
+        failure: Vec::new(),
+    }
+}
+
+/// A transaction that succeeds and creates a raft entry, but no revision. etcd sends a transaction
+/// with a put through raft even if the put is never executed.
+pub(super) fn no_op() -> TxnRequest {
+    let key = Bytes::from_static(b"-");
+    let never = Compare {
+        result: LESS,
+        ..equal(&key, TargetUnion::Version(0))
+    };
+    let inner = TxnRequest {
+        compare: vec![never],
+        success: operations(&key, &Bytes::new(), &[]),
+        failure: Vec::new(),
+    };
+    TxnRequest {
+        success: vec![of(Request::RequestTxn(inner))],
+        ..TxnRequest::default()
+    }
+}
+
+/// A write, and optionally the mod revision that its key must have; 0 means that the key is absent.
+pub(super) type Conditional = (Write, Option<i64>);
+
+/// The request for `transaction`, with `ops` instead of its writes.
+pub(super) fn conditional_txn(
+    transaction: &Transaction,
+    ops: &[Nested<Conditional>],
+) -> TxnRequest {
+    let bare = Transaction {
+        writes: Vec::new(),
+        links: Vec::new(),
+        ..transaction.clone()
+    };
+    let mut request = txn(&bare, &[]);
+    request.success.extend(ops.iter().map(conditional));
+    request
+}
+
+fn conditional(nested: &Nested<Conditional>) -> RequestOp {
+    let (compare, success) = match nested {
+        Nested::Txn(inner) => (Vec::new(), inner.iter().map(conditional).collect()),
+        Nested::Op((write, modified)) => {
+            let op = write_op(write);
+            let Some(modified) = modified else {
+                return op;
+            };
+            let unchanged = equal(write.first_key(), TargetUnion::ModRevision(*modified));
+            (vec![unchanged], vec![op])
+        }
+    };
+    of(Request::RequestTxn(TxnRequest {
+        compare,
+        success,
+        failure: Vec::new(),
+    }))
+}
+
+/// A `--max-request-bytes` that admits the request, rounded up to whole KiB.
+pub(super) fn enough_bytes(request: &TxnRequest) -> usize {
+    (request.encoded_len() + MARGIN_BYTES).next_multiple_of(1 << 10)
+}
+
+fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
+    let key = &transaction.checkpoint_key;
+    let absent = |key: &Bytes| equal(key, TargetUnion::Version(0));
+    let no_record = || [key, &promotion_key(key)].map(absent);
+    match transaction.guard {
+        Guard::WrittenAt(at) => vec![equal(key, TargetUnion::ModRevision(at))],
+        Guard::SeparatePromotion(at) => {
+            vec![equal(&promotion_key(key), TargetUnion::ModRevision(at))]
+        }
+        Guard::NoRecord => no_record().into(),
+        Guard::NothingThere => {
+            // etcd applies a range comparison to every key in the range. Existing keys have a
+            // version above 0, so this holds only if the range is empty.
+            let empty = scope.iter().map(|range| Compare {
+                range_end: range.request_end(),
+                ..absent(range.start())
+            });
+            no_record().into_iter().chain(empty).collect()
+        }
+    }
+}
+
+pub(crate) fn promotion_key(checkpoint: &Bytes) -> Bytes {
+    reserved::promotion_key(reserved::stream_of(checkpoint).unwrap_or_default())
+}
+
+fn equal(key: &Bytes, to: TargetUnion) -> Compare {
+    Compare {
+        // etcd's `CompareTarget`.
+        target: match to {
+            TargetUnion::Version(_) => 0,
+            TargetUnion::CreateRevision(_) => 1,
+            TargetUnion::ModRevision(_) => 2,
+            TargetUnion::Value(_) => 3,
+            TargetUnion::Lease(_) => 4,
+        },
+        key: key.clone(),
+        target_union: Some(to),
+        ..Compare::default()
+    }
+}
+
+fn operations(key: &Bytes, record: &Bytes, writes: &[Nested<Write>]) -> Vec<RequestOp> {
+    let record = write_op(&Write::put(key.clone(), record.clone()));
+    std::iter::once(record)
+        .chain(writes.iter().map(operation))
+        .collect()
+}
+
+fn of(request: Request) -> RequestOp {
+    RequestOp {
+        request: Some(request),
+    }
+}
+
+fn operation(nested: &Nested<Write>) -> RequestOp {
+    match nested {
+        Nested::Op(write) => write_op(write),
+        Nested::Txn(inner) => of(Request::RequestTxn(TxnRequest {
+            success: inner.iter().map(operation).collect(),
+            ..TxnRequest::default()
+        })),
+    }
+}
+
+fn write_op(write: &Write) -> RequestOp {
+    of(match write {
+        Write::Put(Put { key, value, lease }) => Request::RequestPut(PutRequest {
+            key: key.clone(),
+            value: match value {
+                Value::Given(value) => value.clone(),
+                Value::Kept => Bytes::new(),
+            },
+            lease: lease.0,
+            ignore_value: *value == Value::Kept,
+            ..PutRequest::default()
+        }),
+        Write::Delete(range) => Request::RequestDeleteRange(DeleteRangeRequest {
+            key: range.start().clone(),
+            range_end: range.request_end(),
+            ..DeleteRangeRequest::default()
+        }),
+    })
+}

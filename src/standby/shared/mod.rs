@@ -1,0 +1,101 @@
+//! Lets a stream share a key range with other writers. The directory contains the ownership rule,
+//! reads of keys with their copies, and the monitoring of the other writers.
+//!
+//! Such a stream keeps a private copy of each key under the reserved prefix. Higher layers read and
+//! write only the copies, so they see an exclusive standby. This layer adds a conditional write of
+//! the public key to each transaction:
+//!
+//! ```text
+//! put copy/K;  if K is unchanged since it was read as absent or owned: put K
+//! del copy/K;  if K is unchanged since it was read as owned:           del K
+//! ```
+//!
+//! The stream owns a key that has the same mod revision as its copy, which only the stream's own
+//! transactions can cause. The copy also contains the value. So a key that another writer deletes
+//! is restored without the source, and entries that depend on a value never see another writer's.
+
+mod other_writers;
+mod ownership;
+mod read;
+
+use bytes::Bytes;
+
+pub use other_writers::{Counts, Neighbours, Sample, Survey};
+pub use ownership::{Adoption, Copies, Owner, Pair, Standing, Version};
+pub use read::{Detail, Pairs, stream_names};
+
+use super::request::Conditional;
+use crate::client::{Cluster, Failure};
+use crate::pipeline::plan::{Nested, Put, Write};
+use crate::pipeline::resolve::Value;
+use ownership::is_reserved;
+
+impl Copies {
+    /// Reads the keys that `writes` affect, and returns the operations that the ownership rule
+    /// allows.
+    pub(super) async fn operations(
+        &self,
+        cluster: &Cluster,
+        writes: &[Nested<Write>],
+        adoption: Adoption,
+    ) -> Result<Vec<Conditional>, Failure> {
+        let (mut ops, mut puts, mut deletes, mut ranges) = (vec![], vec![], vec![], vec![]);
+        for write in flattened(writes) {
+            ops.push(self.write(write));
+            match write {
+                Write::Put(put) if !is_reserved(&put.key) => puts.push(put),
+                Write::Delete(range) if !is_reserved(range.start()) => match range.as_single() {
+                    Some(key) => deletes.push(key.clone()),
+                    None => ranges.push(range.clone()),
+                },
+                Write::Put(_) | Write::Delete(_) => {}
+            }
+        }
+        let keys: Vec<Bytes> = puts
+            .iter()
+            .map(|put| &put.key)
+            .chain(&deletes)
+            .cloned()
+            .collect();
+        let mut pairs = self.pairs(cluster, &keys, Detail::Revisions).await?;
+        ops.extend(deletes.iter().filter_map(|key| pairs.get(key)?.delete(key)));
+        let delete = |key: Bytes, pair: Pair| ops.extend(pair.delete(&key));
+        self.scan(cluster, &ranges, Detail::Revisions, delete)
+            .await?;
+
+        let restored = select(&puts, &pairs, |put, standing| {
+            put.value == Value::Kept && standing == Standing::Vacated
+        });
+        let contested = select(&puts, &pairs, |_, standing| {
+            adoption != Adoption::Never
+                && matches!(standing, Standing::Foreign | Standing::Shadowed)
+        });
+        pairs.extend(self.pairs(cluster, &restored, Detail::Values).await?);
+        let owned = self.owned(cluster, &contested).await?;
+        for put in puts {
+            let adopted = owned
+                .get(&put.key)
+                .filter(|(pair, owner)| adoption.takes(put, pair, owner));
+            let adopted = adopted.map(|(pair, _)| pair);
+            let pair = adopted.or(pairs.get(&put.key)).cloned().unwrap_or_default();
+            ops.extend(pair.put(put, adopted.is_some()));
+        }
+        Ok(ops)
+    }
+}
+
+fn select(puts: &[&Put], pairs: &Pairs, is_wanted: impl Fn(&Put, Standing) -> bool) -> Vec<Bytes> {
+    let wanted = puts.iter().filter(|put| {
+        let pair = pairs.get(&put.key);
+        pair.is_some_and(|pair| is_wanted(put, pair.standing()))
+    });
+    wanted.map(|put| put.key.clone()).collect()
+}
+
+fn flattened(writes: &[Nested<Write>]) -> Vec<&Write> {
+    let inner = writes.iter().flat_map(|write| match write {
+        Nested::Op(write) => vec![write],
+        Nested::Txn(writes) => flattened(writes),
+    });
+    inner.collect()
+}

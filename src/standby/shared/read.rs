@@ -1,0 +1,216 @@
+//! Reads shared keys together with a stream's private copies of them, and determines who owns them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use etcd_client::proto::PbTxnOpResponse;
+use etcd_client::{GetOptions, Txn, TxnOp};
+use futures_util::future::try_join_all;
+
+use super::ownership::{Copies, Owner, Pair, Standing, Version};
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
+use crate::etcd::range::KeyRange;
+use crate::pipeline::reserved;
+use crate::replica::lock::lease_of;
+
+/// Two reads per key fit etcd's default `--max-txn-ops` of 128. Nesting is avoided, because etcd
+/// sends a nested transaction through raft even if it only reads.
+const KEYS_AT_ONCE: usize = 64;
+const REQUESTS_AT_ONCE: usize = 16;
+
+pub type Pairs = BTreeMap<Bytes, Pair>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    Revisions,
+    Values,
+}
+
+impl Detail {
+    fn page_keys(self) -> u16 {
+        match self {
+            Self::Revisions => 4_000,
+            Self::Values => 250,
+        }
+    }
+}
+
+impl Copies {
+    /// Reads each key and its copy. Keys for which neither exists are omitted.
+    pub async fn pairs(
+        &self,
+        cluster: &Cluster,
+        keys: &[Bytes],
+        detail: Detail,
+    ) -> Result<Pairs, Failure> {
+        let ranges: Vec<KeyRange> = keys.iter().map(KeyRange::single).collect();
+        let (mut pairs, mut rest, mut size) = (Pairs::new(), ranges.as_slice(), KEYS_AT_ONCE);
+        while !rest.is_empty() {
+            let (now, later) = rest.split_at(rest.len().min(size * REQUESTS_AT_ONCE));
+            let reads: Vec<_> = now
+                .chunks(size)
+                .map(|some| self.read(cluster, some, detail))
+                .collect();
+            match try_join_all(reads).await {
+                Ok(found) => {
+                    pairs.extend(found.into_iter().flat_map(|(pairs, _)| pairs));
+                    rest = later;
+                }
+                Err(Failure::TooManyOps(_) | Failure::TooLarge(_)) if size > 1 => size /= 2,
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Visits the pairs in `ranges` in key order, reading a page at a time.
+    pub async fn scan(
+        &self,
+        cluster: &Cluster,
+        ranges: &[KeyRange],
+        detail: Detail,
+        mut visit: impl FnMut(Bytes, Pair),
+    ) -> Result<(), Failure> {
+        for range in ranges {
+            let mut pager = Pager::new(range.clone(), PageSize::Keys(detail.page_keys().into()));
+            while let Some(request) = pager.request() {
+                let (mut pairs, last) = self
+                    .read(cluster, std::slice::from_ref(&request.range), detail)
+                    .await?;
+                pairs.retain(|key, _| last.as_ref().is_none_or(|last| key <= last));
+                let summary = PageSummary {
+                    keys: pairs.len(),
+                    bytes: 0,
+                    continues_after: last.as_deref(),
+                };
+                pager.advance(&request, summary);
+                for (key, pair) in pairs {
+                    visit(key, pair);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads keys and copies in one transaction. If either was truncated, also returns the last key
+    /// up to which both are complete.
+    async fn read(
+        &self,
+        cluster: &Cluster,
+        ranges: &[KeyRange],
+        detail: Detail,
+    ) -> Result<(Pairs, Option<Bytes>), Failure> {
+        let get = |range: &KeyRange| {
+            let options = GetOptions::new()
+                .with_range(range.request_end())
+                .with_limit(detail.page_keys().into());
+            let options = match detail {
+                Detail::Revisions => options.with_keys_only(),
+                Detail::Values => options,
+            };
+            TxnOp::get(range.start().as_ref(), Some(options))
+        };
+        let gets = ranges
+            .iter()
+            .flat_map(|range| [get(range), get(&self.range(range))]);
+        let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
+        let mut responses = Box::pin(cluster.txn(&txn)).await?.0.responses.into_iter();
+        let (mut pairs, mut ends) = (Pairs::new(), Vec::new());
+        for (range, is_copy) in ranges
+            .iter()
+            .flat_map(|range| [(range, false), (range, true)])
+        {
+            let response = responses.next().and_then(|op| op.response);
+            let Some(PbTxnOpResponse::ResponseRange(page)) = response else {
+                return Err(Failure::Unknown("a response without its keys".to_owned()));
+            };
+            let mut last = None;
+            for kv in page.kvs {
+                let key = last.insert(self.original(range, kv.key.into()));
+                let pair = pairs.entry(key.clone()).or_default();
+                let side = if is_copy {
+                    &mut pair.copy
+                } else {
+                    &mut pair.public
+                };
+                *side = Some(Version {
+                    modified: kv.mod_revision,
+                    value: kv.value.into(),
+                    lease: LeaseId(kv.lease),
+                });
+            }
+            ends.extend(last.filter(|_| page.more));
+        }
+        Ok((pairs, ends.into_iter().min()))
+    }
+
+    /// Reads the value, copy and owner of each of `keys` that exists.
+    pub async fn owned(
+        &self,
+        cluster: &Cluster,
+        keys: &[Bytes],
+    ) -> Result<BTreeMap<Bytes, (Pair, Owner)>, Failure> {
+        let pairs = self.pairs(cluster, keys, Detail::Values).await?.into_iter();
+        let owned = pairs.filter_map(|(key, pair)| {
+            let owner = match pair.public.as_ref()?.lease {
+                LeaseId(0) => Owner::Unknown,
+                _ => Owner::Lease,
+            };
+            Some((key, (pair, owner)))
+        });
+        let mut owned: BTreeMap<_, _> = owned.collect();
+        if owned.is_empty() {
+            return Ok(owned);
+        }
+        for name in stream_names(cluster).await? {
+            let lock = cluster.look_at_leases(&[lease_of(&name)]).await?;
+            for (key, theirs) in Self::of(&name)
+                .pairs(cluster, keys, Detail::Revisions)
+                .await?
+            {
+                if theirs.standing() == Standing::Ours
+                    && let Some((_, owner)) = owned.get_mut(&key)
+                {
+                    *owner = match lock.iter().any(Option::is_some) {
+                        true => Owner::RunningStream,
+                        false => Owner::StoppedStream(name.clone()),
+                    };
+                }
+            }
+        }
+        Ok(owned)
+    }
+
+    /// The subset of `keys` that no lease and no stream will ever delete.
+    pub async fn unclaimed(
+        &self,
+        cluster: &Cluster,
+        keys: &[Bytes],
+    ) -> Result<Vec<Bytes>, Failure> {
+        let mut owned = self.owned(cluster, keys).await?;
+        owned.retain(|_, (_, owner)| *owner == Owner::Unknown);
+        Ok(owned.into_keys().collect())
+    }
+}
+
+/// Lists the streams that have records in a standby.
+pub async fn stream_names(standby: &Cluster) -> Result<Vec<String>, Failure> {
+    let (mut names, mut from) = (Vec::new(), reserved::PREFIX.as_bytes().to_vec());
+    let first = GetOptions::new()
+        .with_range(reserved::range().request_end())
+        .with_keys_only()
+        .with_limit(1);
+    while let Some(found) = standby.get(&from, first.clone()).await?.kvs().first() {
+        from = match reserved::stream_of(found.key()) {
+            Some(name) => {
+                names.push(name.to_owned());
+                // Skip the stream's other records: `0` is the byte after `/`.
+                format!("{}{name}0", reserved::PREFIX).into_bytes()
+            }
+            None => [found.key(), b"\0"].concat(),
+        };
+    }
+    Ok(names)
+}

@@ -1,0 +1,294 @@
+//! Builds the status page from the board's current values, converting times to ages. Its only IO is
+//! reading the system clock.
+
+use std::time::{Instant, SystemTime};
+
+use itertools::Itertools as _;
+
+use super::board::{Board, Phase};
+use super::certificates::CertificatesPage;
+use super::learner::LearnerView;
+use super::legacy_leases::LeasesPage;
+use super::members::members;
+use super::page::{
+    BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
+    RevisionPage, StatePage, TransportPage,
+};
+use super::snapshot::SnapshotPage;
+use super::source::SourcePage;
+use super::users::UsersPage;
+use crate::etcd::command_hints::Connections;
+use crate::etcd::ids::RaftIndex;
+use crate::peer::stats::Channel;
+use crate::peer::{Stats, Transport};
+use crate::replica::{BatchView, Checked, Proof, ReplicaView};
+use crate::standby::PeerPort;
+use crate::text::Message;
+
+impl ProofPage {
+    fn of(proof: &Proof, now: Instant) -> Option<Self> {
+        proof.last.map(|last| Self {
+            index: last.index.0,
+            revision: last.revision.0,
+            member: last.member.to_string(),
+            seconds_ago: age(last.at, now),
+        })
+    }
+}
+
+impl CheckPage {
+    fn of(checked: Checked, now: Instant) -> Option<Self> {
+        checked.finished.map(|finished| Self {
+            keys: checked.keys,
+            differed: checked.differed,
+            left: checked.left,
+            seconds_ago: age(finished, now),
+        })
+    }
+}
+
+impl RevisionPage {
+    fn of(view: &ReplicaView) -> Self {
+        Self {
+            primary: view.primary_revision.0,
+            primary_compact: view.compact_revision.0,
+            standby: view.standby_revision,
+            // A standby that has replicated nothing yet has no revision in common with the primary.
+            is_aligned: view.is_aligned && view.durable > RaftIndex(0),
+            strayed_keys: view.strayed,
+            merged: view.merged.map(|merged| [merged.first.0, merged.last.0]),
+            standby_compact: view.compacted,
+        }
+    }
+}
+
+impl Page {
+    #[must_use]
+    pub fn of(board: &Board, now: Instant) -> Self {
+        let phase = board.phase.borrow().clone();
+        let joined = board.joined.borrow().clone();
+        let apply = board.replica.follow.borrow().clone();
+        let learner = board.learner.borrow().clone();
+        let proof = board.proof.borrow().clone();
+        let primary = proof.as_ref().and_then(|proof| proof.committed);
+        let (name, waiting_for, halted) = parts(phase);
+        let last_heard_seconds = board.last_heard().map(|at| age(at, now));
+        let tallies = apply.tallies.iter();
+        let mut page = Self {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            stream: board.stream.clone(),
+            source: SourcePage::of(board.source_name, &board.source.borrow()),
+            scope: board.scope.clone(),
+            scope_keys: board.scope_keys.borrow().after(apply.has_scope_keys),
+            phase: name.to_owned(),
+            waiting_for,
+            halted,
+            promotion: None,
+            not_ready: board.barred.borrow().clone(),
+            not_in_sync: None,
+            proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
+            certificates: board.protected.iter().map(CertificatesPage::of).collect(),
+            unix_time: since_1970(SystemTime::now()),
+            uptime_seconds: age(board.started, now),
+            primary_cluster_id: joined.as_ref().map(|joined| joined.primary.to_string()),
+            standby_cluster_id: board.standby.borrow().map(|standby| standby.to_string()),
+            primary_releases: joined.as_ref().map_or_else(Vec::new, releases),
+            member_id: joined.as_ref().map(|joined| joined.member.to_string()),
+            url: board.url.clone(),
+            members: members(joined.as_ref(), learner.leader),
+            is_voter: learner.is_voter,
+            is_frozen: apply.is_frozen,
+            raft: raft(board, &learner, &apply, primary, last_heard_seconds),
+            lag: None,
+            loss: LossPage::default(),
+            headroom: None,
+            revision: RevisionPage::of(&apply),
+            batches: BatchesPage {
+                written: apply.batches,
+                attempts: apply.attempts,
+                last: (&apply.last_batch).into(),
+                largest: (&apply.largest_batch).into(),
+            },
+            entries: tallies.map(|(kind, t)| ((*kind).to_owned(), *t)).collect(),
+            disagreements: apply.disagreements.iter().map(|index| index.0).collect(),
+            check: CheckPage::of(apply.checked, now),
+            check_every_seconds: board.check_every.map(|every| every.as_secs_f64()),
+            stray_writes: board.replica.strays.borrow().clone(),
+            primary_state: StatePage {
+                keys: apply.keys,
+                leases: apply.leases,
+                queued_entries: apply.queued,
+                ledger_bytes: apply.ledger_bytes,
+            },
+            leases: LeasesPage::default(),
+            snapshot: SnapshotPage::of(board, joined.as_ref(), now),
+            transport: transport(joined.as_ref().map(|joined| &joined.transport), &learner),
+            standby_trouble: board.replica.trouble.borrow().clone(),
+            ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
+            standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
+            commands: Vec::new(),
+            events: board.events.shown(now),
+        };
+        page.conclude(board, proof.as_ref(), &learner, now);
+        page
+    }
+
+    /// Derives readiness, sync state, lag and potential loss from the raw figures.
+    fn conclude(
+        &mut self,
+        board: &Board,
+        proof: Option<&Proof>,
+        learner: &LearnerView,
+        now: Instant,
+    ) {
+        if matches!(self.phase.as_str(), "promoting" | "promoted") {
+            self.judge_promotion(board.promotion.borrow().clone());
+        } else if self.source.is_raft() {
+            self.judge_learner(board, proof, learner, now);
+        } else {
+            self.judge_source(&board.source.borrow(), now);
+        }
+        if let Some(counted) = &*board.replica.neighbours.counted.borrow() {
+            self.add_neighbours(counted);
+        }
+        self.leases = LeasesPage::of(self);
+        self.complete(&board.connections);
+    }
+
+    fn judge_learner(
+        &mut self,
+        board: &Board,
+        proof: Option<&Proof>,
+        learner: &LearnerView,
+        now: Instant,
+    ) {
+        let age_now = |at: Option<Instant>| at.map(|at| age(at, now));
+        let missing = board.committed().saturating_sub(self.raft.covered);
+        let ages = [learner.behind_since, learner.following_since].map(age_now);
+        self.judge(proof, missing, ages);
+        // While the standby rejects writes, the learner stops responding, so the leader's commit
+        // index is not kept up to date here.
+        let is_heard = self.known_lag().is_some() && self.standby_trouble.is_none();
+        let is_told = self.raft.primary_index.is_some() || is_heard;
+        let since = learner.behind_since.or(learner.last_heard);
+        self.weigh(&board.pace(), is_told.then_some(missing), age_now(since));
+    }
+
+    /// Adds connection options to the commands in all messages, and lists those commands.
+    fn complete(&mut self, connections: &Connections) {
+        let messages = [
+            self.halted.as_mut().map(|halted| &mut halted.reason),
+            self.waiting_for.as_mut(),
+            self.not_ready.as_mut(),
+            self.not_in_sync.as_mut(),
+            self.standby_trouble.as_mut(),
+            self.lag.as_mut().and_then(|lag| lag.unknown.as_mut()),
+            self.loss.unknown.as_mut(),
+        ];
+        let mut commands = Vec::new();
+        for message in messages.into_iter().flatten() {
+            *message = connections.complete(message);
+            commands.extend(message.commands().map(ToString::to_string));
+        }
+        self.commands = commands.into_iter().unique().collect();
+    }
+}
+
+impl From<&BatchView> for BatchPage {
+    fn from(batch: &BatchView) -> Self {
+        Self {
+            entries: batch.entries,
+            ops: batch.ops,
+            bytes: batch.bytes,
+            txn_seconds: batch.took.as_secs_f64(),
+        }
+    }
+}
+
+/// Seconds from `at` to `now`.
+fn age(at: Instant, now: Instant) -> f64 {
+    now.saturating_duration_since(at).as_secs_f64()
+}
+
+/// Seconds since the Unix epoch.
+pub(super) fn since_1970(time: SystemTime) -> f64 {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH);
+    since.unwrap_or_default().as_secs_f64()
+}
+
+/// Splits a phase into its name, the reason for waiting, and the reason for halting.
+fn parts(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
+    match phase {
+        Phase::Waiting(what) => ("waiting", Some(what), None),
+        Phase::Joining(what) => ("joining", Some(what), None),
+        Phase::Contacting(what) => ("contacting", Some(what), None),
+        Phase::Streaming => ("streaming", None, None),
+        Phase::Installing(waiting_for) => ("installing", waiting_for, None),
+        Phase::Promoting => ("promoting", None, None),
+        Phase::Promoted => ("promoted", None, None),
+        Phase::Halted(halt) => {
+            let exit_code = halt.exit.code();
+            (
+                "halted",
+                None,
+                Some(HaltedPage {
+                    reason: halt.reason,
+                    exit_code,
+                }),
+            )
+        }
+    }
+}
+
+fn raft(
+    board: &Board,
+    learner: &LearnerView,
+    apply: &ReplicaView,
+    primary: Option<RaftIndex>,
+    last_heard_seconds: Option<f64>,
+) -> RaftPage {
+    let durable = learner.durable.0.max(apply.durable.0);
+    RaftPage {
+        received: learner.received.0,
+        committed: learner.committed.0,
+        leader_commit: learner.leader_commit.0,
+        applied: apply.resolved.0.max(apply.durable.0),
+        durable,
+        // Buffered entries that only wait for the next revision do not count as lag: no client
+        // would miss them.
+        covered: durable.max(board.replica.covered.borrow().0),
+        acknowledged: learner.acknowledged.0,
+        term: learner.term.0,
+        leader: learner.leader.map(|leader| leader.to_string()),
+        last_heard_seconds,
+        primary_index: primary.map(|index| index.0),
+    }
+}
+
+fn releases(joined: &super::Joined) -> Vec<String> {
+    let releases = joined.transport.releases();
+    releases.iter().map(ToString::to_string).collect()
+}
+
+fn transport(transport: Option<&Transport>, learner: &LearnerView) -> TransportPage {
+    let stats = transport.map(Transport::stats);
+    let value = |counter: fn(&Stats) -> u64| stats.map(counter).unwrap_or_default();
+    let received_bytes = Channel::ALL
+        .into_iter()
+        .map(|channel| {
+            let bytes = stats.map_or(0, |stats| stats.bytes_received(channel));
+            (channel.name().to_owned(), bytes)
+        })
+        .collect();
+    TransportPage {
+        held_bytes: learner.held_bytes,
+        received_bytes,
+        streams_dialled: value(|stats| stats.streams_dialled.value()),
+        streams_served: value(|stats| stats.streams_served.value()),
+        rejects_sent: value(|stats| stats.rejects_sent.value()),
+        appends_dropped: learner.counts.dropped,
+        messages_stale: learner.counts.stale,
+        messages_malformed: learner.counts.malformed,
+        messages_refused: value(|stats| stats.refused.value()),
+    }
+}

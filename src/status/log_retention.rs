@@ -1,0 +1,30 @@
+//! Polls how many raft entries the primary's members retain when they compact their logs. The
+//! status page computes the headroom from that. IO.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::board::Board;
+use crate::client::Cluster;
+use crate::peer::member_flags::Flags;
+
+/// The flag can change when a member is restarted.
+const ASK_EVERY: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Records the lowest value, as any member may become the leader. Runs until the process exits.
+pub async fn watch_log_kept(board: Arc<Board>, primary: Cluster) {
+    // A member that is down keeps its last reported value.
+    let mut kept = BTreeMap::new();
+    loop {
+        for endpoint in primary.endpoints() {
+            match Flags::fetch(primary.session().tls(), endpoint, TIMEOUT).await {
+                Ok(flags) => drop(kept.insert(endpoint, flags.log_kept())),
+                Err(error) => tracing::debug!(endpoint, %error, "cannot read the member's flags"),
+            }
+        }
+        board.pace().log_kept = kept.values().min().copied();
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}

@@ -1,0 +1,126 @@
+//! Estimates the data loss if the primary failed now, and how long this instance could be down
+//! without needing a snapshot (the headroom). Pure.
+
+use super::page::{HeadroomPage, LossPage, Page};
+use super::write_rate::Pace;
+use crate::peer::member_flags::Flags;
+use crate::text::{Command, Message, message};
+
+impl Page {
+    /// Sets `loss` and `headroom`. `missing` is the number of unreplicated entries, if known;
+    /// `seconds` is how long the standby may have been behind.
+    pub(super) fn weigh(&mut self, pace: &Pace, missing: Option<u64>, seconds: Option<f64>) {
+        self.loss = match self.why_loss_unknown() {
+            Some(why) => LossPage {
+                unknown: Some(why),
+                ..LossPage::default()
+            },
+            None => LossPage {
+                entries: missing,
+                bytes: missing.and_then(|missing| match missing {
+                    0 => Some(0),
+                    _ => Some(missing.saturating_mul(pace.entry_bytes()?)),
+                }),
+                seconds: if missing == Some(0) {
+                    Some(0.0)
+                } else {
+                    seconds
+                },
+                unknown: None,
+            },
+        };
+        let missing = missing.filter(|_| self.raft.durable > 0);
+        self.headroom = missing.map(|missing| {
+            let kept = pace.log_kept.unwrap_or_else(|| Flags::default().log_kept());
+            let entries = kept.saturating_sub(missing);
+            let rate = pace.entries_per_second();
+            let left = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
+            HeadroomPage {
+                entries,
+                seconds: rate.filter(|rate| *rate > 0.0).map(|rate| left / rate),
+                entries_per_second: rate,
+            }
+        });
+    }
+
+    fn why_loss_unknown(&self) -> Option<Message> {
+        let snapshot = self.snapshot.as_ref();
+        Some(match self.phase.as_str() {
+            // After `resync`, the standby is still consistent until the snapshot arrives.
+            "installing" if self.waiting_for.is_some() => message![
+                "unknown until the snapshot is there: ",
+                Command::syncer("promote --dry-run --force"),
+                " says whether the standby can be promoted now"
+            ],
+            "installing" if snapshot.is_some_and(super::SnapshotPage::is_replayed) => message![
+                "the writes since its snapshot: the standby can be promoted, and gets the rest of \
+                 the snapshot first"
+            ],
+            "installing" => message![
+                "everything: the standby is between two states of the primary, and cannot be \
+                 promoted until the snapshot is installed"
+            ],
+            "waiting" => "unknown here: ask the replica that writes".into(),
+            "streaming" | "halted" if self.raft.durable > 0 => return None,
+            _ => "unknown until the stream goes on".into(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+    use crate::etcd::ids::RaftIndex;
+    use crate::exit::{Exit, Halt};
+    use crate::status::{Board, Phase};
+
+    /// A primary that writes 10 entries a second, and a standby that is 50 entries behind.
+    fn board(now: Instant) -> Board {
+        let board = Board::new("test", String::new(), Vec::new());
+        let earlier = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
+        board.phase.send_replace(Phase::Streaming);
+        for (seconds, index) in [(20, 800), (0, 1_000)] {
+            board.learner.send_modify(|view| {
+                view.last_heard = Some(now);
+                view.behind_since = Some(earlier(5));
+                view.leader_commit = RaftIndex(index);
+            });
+            board.sample(earlier(seconds));
+        }
+        let follow = &board.replica.follow;
+        follow.send_modify(|view| view.durable = RaftIndex(950));
+        board
+    }
+
+    #[test]
+    fn loss_and_headroom_follow_from_the_unreplicated_entries() {
+        let now = Instant::now();
+        let board = board(now);
+        let page = Page::of(&board, now);
+        assert_eq!(
+            (page.loss.entries, page.loss.seconds),
+            (Some(50), Some(5.0))
+        );
+        let headroom = page.headroom.unwrap();
+        assert_eq!((headroom.entries, headroom.seconds), (4_950, Some(495.0)));
+
+        // No member reports the primary's new writes, but the missing entries keep getting older.
+        let halted = Halt::new(Exit::Halted, &"x");
+        board.phase.send_replace(Phase::Halted(halted));
+        let page = Page::of(&board, now + Duration::from_secs(60));
+        assert_eq!((page.loss.entries, page.loss.seconds), (None, Some(65.0)));
+        assert!(page.headroom.is_none() && page.loss.unknown.is_none());
+    }
+
+    #[test]
+    fn loss_is_everything_during_an_installation() {
+        let now = Instant::now();
+        let board = board(now);
+        board.phase.send_replace(Phase::Installing(None));
+        let loss = Page::of(&board, now).loss;
+        let why = loss.unknown.unwrap();
+        assert!(loss.entries.is_none() && why.starts_with("everything"));
+    }
+}

@@ -1,0 +1,238 @@
+//! Exports the status page as Prometheus metrics for `/metrics`. The values are set at each scrape,
+//! except for the batch histograms, which the replica fills.
+
+pub(super) mod legacy;
+pub(super) mod row;
+pub(super) mod sources;
+pub(super) mod table;
+
+use prometheus::proto::MetricFamily;
+use prometheus::{CounterVec, GaugeVec, Opts, Registry};
+
+use super::page::Page;
+use row::Family;
+
+#[derive(Debug)]
+pub(super) struct Metrics {
+    registry: Registry,
+    /// A separate registry, because a legacy name may also be in use with other labels.
+    older: Registry,
+    families: Vec<(&'static Family, Values)>,
+}
+
+#[derive(Debug)]
+enum Values {
+    Gauge(GaugeVec),
+    Counter(CounterVec),
+}
+
+impl Metrics {
+    /// Metrics that are already in `registry` are served too.
+    pub(super) fn register(registry: Registry) -> prometheus::Result<Self> {
+        #[cfg(target_os = "linux")]
+        registry.register(Box::new(
+            prometheus::process_collector::ProcessCollector::for_self(),
+        ))?;
+        let older = Registry::new();
+        let newer = table::ALL.iter().flat_map(|(_, families)| *families);
+        let newer = newer.map(|family| (family, &registry));
+        let all = newer.chain(legacy::ALL.iter().map(|family| (family, &older)));
+        let all = all.map(|(family, registry)| {
+            let opts = Opts::new(full(family.name), family.help);
+            let values = if family.is_counter() {
+                let counter = CounterVec::new(opts, family.labels())?;
+                registry.register(Box::new(counter.clone()))?;
+                Values::Counter(counter)
+            } else {
+                let gauge = GaugeVec::new(opts, family.labels())?;
+                registry.register(Box::new(gauge.clone()))?;
+                Values::Gauge(gauge)
+            };
+            Ok((family, values))
+        });
+        let families = all.collect::<prometheus::Result<_>>()?;
+        Ok(Self {
+            registry,
+            older,
+            families,
+        })
+    }
+
+    pub(super) fn gather(&self, page: &Page) -> Vec<MetricFamily> {
+        self.set(page);
+        let mut served = self.registry.gather();
+        let copies = legacy::HISTOGRAMS.iter().filter_map(|(name, successor)| {
+            let mut copy = served
+                .iter()
+                .find(|it| it.name() == full(successor))?
+                .clone();
+            copy.set_name(full(name));
+            copy.set_help(format!("Older name of {successor}."));
+            Some(copy)
+        });
+        let copies: Vec<MetricFamily> = copies.collect();
+        for mut family in self.older.gather().into_iter().chain(copies) {
+            match served.iter_mut().find(|it| it.name() == family.name()) {
+                Some(same) => same.mut_metric().append(family.mut_metric()),
+                None => served.push(family),
+            }
+        }
+        served
+    }
+
+    fn set(&self, page: &Page) {
+        let json = serde_json::json!(page);
+        for (family, values) in &self.families {
+            let samples = family.read(page, &json);
+            // The reset drops stale labels. Counters never decrease, as the page has running
+            // totals.
+            match values {
+                Values::Gauge(gauge) => {
+                    gauge.reset();
+                    for (labels, value) in samples {
+                        gauge.with_label_values(&labels).set(value);
+                    }
+                }
+                Values::Counter(counter) => {
+                    counter.reset();
+                    for (labels, sum) in samples {
+                        counter.with_label_values(&labels).inc_by(sum);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn full(name: &str) -> String {
+    format!("etcd_syncer_{name}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fmt::Write;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::status::metrics::row::Samples;
+
+    const GUIDE: &str = include_str!("../../../deploy/guide/metrics.md");
+
+    /// Generates the guide's tables from the metric definitions.
+    fn tables(all: &[(&str, &[Family])]) -> String {
+        let mut text = String::new();
+        for (title, families) in all {
+            writeln!(text, "## {title}\n").unwrap();
+            writeln!(text, "| metric | labels | meaning |\n| --- | --- | --- |").unwrap();
+            for family in *families {
+                let labels = family.labels().iter().map(|label| format!("`{label}`"));
+                let labels = labels.collect::<Vec<_>>().join(", ");
+                let (name, help) = (family.name, family.help);
+                writeln!(text, "| `etcd_syncer_{name}` | {labels} | {help} |").unwrap();
+            }
+            text.push('\n');
+        }
+        text
+    }
+
+    #[test]
+    fn the_guide_lists_every_metric() {
+        for all in [table::ALL, &[("Older names", legacy::ALL)]] {
+            let tables = tables(all);
+            assert!(
+                GUIDE.contains(&tables),
+                "deploy/guide/metrics.md must have these tables:\n\n{tables}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_guide_lists_nothing_else() {
+        let registry = Registry::new();
+        crate::replica::Metrics::register(&registry).unwrap();
+        let metrics = Metrics::register(registry).unwrap();
+        let families = metrics.families.iter().map(|(family, _)| full(family.name));
+        // The vectors have no samples yet, so this gathers only the replica's histograms.
+        let histograms = metrics.registry.gather();
+        let histograms = histograms.iter().map(|it| it.name().to_owned());
+        let histograms = histograms.filter(|name| name.starts_with("etcd_syncer"));
+        let older = legacy::HISTOGRAMS.iter().map(|(name, _)| full(name));
+        let served: BTreeSet<String> = families.chain(histograms).chain(older).collect();
+        let listed = GUIDE.lines().filter_map(|line| line.strip_prefix("| `"));
+        let listed = listed.filter_map(|row| row.split('`').next());
+        let listed: BTreeSet<String> = listed.map(str::to_owned).collect();
+        assert_eq!(served, listed);
+    }
+
+    /// A page with every optional section that a metric's path refers to.
+    fn full_page() -> Page {
+        let mut json = json!(crate::status::compatibility_tests::page());
+        json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});
+        json["revision"]["merged"] = json!([3, 5]);
+        json["ordered_writes"] = json!({"fallback": "refused", "fallbacks": 2, "proposed": 7});
+        json["promotion"] = json!(crate::status::PromotionPage::default());
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn every_path_exists_in_the_status_page() {
+        let json = json!(full_page());
+        for (family, _) in Metrics::register(Registry::new()).unwrap().families {
+            let paths = match family.samples {
+                Samples::Path(path) => vec![path],
+                Samples::Paths(_, paths) => paths.iter().map(|(_, path)| *path).collect(),
+                Samples::Computed(_) | Samples::Series(..) => continue,
+            };
+            for path in paths {
+                assert!(json.pointer(path).is_some(), "{}: {path}", family.name);
+            }
+        }
+    }
+
+    #[test]
+    fn every_kind_of_field_reads_as_a_number() {
+        let mut page = full_page();
+        page.snapshot = None;
+        page.is_frozen = true;
+        page.disagreements = vec![7, 8];
+        page.revision.standby_compact = -1;
+        page.standby_users.as_mut().unwrap().enable_pending = Some("no root".to_owned());
+        let served = Metrics::register(Registry::new()).unwrap().gather(&page);
+        let text = prometheus::TextEncoder::new()
+            .encode_to_string(&served)
+            .unwrap();
+        for line in [
+            "snapshot_keys 0",
+            "primary_frozen 1",
+            "promoted_to_voter 0",
+            "disagreements_total 2",
+            "standby_compact_revision 0",
+            "standby_auth_pending 1",
+            "standby_merged_revision 5",
+            "ordered_writes_enabled 1",
+            "ordered_writes_fallback 1",
+            "ordered_writes_fallbacks_total 2",
+            "revision{cluster=\"primary\"} 66",
+        ] {
+            assert!(text.lines().any(|it| it == full(line)), "{line}:\n{text}");
+        }
+    }
+
+    #[test]
+    fn names_follow_the_conventions() {
+        for (_, families) in table::ALL {
+            for family in *families {
+                let (name, help, labels) = (family.name, family.help, family.labels());
+                assert!(help.ends_with('.'), "{name}: {help}");
+                let name = name.strip_suffix("_total").unwrap_or(name);
+                for unit in ["seconds", "bytes"] {
+                    assert!(!labels.contains(&unit), "{name} has a unit in a label");
+                    let stands_last = !name.contains(unit) || name.ends_with(unit);
+                    assert!(stands_last, "{name}: the unit stands at the end");
+                }
+            }
+        }
+    }
+}

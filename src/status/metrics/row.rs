@@ -1,0 +1,79 @@
+//! Defines one row of the metrics table, and reads its samples from the status page. Pure.
+//!
+//! A path is a JSON pointer into the status page. A boolean reads as 0 or 1, an array as its
+//! length, and a string or object as 1. Null, at the path or above it, reads as 0.
+
+use serde_json::Value;
+
+use crate::status::page::Page;
+
+/// A metric. It is a counter if its name ends in `_total`, and a gauge otherwise.
+#[derive(Debug)]
+pub(in crate::status) struct Family {
+    /// Without the prefix `etcd_syncer_`.
+    pub(in crate::status) name: &'static str,
+    pub(in crate::status) help: &'static str,
+    pub(in crate::status) samples: Samples,
+}
+
+/// Label values, and the value of the metric.
+pub(in crate::status) type Labelled<'a> = (Vec<&'a str>, f64);
+
+#[derive(Debug)]
+pub(in crate::status) enum Samples {
+    Path(&'static str),
+    /// A label, and a path for each of its values.
+    Paths(&'static str, &'static [(&'static str, &'static str)]),
+    Computed(fn(&Page) -> f64),
+    /// Labels, and a function that computes the series.
+    Series(&'static [&'static str], fn(&Page) -> Vec<Labelled<'_>>),
+}
+
+pub(in crate::status) const fn metric(
+    name: &'static str,
+    help: &'static str,
+    samples: Samples,
+) -> Family {
+    Family {
+        name,
+        help,
+        samples,
+    }
+}
+
+impl Family {
+    pub(in crate::status) fn is_counter(&self) -> bool {
+        self.name.ends_with("_total")
+    }
+
+    pub(in crate::status) fn labels(&self) -> &[&'static str] {
+        match &self.samples {
+            Samples::Path(_) | Samples::Computed(_) => &[],
+            Samples::Paths(label, _) => std::slice::from_ref(label),
+            Samples::Series(labels, _) => labels,
+        }
+    }
+
+    /// `json` is `page`, serialised.
+    pub(in crate::status) fn read<'a>(&self, page: &'a Page, json: &Value) -> Vec<Labelled<'a>> {
+        match self.samples {
+            Samples::Path(path) => vec![(Vec::new(), number(json, path))],
+            Samples::Paths(_, paths) => paths
+                .iter()
+                .map(|(label, path)| (vec![*label], number(json, path)))
+                .collect(),
+            Samples::Computed(value) => vec![(Vec::new(), value(page))],
+            Samples::Series(_, series) => series(page),
+        }
+    }
+}
+
+fn number(json: &Value, path: &str) -> f64 {
+    match json.pointer(path) {
+        None | Some(Value::Null | Value::Bool(false)) => 0.0,
+        Some(Value::Bool(true) | Value::String(_) | Value::Object(_)) => 1.0,
+        // etcd uses the revision -1 for "none".
+        Some(Value::Number(number)) => number.as_f64().unwrap_or_default().max(0.0),
+        Some(Value::Array(list)) => list.len() as f64,
+    }
+}

@@ -1,0 +1,42 @@
+//! The rows of the metrics table that describe the source in general, and the watch source. Pure.
+
+use super::row::Samples::{Computed, Series};
+use super::row::{Family, metric};
+use crate::status::page::Page;
+
+pub(in crate::status) const SOURCE: &[Family] = &[
+    metric(
+        "source_info",
+        "The kind of source that the stream follows.",
+        Series(&["source"], |page| {
+            vec![(vec![page.source.name.as_str()], 1.0)]
+        }),
+    ),
+    metric(
+        "source_warnings",
+        "Guarantees that the source cannot give now; the status page names them.",
+        Computed(|page| page.source.rows.iter().filter(|row| row.is_warning).count() as f64),
+    ),
+    metric(
+        "watch_interruptions_total",
+        "Watches of the primary that have ended.",
+        Computed(|page| of_watch(page, "interruptions")),
+    ),
+    metric(
+        "watch_gaps_total",
+        "Times that the primary skipped revisions in a watch.",
+        Computed(|page| of_watch(page, "gaps")),
+    ),
+    metric(
+        "watch_comparisons_total",
+        "Times that a watch could not catch up, and a copy of the primary was compared.",
+        Computed(|page| of_watch(page, "comparisons")),
+    ),
+];
+
+fn of_watch(page: &Page, name: &str) -> f64 {
+    match page.source.name.as_str() {
+        "watch" => page.source.figure(name),
+        _ => 0.0,
+    }
+}

@@ -1,0 +1,152 @@
+//! Starts the status server: its thread, its HTTP handlers, and the task that samples the status
+//! every second. IO.
+
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
+use hyper_util::service::TowerToHyperService;
+use prometheus::{Encoder, Registry, TextEncoder};
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::board::Board;
+use super::build::since_1970;
+use super::chart_history::{ChartHistory, HistoryPage};
+use super::metrics::Metrics;
+use super::page::Page;
+use super::sync_log::Announced;
+use super::web::Web;
+use crate::tls::{Port, Tls};
+
+/// Enough for health probes, Prometheus and a few browsers.
+const CONNECTIONS_MAX: usize = 64;
+
+/// The interval between status samples.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+struct Shown {
+    board: Arc<Board>,
+    metrics: Metrics,
+    web: Web,
+    history: Mutex<ChartHistory>,
+}
+
+impl Shown {
+    fn page(&self) -> Page {
+        Page::of(&self.board, Instant::now())
+    }
+
+    fn history(&self) -> MutexGuard<'_, ChartHistory> {
+        // The history is consistent at every point at which its methods could panic.
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Serves the board on a dedicated thread and runtime, until the process exits.
+pub fn serve(
+    listener: TcpListener,
+    tls: Option<Tls>,
+    board: Arc<Board>,
+    registry: Registry,
+) -> anyhow::Result<()> {
+    let shown = Arc::new(Shown {
+        board,
+        metrics: Metrics::register(registry)?,
+        web: Web::new(),
+        history: Mutex::default(),
+    });
+    let looking = look(Arc::clone(&shown));
+    let routes = Router::new()
+        .route("/", get(web))
+        .route("/history", get(history))
+        .route("/status", get(status))
+        .route("/metrics", get(metrics_text))
+        .route("/healthz", get(|| async { "ok\n" }))
+        .route("/readyz", get(ready))
+        .route("/insync", get(in_sync))
+        .with_state(shown);
+    listener.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    std::thread::Builder::new()
+        .name("status".to_owned())
+        .spawn(move || {
+            runtime.block_on(async {
+                let listener = match tokio::net::TcpListener::from_std(listener) {
+                    Ok(listener) => listener,
+                    Err(error) => return tracing::error!(%error, "the status page is gone"),
+                };
+                let port = Port::new("--listen-status", listener, tls, CONNECTIONS_MAX);
+                tokio::spawn(looking);
+                let (tasks, never) = (TaskTracker::new(), CancellationToken::new());
+                let routes = TowerToHyperService::new(routes);
+                Arc::new(port).serve(routes, tasks, never).await;
+            });
+        })?;
+    Ok(())
+}
+
+/// Samples the status for rates, the charts and the log, until the process exits.
+async fn look(shown: Arc<Shown>) {
+    let mut announced = Announced::default();
+    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let now = Instant::now();
+        shown.board.sample(now);
+        let page = Page::of(&shown.board, now);
+        shown.history().note(now, &page);
+        announced.note(now, &page);
+    }
+}
+
+async fn web(State(shown): State<Arc<Shown>>) -> Response {
+    shown.web.answer()
+}
+
+async fn history(State(shown): State<Arc<Shown>>) -> Json<HistoryPage> {
+    let unix_time = since_1970(SystemTime::now());
+    Json(shown.history().page(Instant::now(), unix_time))
+}
+
+async fn status(State(shown): State<Arc<Shown>>) -> Json<Page> {
+    Json(shown.page())
+}
+
+async fn ready(State(shown): State<Arc<Shown>>) -> Response {
+    match shown.page().not_ready {
+        None => "ok\n".into_response(),
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
+    }
+}
+
+async fn in_sync(State(shown): State<Arc<Shown>>) -> (StatusCode, String) {
+    let page = shown.page();
+    let code = match page.not_in_sync {
+        None => StatusCode::OK,
+        Some(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    (code, page.sync_of_keys() + "\n")
+}
+
+async fn metrics_text(State(shown): State<Arc<Shown>>) -> Response {
+    let families = shown.metrics.gather(&shown.page());
+    let mut text = Vec::new();
+    match TextEncoder::new().encode(&families, &mut text) {
+        Ok(()) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
+        Err(error) => (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("encode metrics: {error}\n"),
+        )
+            .into_response(),
+    }
+}

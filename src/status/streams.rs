@@ -1,0 +1,130 @@
+//! Reads the state of every stream from the records and leases in a standby, without contacting any
+//! instance. Never writes. IO.
+//!
+//! Nothing is stored for this view alone: earlier releases reject a checkpoint with an unknown
+//! field, and a separate key would cost an aligned standby a revision. A passive instance announces
+//! itself with a lease without keys, which creates no revision.
+
+use std::time::SystemTime;
+
+use serde::Serialize;
+
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
+use crate::etcd::url::canonical;
+use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
+use crate::replica::lock::lease_of;
+use crate::replica::read_record;
+use crate::standby::Etcd;
+use crate::standby::shared::stream_names;
+
+#[derive(Debug, Serialize)]
+pub struct StoredStream {
+    pub name: String,
+    pub state: StoredState,
+    /// Why the record is unreadable.
+    pub error: Option<String>,
+    pub checkpoint: Option<StoredCheckpoint>,
+    /// Whether an instance holds the lock.
+    pub is_locked: bool,
+    /// The stream's instances, starting with the last writer.
+    pub replicas: Vec<StoredReplica>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoredState {
+    Streaming,
+    Installing,
+    Promoting,
+    Promoted,
+    Unreadable,
+}
+
+#[derive(Debug, Serialize)]
+pub struct StoredCheckpoint {
+    pub primary_cluster_id: String,
+    pub scope: String,
+    pub index: u64,
+    pub revision: i64,
+    /// The age of the checkpoint. Compares the writer's clock with the local clock, so it includes
+    /// any skew.
+    pub seconds_ago: Option<f64>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct StoredReplica {
+    pub url: String,
+    pub is_waiting: bool,
+}
+
+/// The lease that a passive instance renews while it waits for the lock.
+#[must_use]
+pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
+    // No stream name contains NUL, so this cannot collide with a lock's lease.
+    lease_of(&format!("{stream}\0waiting\0{}", canonical(url)))
+}
+
+/// All streams of a standby.
+pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Failure> {
+    let mut streams = Vec::new();
+    for name in stream_names(standby).await? {
+        streams.extend(Box::pin(read(standby, &name)).await?);
+    }
+    Ok(streams)
+}
+
+async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Failure> {
+    let mut member = Etcd::new(standby.member(standby.endpoint()));
+    let Some((record, _)) = read_record(&mut member, name).await? else {
+        return Ok(None);
+    };
+    let record = record.map(|record| match record {
+        StreamRecord::Following(at) if at.phase == Phase::Streaming => (StoredState::Streaming, at),
+        StreamRecord::Following(at) => (StoredState::Installing, at),
+        StreamRecord::Promoted(it) if it.is_open() => (StoredState::Promoted, it.checkpoint),
+        StreamRecord::Promoted(it) => (StoredState::Promoting, it.checkpoint),
+    });
+    let error = record.as_ref().err().map(ToString::to_string);
+    let (state, checkpoint) = record.ok().unzip();
+    let mut replicas = Vec::new();
+    if let Some(holder) = checkpoint.as_ref().and_then(|it| it.holder.as_ref()) {
+        for url in [&holder.url].into_iter().chain(&holder.others) {
+            replicas.push(StoredReplica {
+                url: canonical(url),
+                is_waiting: is_granted(standby, waiting_lease(name, url)).await?,
+            });
+        }
+    }
+    Ok(Some(StoredStream {
+        name: name.to_owned(),
+        state: state.unwrap_or(StoredState::Unreadable),
+        error,
+        checkpoint: checkpoint.as_ref().map(StoredCheckpoint::of),
+        is_locked: is_granted(standby, lease_of(name)).await?,
+        replicas,
+    }))
+}
+
+async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> {
+    let found = standby.look_at_leases(&[lease]).await?;
+    Ok(found.iter().any(Option::is_some))
+}
+
+impl StoredCheckpoint {
+    #[must_use]
+    pub fn is_of_zookeeper(&self) -> bool {
+        self.primary_cluster_id == crate::source::zookeeper::CLUSTER.to_string()
+    }
+
+    fn of(checkpoint: &Checkpoint) -> Self {
+        let age = super::build::since_1970(SystemTime::now()) - checkpoint.time as f64;
+        Self {
+            primary_cluster_id: checkpoint.primary.to_string(),
+            scope: checkpoint.scope.to_string(),
+            index: checkpoint.index.0,
+            revision: checkpoint.revision.0,
+            seconds_ago: (checkpoint.time > 0).then_some(age.max(0.0)),
+        }
+    }
+}

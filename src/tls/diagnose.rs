@@ -1,0 +1,203 @@
+//! Diagnoses a failed handshake or a connection that the server closed, so that the error states
+//! the cause and the remedy. May reconnect to the server to find out.
+//!
+//! # Source
+//! etcd `client/pkg/transport/listener_tls.go` checkCertSAN: a member completes the handshake, and
+//! then closes the connection if the client's certificate does not list the client's address.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, InvalidMessage};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::certificate::TlsRole;
+use super::certificate_error::{Fault, hex};
+use super::error::ConnectionError;
+use super::pem_files::Material;
+use super::protocol_probe::{speaks_http, speaks_only_http1, speaks_tls};
+use super::rustls_config::client;
+use super::settings::TlsSettings;
+use super::verifier::Verifier;
+
+/// What is known about both ends of a connection, kept for diagnosing a failure.
+#[derive(Debug)]
+pub(super) struct Ends {
+    pub(super) who: String,
+    /// The local settings and certificates; None without TLS.
+    ours: Option<(Arc<TlsSettings>, Arc<Material>)>,
+    /// The host name that the server's certificate must be valid for.
+    host: Option<ServerName<'static>>,
+    local: Option<IpAddr>,
+    remote: Option<SocketAddr>,
+}
+
+/// Time limit for a diagnosis.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+impl Ends {
+    pub(super) fn new(
+        who: &str,
+        ours: Option<(Arc<TlsSettings>, Arc<Material>)>,
+        host: Option<ServerName<'static>>,
+        tcp: &TcpStream,
+    ) -> Self {
+        Self {
+            who: who.to_owned(),
+            ours,
+            host,
+            local: tcp.local_addr().ok().map(|address| address.ip()),
+            remote: tcp.peer_addr().ok(),
+        }
+    }
+
+    /// Explains a failed handshake. `role` is the local role, and `found` is the problem that the
+    /// verifier found in the remote certificate.
+    pub(super) fn explain(
+        &self,
+        error: io::Error,
+        found: Option<Fault>,
+        role: TlsRole,
+    ) -> ConnectionError {
+        let who = self.who.clone();
+        if let Some(fault) = found {
+            return ConnectionError::Theirs { who, fault };
+        }
+        let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+        match inner {
+            Some(rustls::Error::AlertReceived(alert)) if is_about_certificates(*alert) => {
+                self.refused(*alert, role)
+            }
+            Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => match role {
+                TlsRole::Client => ConnectionError::PlainServer { who },
+                TlsRole::Server => ConnectionError::PlainClient { who },
+            },
+            Some(rustls::Error::NoCertificatesPresented) => ConnectionError::TheirsMissing { who },
+            _ => self.other(error),
+        }
+    }
+
+    pub(super) fn other(&self, why: io::Error) -> ConnectionError {
+        let who = self.who.clone();
+        ConnectionError::Other { who, why }
+    }
+
+    /// Explains why the remote end rejected the local certificate. Its alert has little detail, so
+    /// the certificate is checked locally.
+    fn refused(&self, alert: AlertDescription, role: TlsRole) -> ConnectionError {
+        let who = self.who.clone();
+        let Some((settings, material)) = &self.ours else {
+            return ConnectionError::HungUp { who };
+        };
+        let Some(own) = &material.own else {
+            let option = settings.link.options().cert;
+            return ConnectionError::OursMissing { who, option };
+        };
+        let name = own.name.clone();
+        match material.check_ours(settings, role, SystemTime::now()) {
+            Some(fault) => ConnectionError::Ours { who, name, fault },
+            None => ConnectionError::OursNotTrusted {
+                who,
+                name,
+                alert,
+                issuer: own.certificate.issuer.clone(),
+            },
+        }
+    }
+
+    /// Explains a failed handshake with a server, and probes for plain HTTP if the cause is
+    /// unclear.
+    pub(super) async fn broke_off(
+        &self,
+        error: io::Error,
+        found: Option<Fault>,
+    ) -> ConnectionError {
+        let explained = self.explain(error, found, TlsRole::Client);
+        if let (ConnectionError::Other { .. }, Some(remote)) = (&explained, self.remote)
+            && timeout(PATIENCE, speaks_http(remote)).await == Ok(true)
+        {
+            let who = self.who.clone();
+            return ConnectionError::PlainServer { who };
+        }
+        explained
+    }
+
+    /// Explains why a server closed the connection before its first response.
+    pub(super) async fn closed(self, error: Option<io::Error>, is_grpc: bool) -> ConnectionError {
+        if let Some(error) = error {
+            let explained = self.explain(error, None, TlsRole::Client);
+            if !matches!(explained, ConnectionError::Other { .. }) {
+                return explained;
+            }
+        }
+        let found = timeout(PATIENCE, self.why_closed(is_grpc)).await;
+        found.ok().flatten().unwrap_or(ConnectionError::HungUp {
+            who: self.who.clone(),
+        })
+    }
+
+    async fn why_closed(&self, is_grpc: bool) -> Option<ConnectionError> {
+        let who = self.who.clone();
+        let Some((settings, material)) = &self.ours else {
+            let remote = self.remote?;
+            if speaks_tls(remote).await {
+                return Some(ConnectionError::TlsServer { who });
+            }
+            // A peer port's HTTP/1 response is lost if the client keeps sending, so probe again.
+            let is_peer_port = is_grpc && speaks_only_http1(remote).await;
+            return is_peer_port.then_some(ConnectionError::PeerPort { who });
+        };
+        if let Some(error) = self.refused_again(settings, material).await {
+            return Some(error);
+        }
+        let own = material.own.as_ref()?;
+        let name = own.name.clone();
+        Some(match own.check_address(self.local?).await {
+            Some(fault) => ConnectionError::Ours { who, name, fault },
+            None => ConnectionError::HungUpOnOurs {
+                who,
+                name,
+                serial: hex(&own.certificate.serial),
+            },
+        })
+    }
+
+    /// Reconnects without sending data, to receive the server's TLS alert. The server sends the
+    /// alert right after the handshake, and it is lost if the client is already sending.
+    async fn refused_again(
+        &self,
+        settings: &TlsSettings,
+        material: &Arc<Material>,
+    ) -> Option<ConnectionError> {
+        let config = client(settings.min_version, &Verifier::new(material), None).ok()?;
+        let tcp = TcpStream::connect(self.remote?).await.ok()?;
+        let connector = TlsConnector::from(Arc::new(config));
+        let mut stream = connector.connect(self.host.clone()?, tcp).await.ok()?;
+        let error = stream.read_u8().await.err()?;
+        let explained = self.explain(error, None, TlsRole::Client);
+        (!matches!(explained, ConnectionError::Other { .. })).then_some(explained)
+    }
+}
+
+/// True for alerts that reject a certificate. Go sends "bad certificate" for nearly every cause;
+/// other TLS libraries are more specific.
+fn is_about_certificates(alert: AlertDescription) -> bool {
+    [
+        AlertDescription::NoCertificate,
+        AlertDescription::BadCertificate,
+        AlertDescription::UnsupportedCertificate,
+        AlertDescription::CertificateRevoked,
+        AlertDescription::CertificateExpired,
+        AlertDescription::CertificateUnknown,
+        AlertDescription::UnknownCA,
+        AlertDescription::AccessDenied,
+        AlertDescription::CertificateRequired,
+    ]
+    .contains(&alert)
+}

@@ -1,0 +1,310 @@
+//! Reads and parses the TLS files of a link: the local certificate and key, the trusted CAs and the
+//! revocation list.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use x509_parser::prelude::FromDer as _;
+use x509_parser::revocation_list::CertificateRevocationList;
+
+use super::certificate::{Certificate, without_zeros};
+use super::private_key;
+use super::settings::{Link, Pair, TlsSettings};
+use super::trust::{Revoked, Trust};
+use super::x509::Parsed;
+
+#[derive(Debug, thiserror::Error)]
+pub enum FilesError {
+    #[error("read {option} {}: {source}", shown(path))]
+    Read {
+        option: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    #[error("{option} {}: {why}", path.display())]
+    Content {
+        option: &'static str,
+        path: PathBuf,
+        why: String,
+    },
+    #[error("create a certificate for {}: {why}", link.name())]
+    Generate { link: Link, why: String },
+}
+
+/// The parsed files of a link.
+#[derive(Debug, Default)]
+pub(super) struct Material {
+    pub(super) own: Option<Own>,
+    pub(super) trust: Option<Trust>,
+    /// Certificates to monitor for expiry, each with its description for messages.
+    pub(super) dated: Vec<(String, Certificate)>,
+}
+
+/// The certificate and key that etcd-syncer presents.
+#[derive(Clone, Debug)]
+pub(super) struct Own {
+    /// The description for messages: "our certificate /x/tls.crt".
+    pub(super) name: String,
+    pub(super) certificate: Certificate,
+    pub(super) key: Arc<CertifiedKey>,
+}
+
+/// More than any certificate needs. Guards against endless files such as devices.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+impl Material {
+    pub(super) fn of(settings: &TlsSettings, files: &PemFiles) -> Result<Self, FilesError> {
+        let mut dated = Vec::new();
+        let own = match (&settings.pair, &files.cert, &files.key) {
+            (Some(pair), Some(cert), Some(key)) => {
+                let chain = certificates(settings.link.options().cert, &pair.cert, cert)?;
+                let name = format!("our certificate {}", pair.cert.display());
+                dated.extend(named(&name, &chain));
+                Some(Own::new(settings.link, pair, name, chain, key)?)
+            }
+            _ => None,
+        };
+        let trust = match (&settings.trusted_ca, &files.trusted_ca) {
+            (Some(path), Some(bytes)) => {
+                let option = settings.link.options().trusted_ca;
+                let roots = certificates(option, path, bytes)?;
+                // Only the CA that expires last is monitored, since expired CAs may remain in the
+                // file.
+                let name = format!("the CA in {}", path.display());
+                let last = named(&name, &roots).max_by_key(|(_, root)| root.not_after);
+                dated.extend(last);
+                Some(trust(settings, path, roots, files.revoked.as_deref())?)
+            }
+            _ => None,
+        };
+        Ok(Self { own, trust, dated })
+    }
+}
+
+pub(super) struct PemFiles {
+    cert: Option<Vec<u8>>,
+    key: Option<Vec<u8>>,
+    trusted_ca: Option<Vec<u8>>,
+    revoked: Option<Vec<u8>>,
+}
+
+impl PemFiles {
+    pub(super) fn read(settings: &TlsSettings) -> Result<Self, FilesError> {
+        let options = settings.link.options();
+        let read = |option, path: Option<&PathBuf>| path.map(|path| read(option, path)).transpose();
+        let pair = settings.pair.as_ref();
+        Ok(Self {
+            cert: read(options.cert, pair.map(|pair| &pair.cert))?,
+            key: read(options.key, pair.map(|pair| &pair.key))?,
+            trusted_ca: read(options.trusted_ca, settings.trusted_ca.as_ref())?,
+            revoked: read(settings.link.crl_option(), settings.revoked.as_ref())?,
+        })
+    }
+
+    /// A hash of all files' contents, to detect changes.
+    pub(super) fn digest(&self) -> u128 {
+        let mut digest = xxhash_rust::xxh3::Xxh3::new();
+        for file in [&self.cert, &self.key, &self.trusted_ca, &self.revoked] {
+            let bytes = file.as_deref().unwrap_or_default();
+            digest.update(&bytes.len().to_le_bytes());
+            digest.update(bytes);
+        }
+        digest.digest128()
+    }
+}
+
+fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, FilesError> {
+    use std::io::Read as _;
+    let failed = |source| FilesError::Read {
+        option,
+        path: path.to_owned(),
+        source,
+    };
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path).map_err(failed)?;
+    file.take(FILE_BYTES_MAX)
+        .read_to_end(&mut bytes)
+        .map_err(failed)?;
+    Ok(bytes)
+}
+
+/// Formats a path for messages. A path that does not exist and starts with neither a slash nor a
+/// dot is hidden, because the operator may have passed a key's content instead of its path.
+pub fn shown(path: &Path) -> String {
+    let text = path.display().to_string();
+    if path.exists() || text.starts_with(['/', '.']) && !text.contains('\n') {
+        return text;
+    }
+    "(a path is expected; what is given is not shown, as it may be secret)".to_owned()
+}
+
+/// `why` must not quote the file, which may contain a key.
+fn content(option: &'static str, path: &Path, why: impl Into<String>) -> FilesError {
+    FilesError::Content {
+        option,
+        path: path.to_owned(),
+        why: why.into(),
+    }
+}
+
+/// Describes a PEM error. The library's own messages quote the file, which may contain a key.
+fn malformed(error: &pem::Error) -> &'static str {
+    match error {
+        pem::Error::MissingSectionEnd { .. } => "a line that begins with -----END is missing",
+        pem::Error::IllegalSectionStart { .. } => "a line that begins with -----BEGIN is malformed",
+        pem::Error::Base64Decode(_) => "what stands after a line with -----BEGIN is no base64",
+        pem::Error::SectionTooLarge => "it is too large",
+        pem::Error::Io(_) | pem::Error::NoItemsFound | _ => "it is no PEM",
+    }
+}
+
+/// Normalizes PEM so that every block starts on a new line; the library would skip other blocks.
+/// `cat` joins two lines if a file has no final newline, and Windows tools add a byte-order mark.
+fn separated(pem: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(pem).replace('\u{feff}', "");
+    let lines = text.split_inclusive('\n').map(|line| {
+        if line.starts_with("-----END ") {
+            line.replace("-----BEGIN ", "\n-----BEGIN ")
+        } else {
+            line.to_owned()
+        }
+    });
+    lines.collect::<String>().into_bytes()
+}
+
+fn certificates(
+    option: &'static str,
+    path: &Path,
+    bytes: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, FilesError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&separated(bytes)).collect();
+    let found = found.map_err(|error| content(option, path, malformed(&error)))?;
+    if found.is_empty() {
+        return Err(content(option, path, "it holds no certificate in PEM"));
+    }
+    Ok(found)
+}
+
+fn named<'a>(
+    name: &'a str,
+    chain: &'a [CertificateDer<'_>],
+) -> impl Iterator<Item = (String, Certificate)> {
+    let read = chain.iter().filter_map(Certificate::read);
+    read.map(|certificate| (name.to_owned(), certificate))
+}
+
+impl Own {
+    /// Generates a self-signed certificate, for peers that do not verify it.
+    pub(super) fn generate(link: Link) -> Result<Self, FilesError> {
+        let failed = |why: String| FilesError::Generate { link, why };
+        let made = rcgen::generate_simple_self_signed([env!("CARGO_PKG_NAME").to_owned()]);
+        let made = made.map_err(|error| failed(error.to_string()))?;
+        let der = made.cert.der().clone();
+        let certificate =
+            Certificate::read(&der).ok_or_else(|| failed("it cannot be read back".to_owned()))?;
+        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+        let key = private_key::certified(vec![der], key);
+        Ok(Self {
+            name: "our certificate, which was generated at the start,".to_owned(),
+            certificate,
+            key: Arc::new(key.map_err(|error| failed(error.to_string()))?),
+        })
+    }
+
+    fn new(
+        link: Link,
+        pair: &Pair,
+        name: String,
+        chain: Vec<CertificateDer<'static>>,
+        key: &[u8],
+    ) -> Result<Self, FilesError> {
+        let options = link.options();
+        let certificate = chain.first().and_then(Certificate::read);
+        let certificate = certificate
+            .ok_or_else(|| content(options.cert, &pair.cert, "it is no X.509 certificate"))?;
+        let key = PrivateKeyDer::from_pem_slice(&separated(key)).map_err(|_| {
+            let why = "it holds no private key in PEM, or one that is encrypted";
+            content(options.key, &pair.key, why)
+        })?;
+        let key = private_key::certified(chain, key).map_err(|error| {
+            let why = match error {
+                private_key::KeyError::Mismatch => {
+                    let (option, path) = (options.cert, pair.cert.display());
+                    format!("it is not the key of {option} {path}")
+                }
+                private_key::KeyError::Unsupported => error.to_string(),
+            };
+            content(options.key, &pair.key, why)
+        })?;
+        Ok(Self {
+            name,
+            certificate,
+            key: Arc::new(key),
+        })
+    }
+}
+
+fn trust(
+    settings: &TlsSettings,
+    path: &Path,
+    roots: Vec<CertificateDer<'static>>,
+    revoked: Option<&[u8]>,
+) -> Result<Trust, FilesError> {
+    let option = settings.link.options().trusted_ca;
+    // A CA bundle may contain unusable certificates. They are ignored unless all are unusable.
+    let malformed = roots
+        .iter()
+        .filter(|der| Parsed::new(der).is_none())
+        .count();
+    if malformed == roots.len() {
+        return Err(content(
+            option,
+            path,
+            "none of its certificates can be a CA",
+        ));
+    }
+    if malformed > 0 {
+        tracing::warn!(option, path = %path.display(), malformed, "ignored malformed CAs");
+    }
+    let revoked = match (&settings.revoked, revoked) {
+        (Some(path), Some(bytes)) => Revoked {
+            serials: serials(settings.link.crl_option(), path, bytes)?,
+            list: path.display().to_string(),
+        },
+        _ => Revoked::default(),
+    };
+    Ok(Trust {
+        roots,
+        trusted: format!("{option} {}", path.display()),
+        revoked,
+        allowed_names: settings.allowed_names.clone(),
+        allowed_hosts: settings.allowed_hosts.clone(),
+        accepts_common_name: settings.link == Link::ZooKeeper,
+    })
+}
+
+/// Returns the serial numbers in a revocation list file, which may be PEM or DER.
+fn serials(
+    option: &'static str,
+    path: &Path,
+    bytes: &[u8],
+) -> Result<BTreeSet<Vec<u8>>, FilesError> {
+    let lists: Result<Vec<_>, _> =
+        CertificateRevocationListDer::pem_slice_iter(&separated(bytes)).collect();
+    let mut lists = lists.map_err(|error| content(option, path, malformed(&error)))?;
+    if lists.is_empty() {
+        lists.push(bytes.into());
+    }
+    let mut serials = BTreeSet::new();
+    for list in lists {
+        let (_, list) = CertificateRevocationList::from_der(&list)
+            .map_err(|_| content(option, path, "it holds no certificate revocation list"))?;
+        let revoked = list.iter_revoked_certificates();
+        serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
+    }
+    Ok(serials)
+}

@@ -1,0 +1,208 @@
+//! Keeps a link's current certificates, reloads them when the files change, and warns before they
+//! expire.
+//!
+//! ```text
+//! each handshake, a timer --> read the files --unchanged--> keep the current certificates
+//!                                +--changed and valid--> replace them
+//!                                +--unusable or not yet valid--> keep them, raise an alarm
+//! ```
+//!
+//! Changes are detected by content, so it does not matter how the files were replaced.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use super::certificate_error::{Fault, shown};
+use super::pem_files::{FilesError, Material, Own, PemFiles};
+use super::settings::{Link, TlsSettings};
+
+/// The TLS settings and current certificates of a link. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Tls {
+    pub(super) settings: Arc<TlsSettings>,
+    state: Arc<Mutex<TlsState>>,
+}
+
+#[derive(Debug)]
+struct TlsState {
+    material: Arc<Material>,
+    digest: u128,
+    read_at: Instant,
+    /// Why the changed files cannot be used, and since when.
+    unusable: Option<(String, Instant)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsView {
+    pub link: Link,
+    /// Whether the remote end's certificates are verified.
+    pub is_verified: bool,
+    /// The earliest expiry among the monitored certificates.
+    pub expires: Option<SystemTime>,
+    pub alarm: Option<Alarm>,
+}
+
+/// A certificate problem that needs an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Alarm {
+    /// True if a certificate has expired, so that new connections already fail.
+    pub is_late: bool,
+    pub text: String,
+}
+
+/// Minimum time between reads of the files.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the files are checked when there are no handshakes.
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// Grace period before unusable files raise an alarm. The certificate and the key are replaced one
+/// after the other, and briefly do not match.
+const REPLACING: Duration = Duration::from_secs(3);
+
+impl Tls {
+    /// Loads a link's files for the first time. Expired certificates are not an error here.
+    pub fn load(settings: TlsSettings) -> Result<Self, FilesError> {
+        let files = PemFiles::read(&settings)?;
+        let mut material = Material::of(&settings, &files)?;
+        if settings.link == Link::Peer && material.own.is_none() {
+            material.own = Some(Own::generate(settings.link)?);
+        }
+        let state = TlsState {
+            material: Arc::new(material),
+            digest: files.digest(),
+            read_at: Instant::now(),
+            unusable: None,
+        };
+        Ok(Self {
+            settings: Arc::new(settings),
+            state: Arc::new(Mutex::new(state)),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, TlsState> {
+        // Poisoning is harmless: lock holders only assign fields.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) async fn current(&self) -> Arc<Material> {
+        let is_due = self.state().read_at.elapsed() >= READ_INTERVAL;
+        if is_due && !self.settings.has_no_files() {
+            let this = self.clone();
+            // If the reload panics, the old certificates remain in use.
+            let _ = tokio::task::spawn_blocking(move || this.read_again()).await;
+        }
+        Arc::clone(&self.state().material)
+    }
+
+    fn read_again(&self) {
+        let files = PemFiles::read(&self.settings);
+        let mut state = self.state();
+        state.read_at = Instant::now();
+        let unusable = self.replace(&mut state, files).err();
+        let since = state.unusable.as_ref().map(|(_, since)| *since);
+        state.unusable = unusable.map(|why| (why, since.unwrap_or_else(Instant::now)));
+    }
+
+    /// Switches to the new files if they changed, or returns why they are unusable.
+    fn replace(
+        &self,
+        state: &mut TlsState,
+        files: Result<PemFiles, FilesError>,
+    ) -> Result<(), String> {
+        let files = files.map_err(|error| error.to_string())?;
+        if files.digest() == state.digest {
+            return Ok(());
+        }
+        let material = Material::of(&self.settings, &files).map_err(|error| error.to_string())?;
+        if let Some(why) = material.not_yet_valid(SystemTime::now()) {
+            return Err(why);
+        }
+        let expires = material.expires().map(shown).unwrap_or_default();
+        let link = self.settings.link.name();
+        tracing::info!(link, expires, "certificates were replaced");
+        state.digest = files.digest();
+        state.material = Arc::new(material);
+        Ok(())
+    }
+
+    /// The local certificate's common name, which etcd uses as the user name.
+    #[must_use]
+    pub fn common_name(&self) -> Option<String> {
+        let material = Arc::clone(&self.state().material);
+        let own = material.own.as_ref()?;
+        own.certificate.common_name.clone()
+    }
+
+    /// Reloads the certificates and logs alarms, even without connections. Never returns.
+    pub async fn watch(self) {
+        let link = self.settings.link.name();
+        let mut told = None;
+        loop {
+            self.current().await;
+            let alarm = self.view(SystemTime::now()).alarm;
+            if alarm != told {
+                match &alarm {
+                    Some(alarm) if alarm.is_late => tracing::error!(link, "{}", alarm.text),
+                    Some(alarm) => tracing::warn!(link, "{}", alarm.text),
+                    None => tracing::info!(link, "certificates are in order again"),
+                }
+                told = alarm;
+            }
+            tokio::time::sleep(WATCH_INTERVAL).await;
+        }
+    }
+
+    #[must_use]
+    pub fn view(&self, now: SystemTime) -> TlsView {
+        let state = self.state();
+        let unusable = state.unusable.as_ref();
+        let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACING);
+        let unusable = unusable.map(|(why, _)| Alarm {
+            is_late: false,
+            text: format!("the new certificates are not used: {why}"),
+        });
+        TlsView {
+            link: self.settings.link,
+            is_verified: state.material.trust.is_some(),
+            expires: state.material.expires(),
+            alarm: state.material.alarm(now).or(unusable),
+        }
+    }
+}
+
+impl Material {
+    fn expires(&self) -> Option<SystemTime> {
+        let dated = self.dated.iter();
+        dated.map(|(_, certificate)| certificate.not_after).min()
+    }
+
+    fn not_yet_valid(&self, now: SystemTime) -> Option<String> {
+        let late = self
+            .dated
+            .iter()
+            .find(|(_, certificate)| certificate.not_before > now);
+        late.map(|(name, certificate)| {
+            let from = certificate.not_before;
+            format!("{name} {}", Fault::NotYetValid { from, now })
+        })
+    }
+
+    fn alarm(&self, now: SystemTime) -> Option<Alarm> {
+        let first = self
+            .dated
+            .iter()
+            .min_by_key(|(_, certificate)| certificate.not_after);
+        let (name, certificate) = first?;
+        let at = certificate.not_after;
+        if now > at {
+            let text = format!("{name} {}", Fault::Expired { at });
+            return Some(Alarm {
+                is_late: true,
+                text,
+            });
+        }
+        (now >= certificate.warn_from()).then(|| Alarm {
+            is_late: false,
+            text: format!("{name} expires at {}: renew it", shown(at)),
+        })
+    }
+}

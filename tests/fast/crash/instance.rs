@@ -1,0 +1,237 @@
+//! A simulated instance for the crash tests. It runs the real `Replica` from first contact on, but
+//! the test supplies the entries and snapshots instead of a primary.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer::exit::Fatal;
+use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::checkpoint::Checkpoint;
+use etcd_syncer::pipeline::plan::CompactionPolicy;
+use etcd_syncer::pipeline::plan::auth::Access;
+use etcd_syncer::pipeline::resolve::{DigestKey, ResolverSettings, Rules, Version};
+use etcd_syncer::pipeline::scope::Scope;
+use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Judge};
+use etcd_syncer::replica::install::Target;
+use etcd_syncer::replica::{
+    Claimable, End, FILES_REPLAY_LIMIT, Input, ReplayLimit, Replica, ReplicaOptions, Revisions,
+    Shown,
+};
+use etcd_syncer::standby::{Auth, Leases, Standby};
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::connection::Way;
+use crate::fast::auth_model::OURS;
+
+pub(crate) const STREAM: &str = "s";
+pub(crate) const PRIMARY: ClusterId = ClusterId(1);
+pub(crate) const MEMBER: MemberId = MemberId(9);
+
+/// The settings of an instance.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setup {
+    pub(crate) sizes: Sizes,
+    /// How many entries arrive at once. The next ones arrive when these are durable.
+    pub(crate) at_a_time: usize,
+    pub(crate) revisions: Revisions,
+}
+
+/// An instance that has claimed the standby, and waits for the test to supply entries or a
+/// snapshot.
+pub(crate) struct Process<S = Way> {
+    setup: Setup,
+    pub(crate) replica: Replica<S>,
+    pub(crate) shown: Shown,
+}
+
+pub(crate) fn rules() -> Rules {
+    Rules::of(Version::new(3, 6, 14)).unwrap()
+}
+
+pub(crate) fn settings(digest_key: DigestKey, voters: usize) -> ResolverSettings {
+    ResolverSettings {
+        digest_key,
+        lease_ttl_min: 2,
+        rules: rules(),
+        voters,
+    }
+}
+
+/// Claims the standby as a starting instance does, and returns the `Replica`.
+pub(crate) async fn take<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
+    take_with(standby, options(Revisions::Any), Shown::default()).await
+}
+
+/// Like `take`, but keeps an aligned standby aligned, as a promotion does.
+pub(crate) async fn take_as_it_is<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
+    take_with(standby, options(Revisions::Same), Shown::default()).await
+}
+
+fn options(revisions: Revisions) -> ReplicaOptions {
+    ReplicaOptions {
+        stream: STREAM.to_owned(),
+        scope: Arc::new(Scope::all()),
+        history: HistoryPolicy::Keep,
+        batch_ops_max: 100,
+        batch_bytes_max: 1 << 20,
+        compaction: CompactionPolicy::Follow,
+        revisions,
+        exact_replay_max: FILES_REPLAY_LIMIT,
+        check_every: None,
+        stray_file: None,
+        obeys_resync: true,
+        user: OURS.to_owned(),
+        access: Access::Password,
+    }
+}
+
+async fn take_with<S: Standby + Leases>(
+    standby: S,
+    options: ReplicaOptions,
+    shown: Shown,
+) -> Result<Replica<S>, Fatal> {
+    let stop = CancellationToken::new();
+    let searching = Claimable::search(standby, options, (PRIMARY, rules()), &stop, |_| {});
+    let found = searching.await?.unwrap().of_member(MEMBER);
+    Ok(found.take(shown, &stop).await?.unwrap())
+}
+
+impl<S: Standby + Auth + Leases> Process<S> {
+    pub(crate) async fn begin(standby: S, setup: Setup) -> Self {
+        Self::begin_with(standby, setup, options(setup.revisions)).await
+    }
+
+    /// Starts an instance that compares the standby's keys with the ledger on request.
+    pub(crate) async fn begin_checking(standby: S, setup: Setup) -> Self {
+        let options = ReplicaOptions {
+            check_every: Some(Duration::from_secs(3600)),
+            ..options(setup.revisions)
+        };
+        Self::begin_with(standby, setup, options).await
+    }
+
+    /// Starts an instance that merges a backlog whose exact replay would take longer than `after`.
+    pub(crate) async fn begin_merging(standby: S, setup: Setup, after: Duration) -> Self {
+        Self::begin_with_limit(standby, setup, ReplayLimit::Fixed(after)).await
+    }
+
+    pub(crate) async fn begin_with_limit(standby: S, setup: Setup, limit: ReplayLimit) -> Self {
+        let options = ReplicaOptions {
+            exact_replay_max: limit,
+            ..options(setup.revisions)
+        };
+        Self::begin_with(standby, setup, options).await
+    }
+
+    async fn begin_with(standby: S, setup: Setup, options: ReplicaOptions) -> Self {
+        let shown = Shown::default();
+        let mut replica = Box::pin(take_with(standby, options, shown.clone()))
+            .await
+            .unwrap();
+        replica.ledger().set_sizes(setup.sizes);
+        Self {
+            setup,
+            replica,
+            shown,
+        }
+    }
+
+    pub(crate) fn checkpoint(&self) -> &Checkpoint {
+        self.replica.checkpoint()
+    }
+
+    /// Applies the entries, and returns when the standby has all of them.
+    pub(crate) async fn stream(&mut self, entries: Vec<CommittedEntry>) {
+        let (entries_in, entries_out) = mpsc::unbounded_channel();
+        let (durable, seen) = watch::channel(self.checkpoint().index);
+        tokio::spawn(feed(entries, self.setup.at_a_time, entries_in, seen));
+        let never = CancellationToken::new();
+        let end = Box::pin(self.follow(entries_out, durable, &never)).await;
+        assert!(matches!(end, End::Closed), "{end}");
+    }
+
+    /// Applies entries that all arrive at once, followed by the end of the input.
+    pub(crate) async fn stream_last(&mut self, entries: Vec<CommittedEntry>) {
+        let (entries_in, entries_out) = mpsc::unbounded_channel();
+        entries_in.send(entries).unwrap();
+        drop(entries_in);
+        let durable = watch::Sender::new(self.checkpoint().index);
+        let never = CancellationToken::new();
+        let end = self.follow(entries_out, durable, &never).await;
+        assert!(matches!(end, End::Closed), "{end}");
+    }
+
+    /// Applies entries that all arrive at once, with the input left open, until `stopping`
+    /// completes.
+    pub(crate) async fn stream_until(
+        &mut self,
+        entries: Vec<CommittedEntry>,
+        stopping: impl Future<Output = ()>,
+    ) -> End {
+        let (entries_in, entries_out) = mpsc::unbounded_channel();
+        entries_in.send(entries).unwrap();
+        let durable = watch::Sender::new(self.checkpoint().index);
+        let stop = CancellationToken::new();
+        let stopping = async {
+            stopping.await;
+            stop.cancel();
+        };
+        let following = self.follow(entries_out, durable, &stop);
+        tokio::join!(following, stopping).0
+    }
+
+    async fn follow(
+        &mut self,
+        entries: mpsc::UnboundedReceiver<Vec<CommittedEntry>>,
+        durable: watch::Sender<RaftIndex>,
+        stop: &CancellationToken,
+    ) -> End {
+        let (_judge, judge) = watch::channel(Ok(Judge::Rules(rules())));
+        let input = Input {
+            entries,
+            durable,
+            primary: None,
+            judge,
+            hurry: None,
+        };
+        Box::pin(self.replica.follow(input, stop)).await
+    }
+
+    /// Installs a snapshot.
+    pub(crate) async fn install(&mut self, target: Target) {
+        tokio::select! {
+            biased;
+            installed = self.replica.install(target, rules()) => installed.unwrap(),
+            () = tick() => unreachable!("it never ends"),
+        };
+    }
+}
+
+/// Advances the paused clock while a blocking thread reads a snapshot. Tokio does not auto-advance
+/// during blocking tasks.
+async fn tick() {
+    loop {
+        std::thread::sleep(Duration::from_micros(200));
+        tokio::time::advance(Duration::from_millis(20)).await;
+    }
+}
+
+/// Sends `at_a_time` entries at once, and waits until they are durable before sending more.
+async fn feed(
+    entries: Vec<CommittedEntry>,
+    at_a_time: usize,
+    entries_in: mpsc::UnboundedSender<Vec<CommittedEntry>>,
+    mut durable: watch::Receiver<RaftIndex>,
+) {
+    for some in entries.chunks(at_a_time) {
+        let last = some[some.len() - 1].entry.index;
+        if entries_in.send(some.to_vec()).is_err() {
+            return;
+        }
+        if durable.wait_for(|index| *index >= last).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Crash tests for groups: chains of transactions whose revisions share one ledger record. A chain
+//! may be interrupted after any link.
+
+use std::path::Path;
+
+use etcd_syncer::etcd::ids::RaftIndex;
+use etcd_syncer::ledger::Sizes;
+use etcd_syncer::pipeline::reserved;
+use etcd_syncer::replica::{Revisions, Wanted, known};
+
+use super::connection::{Counted, Event, Way};
+use super::instance::{Process, STREAM, Setup};
+use super::primary::Primary;
+use super::released::{checkpoint, stored, text_of};
+use super::{stream, until_through};
+use crate::fast::fake_standby::FakeStandby;
+use crate::fast::requests::{delete, grant, log, put, revoke};
+
+/// The number of keys on a lease whose revocation is too large for one transaction of
+/// [`stream::limited`].
+const LEASED: usize = 70;
+
+fn primary() -> Primary {
+    let mixed = (0..12).map(|number| match number % 4 {
+        3 => delete("k0", "k2"),
+        key => put(&format!("k{key}"), &number.to_string(), 0),
+    });
+    // Interleaved keys without a lease prevent the deletion from being a single range.
+    let leased = (0..2 * LEASED).map(|number| put(&format!("l{number:03}"), "", number as i64 % 2));
+    let last = [revoke(1), put("k0", "last", 0)];
+    let requests = mixed.chain([grant(1)]).chain(leased).chain(last);
+    Primary::new(log(requests), &[])
+}
+
+async fn replicate(way: &Way, primary: &Primary, up_to: u64) {
+    let setup = Setup {
+        sizes: Sizes::default(),
+        at_a_time: 1_000,
+        revisions: Revisions::Same,
+    };
+    let mut process = Process::begin(way.clone(), setup).await;
+    let entries = primary.entries(process.checkpoint().index, up_to);
+    process.stream(entries).await;
+}
+
+/// Checks that the ledger has the primary's keys and leases at the checkpoint's index, and returns
+/// that index.
+async fn assert_ledger(standby: &FakeStandby, primary: &Primary) -> RaftIndex {
+    let mut standby = standby.clone();
+    let found = known(&mut standby, STREAM, Wanted::Everything).await;
+    let (checkpoint, state) = found.map(|it| (it.checkpoint, it.state)).unwrap();
+    let [ours, theirs] = [&state, &primary.at(checkpoint.index).state].map(|state| {
+        let keys = state.keys();
+        let keys = keys.map(|(key, meta)| (key.to_vec(), meta.modified, meta.version, meta.lease));
+        let leases = state.leases().map(|(id, _)| id);
+        (Vec::from_iter(keys), Vec::from_iter(leases))
+    });
+    assert_eq!(ours, theirs, "{checkpoint:?}");
+    assert!(!checkpoint.is_by_content(), "{checkpoint:?}");
+    checkpoint.index
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chain_costs_two_records_and_ends_with_a_journal() {
+    let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+    let primary = primary();
+    replicate(&way, &primary, 120).await;
+    assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(120));
+    assert_eq!(checkpoint(&way.keys).ledger.grouped, 0);
+    let (ledger, state) = (reserved::ledger(STREAM), way.keys.state());
+    let records = state.keys.keys().filter(|key| ledger.contains(key)).count();
+    // The fake standby accepts chains of 8 transactions.
+    assert!(records <= 2 * 120 / 8 + 2, "{records}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
+    let (primary, mut in_groups) = (primary(), 0);
+    let end = primary.log.len() as u64;
+    for call in (2..24).chain(145..160) {
+        let standby = stream::limited(FakeStandby::new());
+        let way = Way::new(standby, Counted::Writes, [(call, Event::Crash(true))]);
+        let first = way.of_another();
+        let dead = first.dead();
+        dead.run_until_cancelled(replicate(&first, &primary, end))
+            .await;
+        if checkpoint(&way.keys).ledger.grouped > 0 {
+            in_groups += 1;
+            assert_ledger(&way.keys, &primary).await;
+        }
+        let live = async |way: &Way, _| Box::pin(replicate(way, &primary, end)).await;
+        until_through(&way, &format!("call {call}"), live).await;
+        assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(end));
+        assert_eq!(checkpoint(&way.keys).ledger.grouped, 0, "call {call}");
+    }
+    assert!(in_groups > 15, "{in_groups}");
+}
+
+/// With `ETCD_SYNCER_TEST_STORE` set to a directory, also writes a new fixture there.
+#[tokio::test(start_paused = true)]
+async fn a_stored_group_is_resumed() {
+    let primary = primary();
+    if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
+        let way = Way::new(
+            FakeStandby::new(),
+            Counted::Writes,
+            [(14, Event::Crash(true))],
+        );
+        let dead = way.dead();
+        dead.run_until_cancelled(replicate(&way, &primary, 40))
+            .await;
+        std::fs::write(
+            Path::new(&folder).join("in-a-group.txt"),
+            text_of(&way.keys),
+        )
+        .unwrap();
+    }
+    let standby = stored("format-6", "in-a-group");
+    assert!(checkpoint(&standby).ledger.grouped > 1);
+    assert_ledger(&standby, &primary).await;
+    let way = Way::new(standby, Counted::Writes, []);
+    replicate(&way, &primary, 40).await;
+    assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(40));
+}

@@ -1,0 +1,105 @@
+//! The invariants that the simulation checks for every seed.
+
+use anyhow::{Context, Result, ensure};
+use etcd_syncer::etcd::pb::raftpb::Message;
+use etcd_syncer::ledger::checkpoint::Checkpoint;
+use etcd_syncer::pipeline::resolve::PrimaryState;
+use etcd_syncer::pipeline::{CommittedEntry, reserved};
+
+use crate::fast::crash::connection::{Counted, Way};
+use crate::fast::crash::instance::take;
+use crate::fast::crash::primary::{After, Primary};
+use crate::fast::fake_standby::Moment;
+
+fn stored(way: &Way) -> Result<Checkpoint> {
+    let standby = way.keys.state();
+    Ok(Checkpoint::decode(
+        standby.history.last().context("no checkpoint")?,
+    )?)
+}
+
+/// Checks that the learner acknowledges only entries that are durable in the standby.
+pub(super) fn check_answer(answer: &Message, way: &Way) -> Result<()> {
+    if !answer.reject && answer.index > 0 {
+        let held = stored(way)?.index.0;
+        ensure!(
+            answer.index <= held,
+            "acknowledged {}, with {held} in the standby",
+            answer.index
+        );
+    }
+    Ok(())
+}
+
+/// Compares the standby's history and ledger with the committed log. Returns the number of
+/// revisions that had to match exactly.
+pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &Way) -> Result<u64> {
+    let (primary, last) = (Primary::new(log, &[]), stored(way)?);
+    let moments = way.keys.state().moments.take().context("no history")?;
+    for moment in &moments {
+        let index = Checkpoint::decode(&moment.checkpoint)?.index;
+        ensure!(
+            has_content(moment, primary.at(index)),
+            "other keys at index {index}"
+        );
+    }
+    let mut exact = 0;
+    let by_revision = |after: &After| after.state.position().revision;
+    for same in primary
+        .after
+        .chunk_by(|a, b| by_revision(a) == by_revision(b))
+    {
+        let revision = by_revision(&same[0]);
+        let is_merged = last
+            .merged()
+            .is_some_and(|merged| (merged.first..=merged.last).contains(&revision));
+        let moment = moments.iter().rfind(|moment| moment.revision <= revision.0);
+        if let Some(moment) =
+            moment.filter(|_| last.is_aligned() && !is_merged && revision <= last.revision)
+        {
+            ensure!(
+                has_content(moment, &same[0]),
+                "other keys at revision {revision}"
+            );
+            exact += 1;
+        }
+    }
+    let next = take(Way::new(way.keys.clone(), Counted::Writes, [])).await?;
+    let (found, wanted) = (ledger(next.state()), ledger(&primary.at(last.index).state));
+    ensure!(
+        found == wanted,
+        "the ledger has {found:?}, the primary {wanted:?}"
+    );
+    Ok(exact)
+}
+
+fn has_content(moment: &Moment, primary: &After) -> bool {
+    let ours = reserved::range();
+    let found = moment.keys.iter().map(|(key, kept)| (key, &kept.value));
+    let wanted = primary
+        .content
+        .iter()
+        .filter(|(key, _)| !ours.contains(key));
+    found.filter(|(key, _)| !ours.contains(key)).eq(wanted)
+}
+
+/// The comparable part of the ledger. Omits digests, because each stream has its own digest key.
+fn ledger(state: &PrimaryState) -> impl PartialEq + std::fmt::Debug {
+    let keys = state.keys().map(|(key, meta)| {
+        (
+            key.to_vec(),
+            meta.created,
+            meta.modified,
+            meta.version,
+            meta.lease,
+        )
+    });
+    let leases = state.leases().map(|(id, lease)| (id, lease.ttl()));
+    let roles = state.auth().roles().keys();
+    (
+        state.position(),
+        Vec::from_iter(keys),
+        Vec::from_iter(leases),
+        Vec::from_iter(roles),
+    )
+}

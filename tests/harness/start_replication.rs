@@ -1,0 +1,151 @@
+//! Starts etcd-syncer between two test clusters, with or without a seeded standby, and waits for
+//! replication to start.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::cluster::Cluster;
+use super::source::Source;
+use super::subcommand::STREAM;
+use super::syncer::{Syncer, SyncerBuilder};
+use super::test_dir::Folder;
+
+const BEGUN_WITHIN: Duration = Duration::from_secs(30);
+
+/// Adds the learner to the primary, starts etcd-syncer with `args`, and waits up to 30 seconds
+/// until it is streaming.
+pub async fn attach(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result<Syncer> {
+    let builder = Syncer::builder(primary, standby)?.args(args.iter().copied());
+    let (syncer, _) = attach_within(primary, builder, BEGUN_WITHIN).await?;
+    Ok(syncer)
+}
+
+/// Like [`attach`], but first restores the standby from a `seed` file, so that the standby is
+/// aligned.
+pub async fn attach_seeded(primary: &Cluster, standby: &mut Cluster) -> Result<Syncer> {
+    let args: &[&str] = match Source::chosen() {
+        Source::Raft => &[],
+        Source::Watch => &["--source=watch"],
+    };
+    seed(primary, standby, args).await?;
+    attach(primary, standby, &[]).await
+}
+
+/// The flags for connecting to the primary's client API. A password must be passed in the
+/// environment.
+pub fn primary_args(primary: &Cluster) -> Result<Vec<String>> {
+    let urls = primary.client_endpoints().join(",");
+    let mut args = vec![format!("--primary-endpoints={urls}")];
+    if let Some(security) = primary.security() {
+        args.extend(security.primary_args()?);
+    }
+    Ok(args)
+}
+
+impl Cluster {
+    /// The flags for ordered writes to this standby's peer ports.
+    pub fn ordered_args(&self) -> Result<Vec<String>> {
+        self.ordered_args_via(&self.peer_urls())
+    }
+
+    /// Like `ordered_args`, but through other URLs, such as those of proxies.
+    pub fn ordered_args_via(&self, urls: &[String]) -> Result<Vec<String>> {
+        let mut args = vec![format!("--standby-peer-urls={}", urls.join(","))];
+        if let Some(security) = self.security() {
+            args.extend(security.standby_peer_args()?);
+        }
+        Ok(args)
+    }
+}
+
+/// Runs `etcd-syncer seed` with `args` and restores the standby from the resulting file.
+pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<()> {
+    let folder = Folder::new("seed")?;
+    let file = folder.path().join("seed.db");
+    let mut seed = tokio::process::Command::new(super::syncer::binary());
+    seed.args(["seed", "--stream", STREAM])
+        .arg(&file)
+        .args(args)
+        .args(primary_args(primary)?);
+    if let Some(security) = primary.security() {
+        let password = security.password();
+        seed.envs(password.map(|word| ("ETCD_SYNCER_PRIMARY_PASSWORD", word)));
+    }
+    let output = seed.kill_on_drop(true).output().await;
+    let output = output.context("run etcd-syncer seed")?;
+    ensure!(output.status.success(), "{output:?}");
+    // The seed file contains the primary's users, but auth is disabled in it.
+    standby.remember_access(false)?;
+    standby.restore(&file).await?;
+    if standby.security().is_some() {
+        standby.client().await?.auth_client().auth_enable().await?;
+        standby.remember_access(true)?;
+    }
+    Ok(())
+}
+
+/// Like [`attach`], with a custom builder and timeout. Also returns the time from the start of the
+/// process until it was streaming.
+pub async fn attach_within(
+    primary: &Cluster,
+    builder: SyncerBuilder,
+    within: Duration,
+) -> Result<(Syncer, Duration)> {
+    if builder.source == Source::Raft {
+        primary.add_learner(&builder.peer_url()).await?;
+    }
+    let started = Instant::now();
+    let mut syncer = builder.spawn()?;
+    syncer
+        .wait_status("the stream to begin", within, |status| {
+            status["phase"] == "streaming" && status["raft"]["durable"].as_u64() > Some(0)
+        })
+        .await?;
+    Ok((syncer, started.elapsed()))
+}
+
+/// Like [`attach`], with two instances: the first is active and the second waits for the lock.
+pub async fn attach_pair(
+    primary: &Cluster,
+    standby: &Cluster,
+    args: &[&str],
+) -> Result<[Syncer; 2]> {
+    let both = [
+        Syncer::builder(primary, standby)?,
+        Syncer::builder(primary, standby)?,
+    ];
+    let both = both.map(|builder| builder.args(args.iter().copied()));
+    attach_both(primary, both).await
+}
+
+/// Like `attach_pair`, with custom builders.
+pub async fn attach_both(primary: &Cluster, both: [SyncerBuilder; 2]) -> Result<[Syncer; 2]> {
+    let [first, second] = both;
+    let urls = [first.peer_url(), second.peer_url()].join(",");
+    if first.source == Source::Raft {
+        primary.add_learner(&urls).await?;
+    }
+    let mut first = first.spawn()?;
+    wait_phase(&mut first, "streaming").await?;
+    let mut second = second.spawn()?;
+    wait_phase(&mut second, "waiting").await?;
+    Ok([first, second])
+}
+
+/// Waits up to 30 seconds until the instance reports this phase.
+pub async fn wait_phase(syncer: &mut Syncer, phase: &str) -> Result<()> {
+    let what = format!("the phase is {phase}");
+    let status = syncer.wait_status(&what, BEGUN_WITHIN, |status| status["phase"] == phase);
+    status.await.map(drop)
+}
+
+/// Waits until the instance is in sync at the primary's current revision, and returns its status.
+pub async fn wait_in_sync(syncer: &mut Syncer, primary: &Cluster) -> Result<serde_json::Value> {
+    let answer = primary.client().await?.get("any", None).await?;
+    let revision = answer.header().map(|header| header.revision());
+    let waiting = syncer.wait_status("in sync", 3 * BEGUN_WITHIN, |status| {
+        status["not_in_sync"].is_null() && status["revision"]["primary"].as_i64() >= revision
+    });
+    waiting.await
+}

@@ -1,0 +1,522 @@
+//! Replicates a random history from a real primary to a real standby with the etcd-syncer binary,
+//! while etcd-syncer and members of the standby are killed at random.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use etcd_syncer::ledger::checkpoint::Checkpoint;
+use etcd_syncer::pipeline::reserved;
+use fastrand::Rng;
+use serde_json::Value;
+
+use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, connect, eventually, http_get};
+use crate::real::histories::client_history::{Plan, quiet, signed};
+use crate::real::histories::clients::Shared;
+use crate::real::histories::generate::PASSWORDS;
+use crate::real::histories::inject::{FLAGS, LEASE_TTL_MIN};
+use crate::real::histories::injected_log;
+use crate::real::histories::judge::{Judge, View};
+use crate::real::histories::logins;
+use crate::real::histories::member_check::{Report, Verdict};
+use crate::real::histories::member_contents::Picture;
+use crate::real::histories::requests::{enable, give_role, password, permit, role_add, user_add};
+use crate::real::histories::rpc::Answer;
+use crate::real::histories::secret_leaks::{self, OUR_WORD, OURS};
+use crate::real::histories::standby_check::{self, Told};
+use etcd_syncer::pipeline::entry::Committed;
+
+/// The setup of one run, derived entirely from a seed.
+#[derive(Clone, Debug)]
+pub(crate) struct Pair {
+    pub(crate) history: Plan,
+    pub(crate) to: Version,
+    standby_members: usize,
+    joins: Joins,
+    /// How often etcd-syncer is killed and restarted.
+    kills: usize,
+    /// How often a member of the standby is killed and restarted.
+    pub(crate) standby_kills: usize,
+    /// Whether auth is enabled at the end, so that logins can be compared.
+    enables: bool,
+    tokens: Tokens,
+    /// How often the primary's leadership is transferred.
+    transfers: usize,
+    /// Whether the primary has a user with the name that etcd-syncer uses on the standby.
+    is_taken: bool,
+    /// Whether the standby is never compacted, so that all of its revisions are compared.
+    keeps_history: bool,
+}
+
+/// The kind of auth token that the standby issues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tokens {
+    /// Simple tokens, which stay valid while in use.
+    Simple,
+    /// Simple tokens that expire after one second without use.
+    Short,
+    /// JWTs, which become stale with every auth change.
+    Signed,
+}
+
+/// When etcd-syncer starts replicating.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Joins {
+    First,
+    BehindUsers,
+    Midway,
+}
+
+/// etcd-syncer's user on the primary, which may read all keys.
+const READER: &str = "reader";
+const SOON: Duration = Duration::from_secs(30);
+/// The time limit for the standby to catch up, including recovery from killed members.
+const ARRIVED_WITHIN: Duration = Duration::from_secs(180);
+/// The delay before stopping a member, without which 3.4 may not commit its last backend batch.
+const WRITTEN_WITHIN: Duration = Duration::from_millis(250);
+
+/// The result of one run.
+pub(crate) struct Outcome {
+    pub(crate) report: Report,
+    /// Differences between the standby and the primary, and leaked secrets.
+    pub(crate) found: Vec<String>,
+    /// The index in the standby's checkpoint.
+    pub(crate) index: u64,
+    /// The number of logins that were tried on both sides.
+    pub(crate) logins: usize,
+    pub(crate) not_carried: usize,
+    /// The number of standby revisions that were compared with the primary's state at the time.
+    pub(crate) compared: usize,
+    pub(crate) keys: usize,
+    pub(crate) snapshots: usize,
+    pub(crate) notes: Vec<&'static str>,
+}
+
+/// What was observed of etcd-syncer and the standby before they were stopped.
+struct Seen {
+    status: Value,
+    found: Vec<String>,
+    logins: usize,
+    shown: secret_leaks::Shown,
+}
+
+impl Pair {
+    pub(crate) fn new(version: Version, seed: u64, requests: usize) -> Self {
+        let mut history = Plan::new(version, seed, requests);
+        let mut rng = Rng::with_seed(seed ^ 0x5eed);
+        // If the members disagree, there is no single state to compare with.
+        let agree = history.style.minor == 7 || history.members == 1 && rng.u32(0..3) == 0;
+        history.style.top_ranges &= agree;
+        history.is_cut = version != Version::V3_4 && rng.u32(0..3) == 0;
+        if history.is_cut && history.members > 1 {
+            // A lagging member would also get a snapshot, and its log would then be incomplete.
+            history.kills = 0;
+        }
+        let near = [
+            version,
+            version,
+            Version::ALL[rng.usize(0..4)],
+            newer(version),
+        ];
+        Self {
+            history,
+            to: near[rng.usize(0..4)],
+            standby_members: if rng.u32(0..4) == 0 { 3 } else { 1 },
+            joins: match rng.u32(0..4) {
+                0 | 1 => Joins::First,
+                2 => Joins::BehindUsers,
+                _ => Joins::Midway,
+            },
+            kills: [0, 0, 1, 1, 2, 4][rng.usize(0..6)],
+            standby_kills: [0, 0, 0, 0, 0, 0, 1, 2][rng.usize(0..8)],
+            enables: rng.u32(0..4) > 0,
+            tokens: [Tokens::Simple, Tokens::Short, Tokens::Signed][rng.usize(0..3)],
+            transfers: [0, 0, 1, 3][rng.usize(0..4)],
+            is_taken: rng.u32(0..6) == 0,
+            keeps_history: rng.bool(),
+        }
+    }
+
+    /// A run with alarms, on a patch version that etcd-syncer does not know. etcd-syncer gets
+    /// credentials to query the primary.
+    pub(crate) fn of_unknown_patch(version: Version, seed: u64, requests: usize) -> Self {
+        let mut pair = Self::new(version, seed, requests);
+        pair.history.is_unknown_patch = true;
+        pair.history.style.alarms = true;
+        pair
+    }
+
+    async fn start_standby(&self, folder: &Path) -> Result<Cluster> {
+        let builder = Cluster::builder(self.to).members(self.standby_members);
+        let builder = builder.no_fsync().log_level("error").extra_args(FLAGS);
+        let builder = match self.tokens {
+            Tokens::Simple => builder,
+            Tokens::Short => builder.extra_args(["--auth-token-ttl=1"]),
+            Tokens::Signed => builder.extra_args([signed(&folder.join("standby-key"))?]),
+        };
+        let standby = builder.start().await?;
+        versioned(&standby, self.to).await?;
+        Ok(standby)
+    }
+
+    /// Generates the history, waits until it is replicated, and checks the standby.
+    pub(crate) async fn run(&self) -> Result<Outcome> {
+        let folder = tempfile::tempdir()?;
+        let standby = self.start_standby(folder.path());
+        let (primary, standby) = tokio::join!(self.history.start(folder.path()), standby);
+        let (mut primary, mut standby) = (primary?, standby?);
+        let mut syncer = program(&primary, &standby, folder.path())?;
+        if self.keeps_history {
+            syncer = syncer.args(["--compaction", "none"]);
+        }
+        let mut prelude = injected_log::prelude();
+        if self.history.is_unknown_patch {
+            let endpoints = primary.client_endpoints().join(",");
+            syncer = syncer
+                .args(["--primary-endpoints", &endpoints, "--primary-user", READER])
+                .env("ETCD_SYNCER_PRIMARY_PASSWORD", OUR_WORD);
+            prelude.extend([
+                user_add(READER, OUR_WORD),
+                role_add(READER),
+                permit(READER, 0, "\0", "\0"),
+                give_role(READER, READER),
+            ]);
+        }
+        if self.is_taken {
+            prelude.extend([user_add(OURS, OUR_WORD), give_role(OURS, "r")]);
+        }
+        primary.add_learner(&syncer.peer_url()).await?;
+        let shared = Shared::new(primary.client_endpoints())?;
+        let mut syncer = syncer.spawn()?;
+        if self.joins == Joins::First {
+            arrive(&mut syncer, 1, false).await?;
+        } else {
+            syncer.kill()?;
+        }
+        for request in prelude {
+            let answer = shared.send(0, &request, None).await?;
+            ensure!(matches!(answer, Answer::Done(_)), "{request:?}: {answer:?}");
+        }
+        shared.send(0, &enable(), None).await?;
+        if self.joins == Joins::BehindUsers {
+            syncer.respawn()?;
+        }
+        let release = primary.release(0)?.to_owned();
+        let mut restarted = vec![false; self.history.members];
+        let hand_over = self.hand_over(primary.client_endpoints());
+        let work = self.history.work(&mut primary, &shared, 0, &mut restarted);
+        let disturb = self.disturb(&mut syncer, &mut standby);
+        let (worked, disturbed, handed) = tokio::join!(work, disturb, hand_over);
+        worked?;
+        disturbed?;
+        handed?;
+        if self.enables {
+            enable_again(&shared).await?;
+        }
+        let seen = self.settle(&primary, &standby, &mut syncer).await;
+        let mut seen = seen.map_err(|error| anyhow!("{error:#}\n{}", tail(&syncer)))?;
+        syncer.terminate()?;
+        let code = syncer.wait_exit(SOON).await?;
+        let halted = seen.status["halted"]["exit_code"].as_i64();
+        ensure!(
+            code.map(i64::from) == Some(halted.unwrap_or(0)),
+            "it ended with {code:?}:\n{}",
+            tail(&syncer)
+        );
+        seen.shown.insert("log".to_owned(), syncer.log()?.into());
+        secret_leaks::of_folder(syncer.data_dir(), &mut seen.shown)?;
+        let verdict = Verdict {
+            switches: vec![(0, release)],
+            restarted,
+            applied: quiet(&primary, self.history.members).await?,
+        };
+        let answers = shared.counts.lock().expect("no client panics").clone();
+        let report = verdict.give(&mut primary, answers).await?;
+        tokio::time::sleep(WRITTEN_WITHIN).await;
+        for member in 0..self.standby_members {
+            standby.stop(member).await?;
+        }
+        self.judge(report, &standby, seen, &shared.tokens())
+    }
+
+    /// Kills etcd-syncer and members of the standby at random moments.
+    async fn disturb(&self, syncer: &mut Syncer, standby: &mut Cluster) -> Result<()> {
+        let mut rng = Rng::with_seed(self.history.seed ^ 0xd15);
+        if self.joins == Joins::Midway {
+            pause(&mut rng, 1500).await;
+            syncer.respawn()?;
+        }
+        let mut turns = vec![true; self.kills];
+        turns.extend(vec![false; self.standby_kills]);
+        rng.shuffle(&mut turns);
+        for of_syncer in turns {
+            pause(&mut rng, 1200).await;
+            if of_syncer {
+                syncer.kill()?;
+                pause(&mut rng, 800).await;
+                syncer.respawn()?;
+            } else {
+                let member = rng.usize(0..self.standby_members);
+                standby.kill(member)?;
+                pause(&mut rng, 500).await;
+                standby.spawn(member)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Transfers the primary's leadership at random moments, if the request is permitted.
+    async fn hand_over(&self, endpoints: Vec<String>) -> Result<()> {
+        let mut rng = Rng::with_seed(self.history.seed ^ 0xa5);
+        for _ in 0..self.transfers.min(self.history.members - 1) {
+            pause(&mut rng, 1200).await;
+            let mut ids = Vec::new();
+            let mut clients = Vec::new();
+            for endpoint in &endpoints {
+                let mut client = connect(std::slice::from_ref(endpoint)).await?;
+                let status = tokio::time::timeout(Duration::from_secs(1), client.status()).await;
+                if let Ok(Ok(status)) = status {
+                    ids.extend(status.header().map(|header| header.member_id()));
+                    clients.push(client);
+                }
+            }
+            let Some(to) = ids.get(rng.usize(0..ids.len().max(1))).copied() else {
+                continue;
+            };
+            // Only the leader accepts the request, and only if it has not been killed in the
+            // meantime.
+            for mut client in clients {
+                let moved = client.move_leader(to);
+                let _refused = tokio::time::timeout(Duration::from_secs(1), moved).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the standby has caught up, and compares the logins on both sides.
+    async fn settle(
+        &self,
+        primary: &Cluster,
+        standby: &Cluster,
+        syncer: &mut Syncer,
+    ) -> Result<Seen> {
+        let applied = quiet(primary, self.history.members).await?;
+        let status = arrive(syncer, applied, true).await?;
+        if status["phase"] == "halted" {
+            return Ok(Seen {
+                shown: shown(syncer).await?,
+                status,
+                found: Vec::new(),
+                logins: 0,
+            });
+        }
+        let mut found = Vec::new();
+        let theirs = logins::of(&primary.client_endpoints()).await?;
+        let ours = logins::of(&standby.client_endpoints()).await?;
+        let applied = quiet(primary, self.history.members).await?;
+        let status = arrive(syncer, applied, true).await?;
+        let told = Told::of(&status)?;
+        let logins = match (&theirs, &ours) {
+            (Some(theirs), Some(ours)) => {
+                found.extend(logins::differences(theirs, ours, &told.not_carried));
+                theirs.len()
+            }
+            (None, None) => 0,
+            _ => {
+                let is = |side: bool| if side { "on" } else { "off" };
+                let (a, b) = (is(theirs.is_some()), is(ours.is_some()));
+                found.push(format!("auth is {a} on the primary, {b} on the standby"));
+                0
+            }
+        };
+        Ok(Seen {
+            shown: shown(syncer).await?,
+            status,
+            found,
+            logins,
+        })
+    }
+
+    fn judge(
+        &self,
+        report: Report,
+        standby: &Cluster,
+        mut seen: Seen,
+        tokens: &[String],
+    ) -> Result<Outcome> {
+        let dir = standby.data_dir(0)?;
+        let theirs = Picture::of_database(dir)?;
+        secret_leaks::of_standby(dir, &mut seen.shown)?;
+        let mut found = seen.found;
+        found.extend(secret_leaks::find(&seen.shown, tokens));
+        let key = reserved::checkpoint_key("test");
+        let record = theirs.keys.get(&key).context("no checkpoint")?;
+        let index = Checkpoint::decode(&record.value)?.index.0;
+        let members = View::Voters(self.history.members);
+        let mut judge = Judge::new(&report.release, members, LEASE_TTL_MIN)?;
+        let (compared, lines) = standby_check::on_the_way(&mut judge, &report.log, &theirs)?;
+        let is_on_its_way = lines.is_empty();
+        found.extend(lines);
+        let by_the_clock = judge.tally.disagreements.contains_key("FormerRecord");
+        let snapshots = usize::from(!seen.status["snapshot"].is_null());
+        let mut notes = Vec::new();
+        let mut not_carried = 0;
+        if let Some(why) = seen.status["halted"]["reason"].as_str() {
+            notes.push("halted");
+            let fed = usize::try_from(judge.state().position().index.0)?;
+            let rest = &report.log[fed..];
+            if why.contains("is newer than this version") {
+                // 3.5 and the newest version differ under alarms, even for entries without keys.
+                let is_named = |it: &Committed| why.contains(&format!("entry {} (", it.index));
+                let named = rest.iter().position(is_named).context(why.to_owned())?;
+                let is_reached = judge.feed_all(&rest[..named])?.is_none();
+                let may_differ = self.history.version <= Version::V3_5 && is_reached;
+                if !(may_differ && judge.is_doubtful(&report.release, &rest[named])?) {
+                    found.push(format!("halted for its unknown release: {why}"));
+                }
+            } else {
+                let at = judge.feed_all(rest)?.unwrap_or(0);
+                let is_expected = by_the_clock || why.contains(&format!("resolve entry {at} ("));
+                if !is_expected && snapshots == 0 {
+                    found.push(format!("halted, and not at entry {at}: {why}"));
+                }
+            }
+        } else {
+            let told = Told::of(&seen.status)?;
+            not_carried = told.not_carried.len();
+            found.extend(self.unfounded(&told));
+            let own_hashes = self.history.version == Version::V3_4;
+            if by_the_clock {
+                notes.push("by the clock");
+            } else if !judge.tally.halts.is_empty() {
+                notes.push("a snapshot went over what cannot be told");
+                if snapshots == 0 {
+                    found.push(format!("no halt: {:?}", judge.tally.halts));
+                }
+            } else if is_on_its_way {
+                let lines =
+                    standby_check::differences(&judge.picture()?, &theirs, &told, own_hashes);
+                found.extend(lines.into_iter().map(|line| format!("resolved: {line}")));
+            }
+            if usize::try_from(index)? < report.log.len() {
+                notes.push("entries came behind it");
+            } else if by_the_clock || !judge.tally.disagreements.is_empty() {
+                notes.push("members may differ");
+            } else {
+                notes.push("beside the primary's database");
+                for picture in &report.pictures {
+                    found.extend(standby_check::differences(
+                        picture, &theirs, &told, own_hashes,
+                    ));
+                }
+            }
+        }
+        Ok(Outcome {
+            report,
+            found,
+            index,
+            logins: seen.logins,
+            not_carried,
+            compared,
+            keys: theirs.keys.len(),
+            snapshots,
+            notes,
+        })
+    }
+
+    /// Returns the items that are reported as not replicated without a valid reason.
+    fn unfounded(&self, told: &Told) -> Vec<String> {
+        let mut found = Vec::new();
+        for (user, why) in &told.not_carried {
+            let is_empty = self.history.style.odd_passwords && why.contains("empty");
+            let is_hash = self.to == Version::V3_4 && why.contains("takes no hash");
+            if !is_empty && !is_hash {
+                found.push(format!("user {user} is not carried: {why}"));
+            }
+        }
+        if told.is_ours_taken != self.is_taken {
+            found.push(format!("our name is taken: {}", told.is_ours_taken));
+        }
+        if let Some(why) = &told.pending {
+            found.push(format!("auth is not enabled: {why}"));
+        }
+        found
+    }
+}
+
+fn newer(version: Version) -> Version {
+    let mut later = Version::ALL.into_iter().filter(|other| *other > version);
+    later.next().unwrap_or(version)
+}
+
+fn program(primary: &Cluster, standby: &Cluster, folder: &Path) -> Result<SyncerBuilder> {
+    Ok(Syncer::builder(primary, standby)?
+        .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD)
+        .env("RUST_LOG", "debug,etcd_syncer=trace")
+        .args([format!("--standby-user={OURS}")])
+        .data_dir(&folder.join("data")))
+}
+
+/// Waits until the cluster version is set. Until then, the cluster is not sent password hashes.
+pub(crate) async fn versioned(cluster: &Cluster, version: Version) -> Result<()> {
+    let wanted = format!("\"etcdcluster\":\"{version}.");
+    let address = cluster.client_address(0)?;
+    eventually("the cluster has a version", SOON, async || {
+        let answer = http_get(&address, "/version").await?;
+        ensure!(answer.body.contains(&wanted), "{}", answer.body);
+        Ok(())
+    })
+    .await
+}
+
+async fn pause(rng: &mut Rng, millis_max: u64) {
+    tokio::time::sleep(Duration::from_millis(rng.u64(0..millis_max))).await;
+}
+
+/// Waits until the entry at `index` is replicated or the stream halts, and returns the status.
+pub(crate) async fn arrive(syncer: &mut Syncer, index: u64, has_users: bool) -> Result<Value> {
+    let what = format!("entry {index} is on the standby");
+    let status = syncer.wait_status(&what, ARRIVED_WITHIN, |status| {
+        let raft = &status["raft"];
+        let is_covered = raft["applied"].as_u64() >= Some(index) && status["lag"]["entries"] == 0;
+        let is_there = status["phase"] == "streaming"
+            && (raft["durable"].as_u64() >= Some(index) || is_covered)
+            && (!has_users || status["standby_users"].is_object());
+        is_there || status["phase"] == "halted"
+    });
+    let status = status.await?;
+    Ok(status)
+}
+
+async fn shown(syncer: &Syncer) -> Result<secret_leaks::Shown> {
+    let mut shown = secret_leaks::Shown::new();
+    for path in ["/status", "/metrics", "/readyz"] {
+        let answer = syncer.get(path).await?;
+        shown.insert(path.to_owned(), answer.body.into());
+    }
+    Ok(shown)
+}
+
+/// Tries to restore the root user and enable auth, if root cannot log in.
+async fn enable_again(shared: &Shared) -> Result<()> {
+    if shared.login(0, "root").await? {
+        return Ok(());
+    }
+    for request in [
+        user_add("root", PASSWORDS[0]),
+        password("root", PASSWORDS[0], ""),
+        give_role("root", "root"),
+        enable(),
+    ] {
+        shared.send(0, &request, None).await?;
+    }
+    Ok(())
+}
+
+/// The end of etcd-syncer's log, without debug and trace lines.
+fn tail(syncer: &Syncer) -> String {
+    let log = syncer.log().unwrap_or_default();
+    let is_said = |line: &&str| !line.contains(" TRACE ") && !line.contains(" DEBUG ");
+    let lines: Vec<&str> = log.lines().filter(is_said).collect();
+    lines[lines.len().saturating_sub(60)..].join("\n")
+}

@@ -1,0 +1,178 @@
+//! Tests which entries can be proven committed from one, two or all data directories of a
+//! three-member cluster whose members were killed at once.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use etcd_syncer::etcd::wal::{self, Wal};
+use etcd_syncer::source::files::offline::{CommitEvidence, Recovery, RecoveryError};
+
+use super::content::Content;
+use super::load::Load;
+use super::recovery;
+use crate::harness::{Cluster, Version, Workload, on};
+
+/// Kills all members under load. Any two data directories must contain every acknowledged write,
+/// and must agree with the cluster that restarts from only those two.
+async fn all_killed(version: Version) -> Result<()> {
+    let mut cluster = Cluster::builder(version)
+        .members(3)
+        .no_fsync()
+        .start()
+        .await?;
+    Workload::new(3).operations(200).run(&cluster).await?;
+    for pair in [[0, 1], [0, 2], [1, 2]] {
+        let load = Load::start(&cluster.client().await?);
+        tokio::time::sleep(Duration::from_millis(700)).await;
+        for member in 0..3 {
+            cluster.kill(member)?;
+        }
+        let acknowledged = load.ended().await?;
+        ensure!(!acknowledged.is_empty());
+        let everything = recovery(&cluster, &[0, 1, 2])?;
+        for pair in [[0, 1], [0, 2], [1, 2]] {
+            let found = recovery(&cluster, &pair)?;
+            ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
+            ensure!(found.bound() >= everything.known());
+            let held = Content::of_log(&cluster, &found)?.keys;
+            for (key, revision) in &acknowledged {
+                let ours = held.get(key).map(|stored| stored.mod_revision);
+                ensure!(ours == Some(*revision), "{pair:?} {key:?}: {ours:?}");
+            }
+        }
+        for member in 0..3 {
+            one_alone(&recovery(&cluster, &[member])?, &everything)?;
+        }
+        drop(everything);
+        let ours = Content::of_log(&cluster, &recovery(&cluster, &pair)?)?;
+        // Of the two members, only the one with the more recent log can win the election.
+        for member in pair {
+            cluster.spawn(member)?;
+        }
+        cluster.wait_ready().await?;
+        let client = cluster.client_of(pair[0]).await?;
+        ours.ensure_equals(&Content::of_members(&client).await?)?;
+        let third = 3 - pair[0] - pair[1];
+        cluster.restart(third).await?;
+    }
+    Ok(())
+}
+
+/// Asserts that one directory of three yields only the entries up to its commit index, and lists
+/// all later ones as undetermined.
+fn one_alone(found: &Recovery, everything: &Recovery) -> Result<()> {
+    ensure!(matches!(found.basis(), CommitEvidence::Known));
+    let dir = &found.dirs()[0];
+    ensure!(found.bound() == dir.commit() && found.bound() <= everything.bound());
+    let open = dir.commit().distance_to(dir.last().1);
+    let shown = found.undetermined();
+    let shown = shown.iter().map(|tail| tail.last.0 - tail.first.0 + 1);
+    ensure!(shown.sum::<u64>() == open);
+    Ok(())
+}
+
+#[tokio::test]
+async fn any_two_of_three_members_contain_every_acknowledged_write() -> Result<()> {
+    on(&[Version::V3_5], all_killed).await
+}
+
+/// A partitioned leader appends entries that no other member gets. They are overwritten when it
+/// rejoins.
+async fn overwritten(version: Version) -> Result<()> {
+    let mut cluster = Cluster::builder(version)
+        .members(3)
+        .no_fsync()
+        .start()
+        .await?;
+    Workload::new(4).operations(100).run(&cluster).await?;
+    let leader = cluster.leader().await?;
+    let others: Vec<usize> = (0..3).filter(|member| *member != leader).collect();
+    for other in &others {
+        cluster.kill(*other)?;
+    }
+    let client = cluster.client_of(leader).await?;
+    for number in 0..5 {
+        let put = client.clone();
+        let put = async move {
+            let key = format!("lost/{number}");
+            put.kv_client().put(key, "never committed", None).await
+        };
+        let answer = tokio::time::timeout(Duration::from_millis(50), put).await;
+        ensure!(!matches!(answer, Ok(Ok(_))), "it was committed");
+    }
+    cluster.kill(leader)?;
+    let alone = recovery(&cluster, &[leader])?;
+    let tail = alone.undetermined();
+    let tail = tail.first().context("nothing is open")?;
+    ensure!(tail.last.0 - tail.first.0 >= 3, "{tail:?}");
+    drop(alone);
+    for other in &others {
+        cluster.spawn(*other)?;
+    }
+    cluster.wait_ready().await?;
+    Workload::new(5)
+        .operations(100)
+        .run_on(vec![
+            cluster.client_endpoints()[others[0]].clone(),
+            cluster.client_endpoints()[others[1]].clone(),
+        ])
+        .await?;
+    // The old leader is still down and has its uncommitted tail. The other two logs must take
+    // precedence.
+    for other in &others {
+        cluster.kill(*other)?;
+    }
+    let all = recovery(&cluster, &[0, 1, 2])?;
+    let CommitEvidence::Elected { member } = *all.basis() else {
+        anyhow::bail!("{:?}", all.basis());
+    };
+    let loser = all.dirs()[leader].member();
+    ensure!(member != loser);
+    let ours = Content::of_log(&cluster, &all)?;
+    ensure!(!ours.keys.contains_key(b"lost/0".as_slice()));
+    drop(all);
+    for member in 0..3 {
+        cluster.spawn(member)?;
+    }
+    cluster.wait_ready().await?;
+    let theirs = Content::of_members(&cluster.client_of(leader).await?).await?;
+    ours.ensure_equals(&theirs)?;
+    cluster.stop(leader).await?;
+    let wal = Wal::open(wal::locate(cluster.data_dir(leader)?)?)?;
+    ensure!(wal.overwritten() >= 4, "{} overwritten", wal.overwritten());
+    let alone = Content::of_log(&cluster, &recovery(&cluster, &[leader])?)?;
+    alone.ensure_equals(&theirs)
+}
+
+#[tokio::test]
+async fn uncommitted_tail_of_an_old_leader_is_not_recovered() -> Result<()> {
+    on(&[Version::V3_5], overwritten).await
+}
+
+#[tokio::test]
+async fn mismatched_data_directories_are_refused() -> Result<()> {
+    let mut one = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut other = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    one.stop(0).await?;
+    other.stop(0).await?;
+    let open = |cluster: &Cluster| -> Result<_> {
+        Ok(etcd_syncer::source::files::offline::MemberDir::open(
+            cluster.data_dir(0)?,
+        )?)
+    };
+    let foreign = Recovery::of(vec![open(&one)?, open(&other)?]);
+    ensure!(matches!(foreign, Err(RecoveryError::OtherCluster { .. })));
+    let twice = Recovery::of(vec![open(&one)?, open(&one)?]);
+    ensure!(matches!(twice, Err(RecoveryError::SameMember { .. })));
+    ensure!(matches!(
+        Recovery::of(vec![]),
+        Err(RecoveryError::NoDirectory)
+    ));
+    let found = recovery(&one, &[0])?;
+    let foreign = super::at_the_beginning(etcd_syncer::etcd::ids::ClusterId(1));
+    ensure!(matches!(
+        found.after(&foreign),
+        Err(RecoveryError::OtherCluster { .. })
+    ));
+    Ok(())
+}
