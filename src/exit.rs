@@ -1,6 +1,8 @@
 //! The exit codes, one for each outcome that a script or a service manager may need to distinguish,
 //! and the error types that carry them: `Fatal` exits the process, and `Halt` stops a stream.
 
+use std::net::SocketAddr;
+
 use crate::etcd::command_hints::Connections;
 use crate::text::{Message, ToMessage};
 
@@ -90,6 +92,20 @@ impl Fatal {
             exit,
             message: message.to_message(),
         }
+    }
+
+    #[must_use]
+    pub fn panicked() -> Self {
+        Self::new(Exit::Failed, "a task ended in a panic; see the log")
+    }
+
+    #[must_use]
+    pub fn cannot_listen(option: &str, address: SocketAddr, error: &std::io::Error) -> Self {
+        let message = format!(
+            "{option} {address}: {error}; free the address (is another etcd-syncer running?) or \
+             name another one"
+        );
+        Self::new(Exit::Listen, message)
     }
 
     /// Adds connection options to the commands that the message suggests.

@@ -29,11 +29,7 @@ pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> 
         board.connections.config = file;
         let board = Arc::new(board);
         super::snapshot_progress::watch(Arc::clone(&board));
-        let ending = Arc::clone(&board);
-        let may_end = async move {
-            crate::daemon::until_written(&ending).await;
-            crate::daemon::until_spared(ending).await;
-        };
+        let may_end = crate::daemon::until_safe_to_stop(Arc::clone(&board));
         let stop = super::signals_and_logging::stop_on_signals(may_end)?;
         Box::pin(crate::daemon::run(config, board, stop)).await
     });

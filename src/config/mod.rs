@@ -38,7 +38,7 @@ pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
 pub use url::{ADVERTISED as advertised_url, REPLICAS as REPLICA_URLS, STATUS as STATUS_URL, Urls};
 pub use values::{is_left_out, lenient};
-pub use zookeeper::EnsembleArgs;
+pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

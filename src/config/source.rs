@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
+use super::zookeeper::ZooKeeperSettings;
 use super::{Client, ConfigError, Peers};
-use crate::source::zookeeper;
 use crate::tls::Tls;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -77,7 +77,7 @@ impl Watching {
 pub enum SourceConfig {
     /// The primary's raft log, received as a learner.
     Raft(Peers),
-    ZooKeeper(zookeeper::ZooKeeperSettings),
+    ZooKeeper(ZooKeeperSettings),
     /// The primary's client API.
     Watch(Box<Client>, Watching),
 }

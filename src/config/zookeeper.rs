@@ -13,7 +13,6 @@ use super::tls_options::Protection;
 use super::units::period;
 use crate::etcd::secret::Credentials;
 use crate::pipeline::scope::{Mode, Prefixes, Scope};
-use crate::source::zookeeper::ZooKeeperSettings;
 use crate::tls::{self, Link, MinVersion, Target};
 use crate::zookeeper::Ensemble;
 use crate::zookeeper::path;
@@ -105,6 +104,16 @@ pub(super) struct ZooKeeperArgs {
     /// Log the path of each node that is copied or deleted.
     #[arg(long, env = "ETCD_SYNCER_ENABLE_EVENT_LOG")]
     enable_event_log: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct ZooKeeperSettings {
+    pub ensemble: Ensemble,
+    /// How long mass deletions are held back; zero disables the hold.
+    pub hold_deletions: Duration,
+    /// The interval between full comparisons within one session; zero disables them.
+    pub compare_every: Duration,
+    pub logs_events: bool,
 }
 
 impl ZooKeeperArgs {

@@ -1,27 +1,28 @@
-//! Tells a promotion to wait while this process has more of a lost primary to write. IO.
+//! Makes a promotion wait while this instance still writes data of a lost primary. IO.
 //!
-//! A promotion takes a checkpoint that stands still for the end of the stream. It also stands still
-//! while a snapshot is read, revisions are padded, passwords are hashed, or a write waits for its
-//! deadline. So this runs beside the replica, on a connection of its own.
+//! A promotion regards a checkpoint that stops advancing as the end of replication. But the
+//! checkpoint also pauses while a snapshot is read, revisions are padded, passwords are hashed, or
+//! a write waits for its deadline. So this signal is raised beside the replica, on a separate
+//! connection.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
-use super::turn::Turn;
+use super::instance::ActiveInstance;
 use crate::replica::Signal;
 use crate::standby::{Etcd, Failure, Standby as _};
-use crate::status::Phase;
+use crate::status::Unwritten;
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-impl Turn {
-    pub(super) async fn answer_promotions(&self) -> Infallible {
-        let (mut standby, mut is_raised) = (self.standby(), false);
+impl ActiveInstance {
+    pub(super) async fn signal_busy(&self) -> Infallible {
+        let (mut standby, mut is_raised) = (self.cx.standby(), false);
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            match self.answer(&mut standby, is_raised).await {
+            tokio::time::sleep(CHECK_EVERY).await;
+            match self.update_busy_signal(&mut standby, is_raised).await {
                 Ok(now) => is_raised = now,
-                // The replica reports a standby that is in trouble.
+                // The replica reports a failing standby.
                 Err(failure) => {
                     tracing::debug!(%failure, "cannot look for a promotion, retrying");
                     standby.try_another_endpoint();
@@ -30,10 +31,14 @@ impl Turn {
         }
     }
 
-    /// Raises or lowers the signal; whether it is raised then.
-    async fn answer(&self, standby: &mut Etcd, is_raised: bool) -> Result<bool, Failure> {
-        let stream = &self.config.replica.stream;
-        if self.has_more() && Signal::Hurry.is_raised(standby, stream).await? {
+    /// Returns whether the signal is raised afterwards.
+    async fn update_busy_signal(
+        &self,
+        standby: &mut Etcd,
+        is_raised: bool,
+    ) -> Result<bool, Failure> {
+        let stream = &self.cx.config.replica.stream;
+        if self.is_worth_waiting_for() && Signal::Hurry.is_raised(standby, stream).await? {
             Signal::Busy.raise(standby, stream).await?;
             return Ok(true);
         }
@@ -43,11 +48,15 @@ impl Turn {
         Ok(false)
     }
 
-    /// Entries of a leader that is still heard do not count: they would never end.
-    fn has_more(&self) -> bool {
-        let heard = self.board.last_heard();
-        let is_silent = heard.is_none_or(|heard| heard.elapsed() > LOOK_EVERY);
-        let installs = matches!(*self.board.phase.borrow(), Phase::Installing(None));
-        installs || is_silent && *self.board.replica.is_busy.borrow()
+    fn is_worth_waiting_for(&self) -> bool {
+        match self.cx.board.unwritten() {
+            None => false,
+            Some(Unwritten::Snapshot) => true,
+            // A leader that still responds would never stop sending entries.
+            Some(Unwritten::Entries) => {
+                let heard = self.cx.board.last_heard();
+                heard.is_none_or(|heard| heard.elapsed() > CHECK_EVERY)
+            }
+        }
     }
 }

@@ -1,102 +1,120 @@
-//! Claims the standby for a turn. IO.
+//! Claims the standby for the active instance: reads the checkpoint, lets the source validate it,
+//! and fences earlier writers. IO.
 
 use std::time::Duration;
 
-use super::turn::Turn;
+use super::instance::ActiveInstance;
 use crate::client::Members;
+use crate::config::OnNewHistory;
 use crate::etcd::ids::ClusterId;
-use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
-use crate::pipeline::resolve::Rules;
-use crate::replica::{Claimable, Replica, resync};
+use crate::ledger::checkpoint::Holder;
+use crate::replica::{Claimable, Replica, Revisions, resync};
+use crate::source::{Primary, Session, Stop};
 use crate::standby::Etcd;
 use crate::standby::shared::Copies;
 
-/// How long client URLs may take to name their cluster when a stream begins.
-const FIRST_PATIENCE: Duration = Duration::from_secs(2);
-/// The same when it goes on: a host that is down must not hold up a takeover.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// How long the client URLs may take to report their cluster id when a stream first starts.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same when a stream resumes: a host that is down must not delay a takeover.
+const RESUME_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The right to write the standby; none if told to stop.
-pub(super) type Claimed = Result<Option<Replica<Etcd>>, Fatal>;
-
-impl Turn {
-    /// Runs `attempt`, which is a [`Self::search`] and a [`Self::take`]. If a process without the
-    /// lock writes in between, fences it and tries once more.
-    pub(super) async fn claim<F: Future<Output = Claimed>>(
-        &self,
-        attempt: impl Fn() -> F,
-    ) -> Claimed {
-        match Box::pin(attempt()).await {
-            Err(fatal) if fatal.exit == Exit::Fenced => {
+impl ActiveInstance {
+    /// If a process without the lock writes during the claim, fences it and tries once more.
+    pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<Etcd>, Stop> {
+        match Box::pin(self.try_claim(session)).await {
+            Err(Stop::Fatal(fatal)) if fatal.exit == Exit::Fenced => {
                 tracing::warn!(reason = %fatal, "taking the stream from a process without the lock");
-                let (mut standby, stream) = (self.standby(), &self.config.replica.stream);
+                let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
                 let superseding = resync::supersede(&mut standby, stream, &self.holder);
-                // If that is impossible, the first error says more.
+                // If that fails too, the first error is the more informative one.
                 superseding.await.map_err(|_| fatal)?;
-                Box::pin(attempt()).await
+                Box::pin(self.try_claim(session)).await
             }
             claimed => claimed,
         }
     }
 
-    /// Reads the checkpoint and the ledger; none if told to stop.
-    pub(super) async fn search(
-        &self,
-        primary: ClusterId,
-        rules: Rules,
-    ) -> Result<Option<Claimable<Etcd>>, Fatal> {
-        let options = self.config.replica.clone();
-        let show = |what: &str| self.contacting(what);
-        let searching =
-            Claimable::search(self.standby(), options, (primary, rules), &self.stop, show);
-        let found = Box::pin(searching).await?;
-        Ok(found.map(|found| found.held_by(self.holder.clone())))
+    async fn try_claim(&self, session: &dyn Session) -> Result<Replica<Etcd>, Stop> {
+        let primary = session.primary();
+        let mut found = loop {
+            let found = Box::pin(self.read_stream(&primary)).await?;
+            let Some(new) = session.validate(found.checkpoint()).await? else {
+                break found;
+            };
+            match self.cx.config.on_new_history {
+                OnNewHistory::Halt => return Err(Fatal::new(new.halt.exit, new.halt.reason).into()),
+                OnNewHistory::Copy => self.request_resync(&new.evidence).await?,
+            }
+        };
+        if let Some(member) = primary.member {
+            found = found.of_member(member);
+        }
+        let found = found.held_by(Holder {
+            others: primary.other_instances.clone(),
+            ..self.holder.clone()
+        });
+        Box::pin(self.become_writer(found, &primary)).await
     }
 
-    /// Writes a checkpoint in our name.
-    pub(super) async fn take(&self, found: Claimable<Etcd>) -> Claimed {
-        let (primary, standby) = (found.checkpoint().primary, found.cluster());
-        self.board.standby.send_replace(Some(standby));
-        let patience = if found.is_first() {
-            FIRST_PATIENCE
-        } else {
-            PATIENCE
+    /// Reads the checkpoint and the ledger.
+    async fn read_stream(&self, primary: &Primary) -> Result<Claimable<Etcd>, Stop> {
+        let (cx, mut options) = (&self.cx, self.cx.config.replica.clone());
+        if !primary.sees_all_revisions {
+            options.revisions = Revisions::Any;
+        }
+        let publish = |step: &str| cx.contacting(step);
+        let expected = (primary.cluster, primary.rules);
+        let searching = Claimable::search(cx.standby(), options, expected, &cx.stop, publish);
+        Box::pin(searching).await?.ok_or(Stop::Cancelled)
+    }
+
+    /// Writes a checkpoint in the name of this instance, and starts the tasks that serve a writer.
+    async fn become_writer(
+        &self,
+        found: Claimable<Etcd>,
+        primary: &Primary,
+    ) -> Result<Replica<Etcd>, Stop> {
+        let (config, board, standby) = (&self.cx.config, &self.cx.board, found.cluster());
+        board.standby.send_replace(Some(standby));
+        let timeout = match found.is_first() {
+            true => FIRST_TIMEOUT,
+            false => RESUME_TIMEOUT,
         };
-        self.check_endpoints(primary, standby, patience).await?;
-        let mut shown = self.board.replica.clone();
-        shown.metrics = Some(self.metrics.clone());
+        self.check_standby_endpoints(standby, timeout).await?;
+        self.check_primary_endpoints(primary, timeout).await?;
+        let mut status = board.replica.clone();
+        status.metrics = Some(self.metrics.clone());
         self.measure_outages(found.checkpoint());
-        if let Some(port) = self.config.standby.peer_port.clone() {
+        if let Some(port) = config.standby.peer_port.clone() {
             tokio::spawn(async move { port.probe(standby).await });
         }
-        let replica = Box::pin(found.take(shown, &self.stop)).await?;
-        if self.config.replica.scope.is_shared() {
-            self.observe_neighbours();
+        let replica = Box::pin(found.take(status, &self.cx.stop)).await?;
+        if config.replica.scope.is_shared() {
+            self.observe_other_writers();
         }
-        Ok(replica)
+        replica.ok_or(Stop::Cancelled)
     }
 
-    /// Until the end of the turn.
-    fn observe_neighbours(&self) {
-        let (standby, options) = (self.standby(), self.config.replica.clone());
-        let neighbours = self.board.replica.neighbours.clone();
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+    /// Counts other writers' keys in a shared scope, for as long as this instance holds the lock.
+    fn observe_other_writers(&self) {
+        let (standby, options) = (self.cx.standby(), self.cx.config.replica.clone());
+        let neighbours = self.cx.board.replica.neighbours.clone();
+        tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(async move {
             let (copies, scope) = (Copies::of(&options.stream), options.scope.standby_ranges());
             neighbours.observe(standby.cluster(), &copies, scope).await
         }));
     }
 
-    /// Makes sure that all client URLs that answer are of the right cluster.
-    async fn check_endpoints(
+    /// Checks that every endpoint that responds belongs to the cluster `standby`.
+    async fn check_standby_endpoints(
         &self,
-        primary: ClusterId,
         standby: ClusterId,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), Fatal> {
-        let config = &self.config.standby;
-        let standbys = Members::new(config.endpoints.clone(), &config.session);
-        for (endpoint, cluster) in standbys.clusters(patience).await {
+        let config = &self.cx.config.standby;
+        let members = Members::new(config.endpoints.clone(), &config.session);
+        for (endpoint, cluster) in members.clusters(timeout).await {
             if cluster != standby {
                 let message = format!(
                     "--standby-endpoints belong to different clusters, {endpoint} to {cluster} and \
@@ -105,14 +123,23 @@ impl Turn {
                 return Err(Fatal::new(Exit::ClusterMismatch, message));
             }
         }
-        let Some(clients) = self.primary() else {
+        Ok(())
+    }
+
+    /// Checks that every endpoint that responds belongs to the cluster that the source follows.
+    async fn check_primary_endpoints(
+        &self,
+        primary: &Primary,
+        timeout: Duration,
+    ) -> Result<(), Fatal> {
+        let Some(members) = self.cx.primary() else {
             return Ok(());
         };
-        let others = match self.config.source.peers() {
+        let others = match primary.member {
             Some(_) => "--primary-peer-urls",
             None => "another one",
         };
-        let clusters = clients.clusters(patience).await;
+        let (clusters, primary) = (members.clusters(timeout).await, primary.cluster);
         if clusters.is_empty() {
             tracing::warn!("the primary's client URLs do not answer, going on without");
         }
@@ -127,13 +154,4 @@ impl Turn {
         }
         Ok(())
     }
-}
-
-/// The first URL of ours that is one of theirs, however it is written.
-pub(super) fn in_both<'a>(
-    ours: &'a [String],
-    mut theirs: impl Iterator<Item = &'a String>,
-) -> Option<&'a String> {
-    let place = |url: &str| canonical(url).replace("https://", "http://");
-    theirs.find(|url| ours.iter().any(|ours| place(ours) == place(url)))
 }

@@ -1,4 +1,4 @@
-//! The folder of a process, locked while it runs.
+//! Locks `--data-dir` for the life of the process, and keeps the instance id in the lock file.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read as _, Write as _};
@@ -7,18 +7,18 @@ use std::time::{Duration, SystemTime};
 
 use crate::exit::{Exit, Fatal};
 
-/// A locked folder; the lock goes with the value, and with the process however it ends.
+/// The file lock is released when this value is dropped or the process dies.
 #[derive(Debug)]
 pub(super) struct DataDir {
     lock: File,
-    replica: u64,
+    instance_id: u64,
 }
 
 impl DataDir {
-    /// Creates the folder if need be and locks it.
+    /// Creates the directory if necessary, and locks it.
     ///
     /// # Errors
-    /// With [`Exit::DataDir`] if it cannot be used or another process holds it.
+    /// With [`Exit::DataDir`] if the directory is unusable or another process has locked it.
     pub(super) fn lock(path: &Path) -> Result<Self, Fatal> {
         let failed = |what: &str, error: &std::io::Error| {
             Fatal::new(
@@ -35,10 +35,11 @@ impl DataDir {
         let mut file = file.map_err(|error| failed("open lock", &error))?;
         match file.try_lock() {
             Ok(()) => {
-                let replica = replica(&mut file).map_err(|error| failed("use lock", &error))?;
+                let instance_id =
+                    read_instance_id(&mut file).map_err(|error| failed("use lock", &error))?;
                 Ok(Self {
                     lock: file,
-                    replica,
+                    instance_id,
                 })
             }
             Err(TryLockError::WouldBlock) => Err(Fatal::new(
@@ -53,8 +54,8 @@ impl DataDir {
         }
     }
 
-    /// Records whether this process holds the stream's lock now, as the time of the file.
-    pub(super) fn note_held(&self, is_held: bool) {
+    /// Records in the file's modification time whether this process holds the stream's lock.
+    pub(super) fn record_lock_held(&self, is_held: bool) {
         let time = if is_held {
             SystemTime::now()
         } else {
@@ -65,42 +66,30 @@ impl DataDir {
         }
     }
 
-    /// How long ago a process in this folder last held the stream's lock.
-    pub(super) fn held_ago(&self) -> Option<Duration> {
+    /// How long ago a process in this directory last held the stream's lock.
+    pub(super) fn lock_held_ago(&self) -> Option<Duration> {
         self.lock.metadata().ok()?.modified().ok()?.elapsed().ok()
     }
 
-    /// A number that every process in this folder has, and none in another one.
-    pub(super) fn replica(&self) -> u64 {
-        self.replica
+    /// The same for every process that uses this directory, and random otherwise.
+    pub(super) fn instance_id(&self) -> u64 {
+        self.instance_id
     }
 }
 
-/// A file for a copy of the primary. Its name is fixed, so killed processes leave at most one.
-pub(super) fn copy_file(folder: &Path) -> std::io::Result<tempfile::NamedTempFile> {
-    const NAME: &str = "primary.db";
-    if folder.join(NAME).exists() {
-        std::fs::remove_file(folder.join(NAME))?;
-    }
-    tempfile::Builder::new()
-        .prefix(NAME)
-        .rand_bytes(0)
-        .tempfile_in(folder)
-}
-
-/// The number in the file; one that is drawn now if there is none.
-fn replica(file: &mut File) -> std::io::Result<u64> {
+/// Reads the instance id from the file, or generates and stores one.
+fn read_instance_id(file: &mut File) -> std::io::Result<u64> {
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     match u64::from_str_radix(&text, 16) {
-        Ok(replica) if text.len() == 16 => Ok(replica),
+        Ok(instance_id) if text.len() == 16 => Ok(instance_id),
         Ok(_) | Err(_) => {
-            let replica = fastrand::u64(..);
+            let instance_id = fastrand::u64(..);
             file.set_len(0)?;
-            write!(file, "{replica:016x}")?;
-            // A new replica has never held the lock.
+            write!(file, "{instance_id:016x}")?;
+            // A new instance has never held the lock.
             file.set_modified(SystemTime::UNIX_EPOCH)?;
-            Ok(replica)
+            Ok(instance_id)
         }
     }
 }
@@ -110,18 +99,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_process_at_a_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a/b");
+    fn only_one_process_locks_the_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a/b");
         let held = DataDir::lock(&path).unwrap();
         let error = DataDir::lock(&path).unwrap_err();
         assert_eq!(error.exit, Exit::DataDir);
-        let replica = held.replica();
+        let instance_id = held.instance_id();
         drop(held);
-        assert_eq!(DataDir::lock(&path).unwrap().replica(), replica);
+        assert_eq!(DataDir::lock(&path).unwrap().instance_id(), instance_id);
         std::fs::write(path.join("lock"), "half").unwrap();
-        assert_ne!(DataDir::lock(&path).unwrap().replica(), replica);
-        let file = folder.path().join("file");
+        assert_ne!(DataDir::lock(&path).unwrap().instance_id(), instance_id);
+        let file = directory.path().join("file");
         File::create(&file).unwrap();
         assert_eq!(DataDir::lock(&file).unwrap_err().exit, Exit::DataDir);
     }

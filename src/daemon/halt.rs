@@ -1,82 +1,132 @@
-//! The ends of a stream that need a person, and the notes that they leave in the standby. IO.
+//! Responds to the end of a source's session: halts, handles a new history of the primary, and
+//! writes `--dump-state`. IO.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::instance::ActiveInstance;
 use super::promotion_watch::check_as_promoted_user;
-use super::turn::Turn;
+use crate::config::OnNewHistory;
 use crate::exit::{Exit, Fatal, Halt};
+use crate::ledger::checkpoint;
 use crate::replica::{ContactError, Replica, dump_state, resync};
+use crate::source::{Outcome, Stop};
 use crate::standby::Etcd;
-use crate::status::Phase;
+use crate::status::{Phase, Unwritten};
 use crate::text::Command;
 
-/// How long a halt may wait for the standby to say whose the stream is.
-const FENCE_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a halt waits for the standby to report who writes the stream.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Turn {
-    /// Writes --dump-state. A failure is logged here, since a halt takes precedence over it.
-    pub(super) fn dump_state(&self, replica: &Replica<Etcd>) -> Result<(), Fatal> {
-        let Some(path) = &self.config.dump_state else {
-            return Ok(());
+impl ActiveInstance {
+    /// Returns `None` if a new session should start. `replica` is `None` before the claim.
+    pub(super) async fn handle_stop(
+        &self,
+        stop: Stop,
+        mut replica: Option<&mut Replica<Etcd>>,
+    ) -> Result<Option<Outcome>, Fatal> {
+        let dump = |replica: Option<&Replica<Etcd>>| replica.map_or(Ok(()), |it| self.dump(it));
+        let (halt, new_history) = match stop {
+            Stop::Cancelled => {
+                return dump(replica.as_deref()).map(|()| Some(Outcome::Exit(Exit::Ok)));
+            }
+            Stop::Reconnect => return Ok(None),
+            Stop::Yield => return Ok(Some(Outcome::Yielded)),
+            Stop::Exit(exit) => return Ok(Some(Outcome::Exit(exit))),
+            Stop::Fatal(fatal) => return Err(fatal),
+            Stop::Halt(halt) => (halt, None),
+            Stop::NewHistory(new) => (new.halt.clone(), Some(new)),
         };
-        dump_state::write(path, replica.state())
-            .inspect_err(|error| tracing::error!(%error, "cannot dump the state"))
+        // The halt determines the exit code.
+        if let Err(error) = dump(replica.as_deref()) {
+            tracing::error!(%error, "cannot dump the state");
+        }
+        if let Some(cause) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
+            return Ok(Some(Outcome::Exit(self.halt(cause).await)));
+        }
+        if let Some(new) = new_history {
+            if self.cx.config.on_new_history == OnNewHistory::Copy {
+                self.request_resync(&new.evidence).await?;
+                if !new.needs_restart {
+                    return Ok(None);
+                }
+                let message =
+                    "the next process makes the standby the copy of the new history: start it";
+                return Err(Fatal::new(Exit::Halted, message));
+            }
+            if !(replica.as_deref()).is_some_and(|it| it.checkpoint().is_disowned()) {
+                self.disown().await;
+            }
+        }
+        let recording_backlog = async {
+            match replica {
+                Some(replica) => replica.answer_while_halted().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            exit = self.halt(halt) => Ok(Some(Outcome::Exit(exit))),
+            never = Box::pin(recording_backlog) => match never {},
+        }
     }
 
-    /// The real cause of a halt, if another process took the stream or the standby was promoted.
-    pub(super) async fn superseded(
-        &self,
-        replica: &mut Replica<Etcd>,
-        halt: &Halt,
-    ) -> Option<Halt> {
-        match taken_over(replica, halt).await {
+    /// Writes `--dump-state`, unless an unfinished installation has left the state incomplete.
+    fn dump(&self, replica: &Replica<Etcd>) -> Result<(), Fatal> {
+        let is_complete = replica.checkpoint().phase == checkpoint::Phase::Streaming
+            && self.cx.board.unwritten() != Some(Unwritten::Snapshot);
+        match &self.cx.config.dump_state {
+            Some(path) if is_complete => dump_state::write(path, replica.state()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The cause behind a halt, if another process has taken over or the standby was promoted.
+    async fn actual_cause(&self, replica: Option<&mut Replica<Etcd>>, halt: &Halt) -> Option<Halt> {
+        match taken_over(replica?, halt).await {
             Some(taken_over) => Some(taken_over),
             None => Box::pin(self.promoted(halt)).await,
         }
     }
 
-    /// Why the standby does not let us in any more, if it was promoted: that ends our user, and
-    /// leaves another one with our password.
+    /// A promotion removes the stream's user, so it first appears as a refused login.
     async fn promoted(&self, halt: &Halt) -> Option<Halt> {
         if halt.exit != Exit::StandbyRefuses {
             return None;
         }
-        let looked = timeout(FENCE_PATIENCE, check_as_promoted_user(&self.config));
-        let why = looked.await.ok()?.err()?;
-        matches!(why, ContactError::Promoted { .. }).then(|| Halt::new(Exit::Fenced, &why))
+        let checking = timeout(FENCE_TIMEOUT, check_as_promoted_user(&self.cx.config));
+        let error = checking.await.ok()?.err()?;
+        matches!(error, ContactError::Promoted { .. }).then(|| Halt::new(Exit::Fenced, &error))
     }
 
-    /// Shows why the stream halted until a person ends the process.
-    pub(super) async fn halted(&self, mut halt: Halt) -> Exit {
+    /// Publishes the halt, and waits for shutdown unless the halt ends the process by itself.
+    async fn halt(&self, mut halt: Halt) -> Exit {
         if halt.exit == Exit::TakenOver {
             tracing::warn!("{}", halt.reason);
             return halt.exit;
         }
-        halt.reason = self.board.connections.complete(&halt.reason);
-        // The guard finds out whether that is a promotion, and so no error.
+        halt.reason = self.cx.board.connections.complete(&halt.reason);
+        // The guard finds out whether the cause is a promotion, which is not an error.
         if halt.exit == Exit::Fenced {
             tracing::info!(reason = %halt.reason, "replication has ended");
             return halt.exit;
         }
         tracing::error!(reason = %halt.reason, "the stream has halted");
-        let exit = halt.exit;
-        let waits = !halt.ends_process();
-        self.board.phase.send_replace(Phase::Halted(halt));
+        let (exit, waits) = (halt.exit, !halt.ends_process());
+        self.cx.board.phase.send_replace(Phase::Halted(halt));
         if waits {
             self.quit.cancelled().await;
         }
         exit
     }
 
-    /// Notes in the standby that it is to stay as it is: another process may find the primary in a
-    /// state that no longer shows it.
-    pub(super) async fn disown(&self) {
-        let (mut standby, stream) = (self.standby(), &self.config.replica.stream);
+    /// Records in the standby that the primary has another history. A later process might find the
+    /// primary in a state that no longer reveals this.
+    async fn disown(&self) {
+        let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
         if let Err(error) = resync::disown(&mut standby, stream, &self.holder).await {
-            let resync = self.board.connections.complete(&Command::syncer("resync"));
+            let connections = &self.cx.board.connections;
+            let resync = connections.complete(&Command::syncer("resync"));
             tracing::error!(
                 %error,
                 "cannot note in the standby that the primary has another history: start no other \
@@ -85,30 +135,25 @@ impl Turn {
         }
     }
 
-    /// Has the next process make the standby the copy of the new history; the end of this one.
-    pub(super) async fn copy_from_next_start_on(&self, why: &(dyn Display + Sync)) -> Fatal {
-        let message = "the next process makes the standby the copy of the new history: start it";
-        let failed = self.copy_from_now_on(why).await.err();
-        failed.unwrap_or_else(|| Fatal::new(Exit::Halted, message))
-    }
-
-    /// Notes in the standby that its keys must be compared with a snapshot.
-    pub(super) async fn copy_from_now_on(&self, why: &(dyn Display + Sync)) -> Result<(), Fatal> {
-        tracing::warn!(reason = %why, "the standby becomes the copy of the primary's new history");
-        let (mut standby, stream) = (self.standby(), &self.config.replica.stream);
+    /// Records in the standby that its keys must be compared with a snapshot of the new history.
+    pub(super) async fn request_resync(&self, evidence: &str) -> Result<(), Fatal> {
+        tracing::warn!(
+            reason = %evidence,
+            "the standby becomes the copy of the primary's new history"
+        );
+        let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
         let marked = resync::mark(&mut standby, stream, Some(&self.holder)).await;
         marked.map_err(|error| Fatal::new(Exit::Failed, error))?;
         Ok(())
     }
 }
 
-/// Why there is nothing wrong after all: another process writes the stream, and the standby is not
-/// as we know it.
+/// If another process writes the stream, the halt only reflects an outdated view of the standby.
 async fn taken_over(replica: &mut Replica<Etcd>, halt: &Halt) -> Option<Halt> {
     if halt.ends_process() {
         return None;
     }
-    let checked = timeout(FENCE_PATIENCE, replica.check_fence()).await;
+    let checked = timeout(FENCE_TIMEOUT, replica.check_fence()).await;
     let error = checked.ok()?.err()?;
     let halt = Halt::new(error.exit(), &error);
     halt.ends_process().then_some(halt)

@@ -1,7 +1,7 @@
 //! Measures outages of replication, which set how long the default `--exact-replay-max` may replay
 //! the backlog afterwards. IO around a pure core.
 //!
-//! The checkpoint's age alone would take an idle primary for an outage. So the time of a file in
+//! The checkpoint's age alone would mistake an idle primary for an outage. So the time of a file in
 //! the data directory records when replication last worked.
 
 use std::fs::File;
@@ -9,17 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::turn::Turn;
+use super::instance::ActiveInstance;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::install::Stage;
 use crate::replica::unix_now;
 use crate::status::{Board, Page, Phase};
 
-/// Exact replay may take one part in so many of the outage.
+/// Exact replay may take the outage's length divided by this number.
 const SHARE: u32 = 5;
 /// The limit of an outage that only the checkpoint's age suggests.
 const UNVERIFIED_MAX: Duration = Duration::from_secs(150);
-/// A primary that is silent for longer is out of reach. A watch hears from it once a second.
+/// A primary that is silent for longer is unreachable. A watch hears from it once a second.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// Right after an outage the backlog is not known yet, and the standby can seem to be in sync.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
@@ -59,10 +59,10 @@ impl Outage {
     }
 }
 
-impl Turn {
-    /// Publishes the deadline for exact replay until the end of the turn.
+impl ActiveInstance {
+    /// Publishes the deadline for exact replay for as long as this instance holds the lock.
     pub(super) fn measure_outages(&self, checkpoint: &Checkpoint) {
-        let path = self.config.data_dir.join(FILE_NAME);
+        let path = self.cx.config.data_dir.join(FILE_NAME);
         let recorded = std::fs::metadata(&path).and_then(|file| file.modified());
         let recorded = recorded.ok().and_then(|time| time.elapsed().ok());
         let checkpoint_age = Duration::from_secs(unix_now().saturating_sub(checkpoint.time));
@@ -72,8 +72,8 @@ impl Turn {
             end: now,
             checked: now,
         };
-        let measuring = measure(outage, Arc::clone(&self.board), path);
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(measuring));
+        let measuring = measure(outage, Arc::clone(&self.cx.board), path);
+        tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(measuring));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Shows in the standby that this replica waits for the lock, for `status` on other hosts. IO.
+//! Announces in the standby that this instance is waiting for the lock. IO.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -8,14 +8,15 @@ use tokio::time::{sleep, timeout};
 use crate::client::{Cluster, Failure, Role};
 use crate::config::Config;
 use crate::etcd::ids::LeaseId;
+use crate::source::Identity;
 use crate::status::{Board, Phase, waiting_lease};
 
 const TTL_SECONDS: i64 = 10;
 const RENEW_EVERY: Duration = Duration::from_secs(3);
-/// A takeover waits no longer for the lease to be revoked: it expires anyway.
+/// A takeover does not wait longer for the revocation, because the lease expires anyway.
 const REVOKE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A lease without keys. Only `status` and a writer that is cut off from its source look at it.
+/// A lease without keys, read by `status` and by an active instance that cannot reach the primary.
 pub(super) struct Presence {
     standby: Cluster,
     lease: LeaseId,
@@ -23,20 +24,23 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    pub(super) fn new(config: &Config) -> Self {
-        // Replicas without a peer port do not know each other, and share one lease.
-        let url = config.source.peers().map_or("", |peers| &peers.advertise);
+    pub(super) fn new(config: &Config, identity: Identity) -> Self {
+        let url = match identity {
+            // Such instances do not know each other's URLs, so they share one lease.
+            Identity::Client => String::new(),
+            Identity::Member { .. } => config.url(),
+        };
         Self {
             standby: config.standby.cluster(Role::STANDBY, Duration::ZERO),
-            lease: waiting_lease(&config.replica.stream, url),
+            lease: waiting_lease(&config.replica.stream, &url),
             may_exist: false,
         }
     }
 
-    /// Keeps the lease alive while another replica has the lock.
-    pub(super) async fn keep(&mut self, board: &Board) -> Infallible {
+    /// Keeps the lease alive while another instance holds the lock.
+    pub(super) async fn announce(&mut self, board: &Board) -> Infallible {
         loop {
-            // First, so that a short wait after a restart leaves no trace.
+            // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(RENEW_EVERY).await;
             let waits = matches!(*board.phase.borrow(), Phase::Waiting(_));
             if waits && let Err(failure) = self.renew().await {
@@ -46,8 +50,8 @@ impl Presence {
         }
     }
 
-    /// Whether a replica shows itself by this lease.
-    pub(super) async fn is_shown(&self) -> bool {
+    /// True if a waiting instance keeps this lease alive.
+    pub(super) async fn is_announced(&self) -> bool {
         let found = self.standby.look_at_leases(&[self.lease]).await;
         let found = found.inspect_err(|_| self.standby.leave_endpoint());
         found.is_ok_and(|found| found.iter().any(Option::is_some))
@@ -63,7 +67,7 @@ impl Presence {
         granted.into_iter().collect()
     }
 
-    pub(super) async fn end(self) {
+    pub(super) async fn withdraw(self) {
         let leases = [self.lease];
         let revoking = self.standby.revoke(&leases);
         if self.may_exist && timeout(REVOKE_TIMEOUT, revoking).await != Ok(Ok(())) {

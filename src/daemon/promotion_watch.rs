@@ -1,5 +1,5 @@
-//! Ends a process whose standby was promoted while it wrote nothing: it has halted, or waits for a
-//! snapshot. One that writes finds its checkpoint gone. IO.
+//! Detects a promotion while the instance writes nothing, because it has halted or is waiting for a
+//! snapshot. An instance that writes notices the promotion when its guard fails. IO.
 
 use std::time::Duration;
 
@@ -11,20 +11,20 @@ use crate::replica::{ContactError, check_not_promoted, promoted_user};
 use crate::standby::Standby as _;
 use crate::status::{Board, Phase};
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Each login costs the standby a bcrypt hash and a line in its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(20);
 
-/// Waits until such a process is to end.
+/// Returns once the standby of an idle instance has been promoted.
 pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
     let (mut standby, stream) = (config.standby_client(None), &config.replica.stream);
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_EVERY).await;
         let is_idle = matches!(
             *board.phase.borrow(),
             Phase::Halted(_) | Phase::Installing(Some(_))
         );
-        // A primary that counts us as a voter still needs our acknowledgements.
+        // A primary that counts this member as a voter still needs its acknowledgements.
         if !is_idle || board.learner.borrow().is_voter {
             continue;
         }
@@ -46,12 +46,12 @@ pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
     }
 }
 
-/// A promotion removes our user, and leaves another one with the same password.
+/// A promotion removes the stream's user, and creates another one with the same password.
 pub(super) async fn check_as_promoted_user(config: &Config) -> Result<(), ContactError> {
-    let ours = &config.standby;
+    let standby = &config.standby;
     let client = Client {
-        session: ours.session.as_user(&promoted_user(&ours.user)),
-        ..ours.clone()
+        session: standby.session.as_user(&promoted_user(&standby.user)),
+        ..standby.clone()
     };
     check_not_promoted(&mut client.open(), &config.replica.stream).await
 }

@@ -1,41 +1,40 @@
-//! A process that is told to end first writes the backlog of a primary that may be lost. IO.
+//! Delays the exit after SIGTERM while exiting would lose data or stop the primary. IO.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::status::{Board, Phase};
+use crate::source::raft;
+use crate::status::Board;
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Every source hears a living primary within this time.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// Every source hears from a healthy primary within this time.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 /// Leaves time for the last batch before systemd or Kubernetes kill the process.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(15);
 
-/// True while the standby takes entries or a snapshot that this process holds.
-pub(super) fn is_writing(board: &Board) -> bool {
-    let (phase, replica) = (board.phase.borrow().clone(), &board.replica);
-    let installs = phase == Phase::Installing(None)
-        && replica
-            .install
-            .borrow()
-            .as_ref()
-            .is_some_and(|install| install.finished.is_none());
-    let follows = phase == Phase::Streaming && *replica.is_busy.borrow();
-    (installs || follows) && replica.trouble.borrow().is_none()
+/// Returns once the process may stop.
+pub async fn until_safe_to_stop(board: Arc<Board>) {
+    until_backlog_is_safe(&board).await;
+    raft::until_not_needed_for_quorum(board).await;
 }
 
-/// Returns once the backlog is written, or the primary is heard: it can send the backlog again.
-pub async fn until_written(board: &Board) {
-    let told = Instant::now();
-    while is_writing(board) && board.last_heard() < Some(told) {
-        if told.elapsed() > WRITTEN_WITHIN {
+/// Returns once the backlog is written, the standby rejects writes, or the primary responds and so
+/// can send the backlog again.
+async fn until_backlog_is_safe(board: &Board) {
+    let signalled = Instant::now();
+    while board.unwritten().is_some()
+        && board.replica.trouble.borrow().is_none()
+        && board.last_heard() < Some(signalled)
+    {
+        if signalled.elapsed() > WRITTEN_WITHIN {
             tracing::warn!("stopping with a backlog that only the primary has from now on");
             return;
         }
-        if told.elapsed() > HEARD_WITHIN && !board.replica.is_ending.send_replace(true) {
+        if signalled.elapsed() > HEARD_WITHIN && !board.replica.is_ending.send_replace(true) {
             tracing::warn!(
                 "the primary is silent: writing its backlog first, for {WRITTEN_WITHIN:?} at most"
             );
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_EVERY).await;
     }
 }

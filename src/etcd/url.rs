@@ -19,6 +19,23 @@ pub fn canonical(url: &str) -> String {
     format!("{}://{authority}{path}", scheme.to_ascii_lowercase())
 }
 
+/// The first of `candidates` that has the host and port of one of `urls`, in any spelling.
+pub fn first_shared<'a>(
+    urls: &[String],
+    mut candidates: impl Iterator<Item = &'a String>,
+) -> Option<&'a String> {
+    let address = |url: &str| canonical(url).replace("https://", "http://");
+    candidates.find(|candidate| urls.iter().any(|url| address(url) == address(candidate)))
+}
+
+/// True if a discovered URL uses TLS exactly when the configured ones do. A discovered URL must not
+/// drop TLS, because a password would be sent there.
+#[must_use]
+pub fn is_as_secure(url: &str, configured: &[String]) -> bool {
+    let is_tls = |url: &str| url.starts_with("https://");
+    is_tls(url) == configured.iter().any(|url| is_tls(url))
+}
+
 fn short_ipv6(after_bracket: &str) -> Option<String> {
     let (address, port) = after_bracket.split_once(']')?;
     let address: Ipv6Addr = address.parse().ok()?;

@@ -1,6 +1,32 @@
-//! The sources of changes.
+//! The sources of changes: where a stream reads its primary.
+//!
+//! [`raft`], [`watch`] and [`zookeeper`] implement [`Source`], and the daemon runs all three in
+//! one life cycle. A new source needs a directory here, its options in `config`, and an arm in
+//! [`open`]. [`files`] replays snapshots and logs once and without the lock, so it does not
+//! implement the trait.
 
+mod context;
 pub mod files;
+mod interface;
 pub mod raft;
+mod snapshot_file;
 pub mod watch;
 pub mod zookeeper;
+
+use std::sync::Arc;
+
+pub use context::{Context, Environment};
+pub use interface::{Identity, NewHistory, Outcome, Primary, Session, Source, Stop};
+
+use crate::config::SourceConfig;
+use crate::exit::Fatal;
+
+/// Opens the configured source for one attempt to acquire the lock and replicate. `is_first` is
+/// true for the first attempt of this process.
+pub async fn open(env: &Environment, is_first: bool) -> Result<Arc<dyn Source>, Fatal> {
+    Ok(match &env.config.source {
+        SourceConfig::Raft(peers) => Arc::new(raft::RaftSource::bind(env, peers, is_first).await?),
+        SourceConfig::Watch(primary, it) => Arc::new(watch::WatchSource::new(env, primary, *it)),
+        SourceConfig::ZooKeeper(it) => Arc::new(zookeeper::ZooKeeperSource::new(it)),
+    })
+}

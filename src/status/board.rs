@@ -39,6 +39,21 @@ pub enum Phase {
     Promoted,
 }
 
+/// Data that the instance has received and not yet written. If the primary is lost, no other copy
+/// may exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unwritten {
+    Entries,
+    Snapshot,
+}
+
+/// A cluster and the client URLs of its voters.
+#[derive(Clone, Debug)]
+pub struct MemberUrls {
+    pub cluster: ClusterId,
+    pub urls: Vec<String>,
+}
+
 #[derive(Clone, Debug)]
 pub struct Joined {
     pub primary: ClusterId,
@@ -84,6 +99,8 @@ pub struct Board {
     pub proof: watch::Sender<Option<Proof>>,
     /// Client URLs from the primary's member list, if the configured ones are outdated.
     pub discovered_endpoints: watch::Sender<Vec<String>>,
+    /// The primary's member list as the watch source last read it. It outlives the lock.
+    pub primary_members: watch::Sender<Option<MemberUrls>>,
     /// The status of the guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
     /// How many keys are in scope.
@@ -114,6 +131,7 @@ impl Board {
             replica: replica::Shown::default(),
             proof: watch::Sender::new(None),
             discovered_endpoints: watch::Sender::default(),
+            primary_members: watch::Sender::default(),
             promotion: watch::Sender::default(),
             scope_keys: watch::Sender::default(),
             pace: Mutex::default(),
@@ -141,6 +159,18 @@ impl Board {
     pub fn last_heard(&self) -> Option<Instant> {
         let learner = self.learner.borrow().last_heard;
         learner.or(self.source.borrow().last_heard)
+    }
+
+    /// The one definition of "busy": shutdown, a promotion and the handover of the lock all wait for
+    /// this data.
+    #[must_use]
+    pub fn unwritten(&self) -> Option<Unwritten> {
+        let phase = self.phase.borrow();
+        if *phase == Phase::Installing(None) {
+            return Some(Unwritten::Snapshot);
+        }
+        let has_entries = *phase == Phase::Streaming && *self.replica.is_busy.borrow();
+        has_entries.then_some(Unwritten::Entries)
     }
 
     pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {

@@ -27,6 +27,7 @@ mod log_retention;
 mod loss;
 mod members;
 mod metrics;
+mod other_writers;
 mod page;
 mod promotion;
 mod server;
@@ -37,9 +38,8 @@ mod sync_log;
 mod users;
 mod web;
 mod write_rate;
-mod zookeeper;
 
-pub use board::{Board, Joined, Phase};
+pub use board::{Board, Joined, MemberUrls, Phase, Unwritten};
 pub use events::{EventPage, Events};
 pub use health::TOLD_AFTER;
 pub use key_counts::{KeysPage, count_keys};

@@ -64,7 +64,23 @@ impl Default for SourcePage {
     }
 }
 
+impl SourceRow {
+    #[must_use]
+    pub fn new(label: &str, text: String, is_warning: bool) -> Self {
+        Self {
+            label: label.to_owned(),
+            text,
+            is_warning,
+        }
+    }
+}
+
 impl SourcePage {
+    #[must_use]
+    pub fn is_zookeeper(&self) -> bool {
+        self.name == "zookeeper"
+    }
+
     pub(super) fn of(name: &str, view: &SourceView) -> Self {
         Self {
             name: name.to_owned(),

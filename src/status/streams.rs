@@ -114,7 +114,7 @@ async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> 
 impl StoredCheckpoint {
     #[must_use]
     pub fn is_of_zookeeper(&self) -> bool {
-        self.primary_cluster_id == crate::source::zookeeper::CLUSTER.to_string()
+        self.primary_cluster_id == crate::zookeeper::CLUSTER.to_string()
     }
 
     fn of(checkpoint: &Checkpoint) -> Self {

@@ -16,9 +16,13 @@ use tokio::time::timeout;
 
 pub use connection::{Connection, Disconnect};
 
+use crate::etcd::ids::ClusterId;
 use crate::etcd::secret::Credentials;
 use crate::tls::{Target, Tls};
 use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
+
+/// The cluster id used in checkpoints, as ZooKeeper has none: "zk" in ASCII.
+pub const CLUSTER: ClusterId = ClusterId(0x7a6b);
 
 /// Maximum reads per `multiRead` request. The server keeps several copies of a reply in memory
 /// while building it.

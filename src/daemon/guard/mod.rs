@@ -23,8 +23,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::exit_condition::Duties;
-use super::process::Process;
-use super::turn::primary_client;
+use super::instance::Instance;
 use crate::client::{Cluster, Failure, Role, Wait};
 use crate::command::switchover::Clusters;
 use crate::config::{AfterPromotion, Client};
@@ -123,7 +122,7 @@ impl Context<'_> {
     }
 }
 
-impl Process {
+impl Instance {
     /// Decides what follows the end of replication. Returns `ended` unchanged unless a promotion
     /// was the cause.
     pub(super) async fn after_replication(&self, ended: Result<Exit, Fatal>) -> Next {
@@ -133,15 +132,18 @@ impl Process {
             return Next::End(ended);
         }
         let following = Box::pin(self.follow_promotion(exit, ended));
-        let next = self.stop.run_until_cancelled(following).await;
-        self.board.promotion.send_replace(PromotionPage::default());
+        let next = self.env.shutdown.run_until_cancelled(following).await;
+        self.env
+            .board
+            .promotion
+            .send_replace(PromotionPage::default());
         next.unwrap_or(Next::End(Ok(Exit::Ok)))
     }
 
     async fn follow_promotion(&self, exit: Exit, ended: Result<Exit, Fatal>) -> Next {
-        let standby = self.config.standby.clone();
+        let standby = self.env.config.standby.clone();
         let mut new = NewPrimary {
-            clusters: Clusters::of_standby(standby, self.config.replica.stream.clone()),
+            clusters: Clusters::of_standby(standby, self.env.config.replica.stream.clone()),
             session: None,
         };
         let records = first_reading(&mut new).await;
@@ -154,8 +156,8 @@ impl Process {
             }
             return Next::End(ended);
         };
-        self.board.clear();
-        self.board.phase.send_replace(Phase::Promoting);
+        self.env.board.clear();
+        self.env.board.phase.send_replace(Phase::Promoting);
         tracing::info!("the standby is being promoted");
         let promotion = loop {
             match records.promotion() {
@@ -171,7 +173,7 @@ impl Process {
             };
             records = next;
         };
-        self.board.phase.send_replace(Phase::Promoted);
+        self.env.board.phase.send_replace(Phase::Promoted);
         tracing::info!("the standby was promoted, and is open for clients");
         if Box::pin(self.guard(&mut new, &promotion, records)).await {
             tracing::info!("the cluster is a standby again: resuming replication");
@@ -193,7 +195,7 @@ impl Process {
         loop {
             let read = new.read().await;
             let error = read.as_ref().err().map(ToString::to_string);
-            self.board.promotion.send_modify(|page| {
+            self.env.board.promotion.send_modify(|page| {
                 if let Some(error) = error.as_ref().filter(|_| page.error.is_none()) {
                     tracing::info!(error, "cannot read the state of the promotion, retrying");
                 }
@@ -207,8 +209,8 @@ impl Process {
                 Err(Failure::Refused(why)) => {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
-                        if self.config.after_promotion == AfterPromotion::Exit {
-                            tracing::warn!(reason = %self.board.connections.complete(&why), "the old primary cannot be guarded");
+                        if self.env.config.after_promotion == AfterPromotion::Exit {
+                            tracing::warn!(reason = %self.env.board.connections.complete(&why), "the old primary cannot be guarded");
                             return None;
                         }
                         sleep(RETRY_REFUSED_AFTER).await;
@@ -227,16 +229,16 @@ impl Process {
             return false;
         };
         let is_planned = promotion.checkpoint.frozen.is_some();
-        let has_endpoints = self.config.primary.is_some();
+        let has_endpoints = self.env.config.primary.is_some();
         let context = Context {
             new_primary: new_primary.clone(),
             new_id: *new_id,
             old_id: promotion.checkpoint.primary,
-            stream: &self.config.replica.stream,
-            page: &self.board.promotion,
+            stream: &self.env.config.replica.stream,
+            page: &self.env.board.promotion,
             duties: watch::Sender::new(Duties::new(is_planned, records.policy, has_endpoints)),
         };
-        self.board.standby.send_replace(Some(context.new_id));
+        self.env.board.standby.send_replace(Some(context.new_id));
         tokio::select! {
             is_standby = Box::pin(self.supervise(new, &context, records)) => is_standby,
             never = Box::pin(self.run_duties(&context)) => match never {},
@@ -248,7 +250,7 @@ impl Process {
         let mut duties = context.duties.subscribe();
         loop {
             let show = |state| context.page.send_modify(|page| page.stop_guarding(state));
-            let Some(primary) = primary_client(&self.config, &self.board) else {
+            let Some(primary) = self.env.primary() else {
                 tracing::warn!("the old primary is not guarded: --primary-endpoints is not set");
                 show(OldPrimaryState::Unknown);
                 return std::future::pending().await;
@@ -277,10 +279,10 @@ impl Process {
             let has_command = command_seen.is_some_and(|at| at.elapsed() < COMMAND_ENDED_AFTER);
             let policy = records.policy;
             context.duties.send_modify(|duties| duties.policy = policy);
-            let freezes = policy == Some(GuardPolicy::Freeze) && self.config.primary.is_some();
+            let freezes = policy == Some(GuardPolicy::Freeze) && self.env.config.primary.is_some();
             context.page.send_modify(|page| page.keeps_frozen = freezes);
             let is_over = !has_command && context.duties.borrow().are_over(Instant::now());
-            if is_over && self.config.after_promotion == AfterPromotion::Exit {
+            if is_over && self.env.config.after_promotion == AfterPromotion::Exit {
                 return false;
             }
             if let Some((StreamRecord::Following(_), guard)) = &records.record {

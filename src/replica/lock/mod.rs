@@ -189,36 +189,6 @@ impl<S: Standby + Leases> Lock<S> {
         }
     }
 
-    /// Reacquires a lost lock. Only for a stream with a single instance.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: a lease granted meanwhile expires.
-    pub async fn regain(&mut self) {
-        let ttl = self.held.ttl();
-        let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
-        loop {
-            let sent = Instant::now();
-            let taking = async {
-                let granted = self.standby.grant(&[(self.lease, seconds)]).await.pop();
-                // The lease may have survived the standby's outage.
-                match granted {
-                    Some(Err(Failure::Already(_))) => {
-                        let ttls = self.standby.renew(&[self.lease]).await;
-                        ttls.is_ok_and(|ttls| ttls.iter().any(Option::is_some))
-                    }
-                    Some(Ok(())) => true,
-                    Some(Err(_)) | None => false,
-                }
-            };
-            if timeout_at((sent + ttl).into(), taking).await == Ok(true) {
-                self.held = HeldLock::new(sent, ttl);
-                return;
-            }
-            self.standby.try_another_endpoint();
-            sleep(RETRY_EVERY).await;
-        }
-    }
-
     /// Releases the lock, unless it may have expired and passed to another instance.
     pub async fn release(&mut self) {
         if self.held.check(Instant::now()).is_err() {

@@ -1,5 +1,30 @@
-//! The raft source.
+//! The raft source: etcd-syncer as a learner of the primary.
+//!
+//! `source` and `session` implement the daemon's traits. `join` finds this member in the primary,
+//! [`learner`] turns the messages of [`crate::peer`] into committed entries and snapshots, and
+//! `replicate` and `install` write those to the standby. The `voter_*` files handle a learner that
+//! was promoted by mistake.
 
+mod active;
 pub mod capture;
+mod capture_tap;
+mod discover_urls;
 pub mod fetch_snapshot;
+mod install;
+mod join;
+mod join_advice;
 pub mod learner;
+mod member_versions;
+mod peer_listener;
+mod replicate;
+mod restore_check;
+mod revision_check;
+mod saved_snapshot;
+mod session;
+mod source;
+mod voter_quorum;
+mod voter_removal;
+mod voter_shutdown;
+
+pub(super) use source::RaftSource;
+pub use voter_shutdown::until_not_needed_for_quorum;

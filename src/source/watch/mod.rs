@@ -16,6 +16,8 @@
 //! 3. A watch is either read continuously or closed. A member serves a lagging watch under the lock
 //!    that all writes need, so a standby that is far behind gets a full copy instead.
 
+pub mod control;
+pub mod discover_urls;
 mod events;
 mod follower;
 mod full_copy;
@@ -28,7 +30,11 @@ mod poll_and_audit;
 mod primary;
 mod progress;
 mod reader;
+pub mod replicate;
 mod restore_check;
+mod session;
+mod source;
+pub mod status;
 mod users;
 
 pub use events::Interruption;
@@ -39,4 +45,5 @@ pub use namespace_check::verify_saved;
 pub use primary::WatchedPrimary;
 pub use progress::{Poll, Progress};
 pub use reader::Reader;
+pub(super) use source::WatchSource;
 pub use users::{NOT_ROOT, NOT_SHARED, Users, users_change};

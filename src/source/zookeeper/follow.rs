@@ -9,11 +9,12 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::ZooKeeperView;
 use super::control::Request;
 use super::mirror::Mirror;
 use super::write::{recover, stored_mark, write};
-use super::{ZooKeeperSettings, ZooKeeperView};
 use crate::client::Failure;
+use crate::config::ZooKeeperSettings;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::plural::counted;
 use crate::etcd::range::KeyRange;
@@ -44,7 +45,7 @@ enum Interruption {
 /// Replicates until a write to the standby fails. The future may be dropped at any time, together
 /// with the replica: each write is guarded by the checkpoint, and the next instance compares the
 /// whole tree.
-pub async fn follow(
+pub(super) async fn follow(
     settings: &ZooKeeperSettings,
     replica: &mut Replica<Etcd>,
     show: &(dyn Fn(&ZooKeeperView) + Sync),

@@ -5,6 +5,7 @@ pub(super) mod legacy;
 pub(super) mod row;
 pub(super) mod sources;
 pub(super) mod table;
+mod zookeeper;
 
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};

@@ -426,10 +426,7 @@ pub(in crate::status) const ALL: &[(&str, &[Family])] = &[
     ("After a promotion", crate::status::promotion::FAMILIES),
     ("The source", super::sources::SOURCE),
     ("Names", INFO),
-    (
-        "Shared keys and ZooKeeper",
-        crate::status::zookeeper::FAMILIES,
-    ),
+    ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),
 ];
 
 /// Every value of the label `phase`.

@@ -116,8 +116,8 @@ async fn buffered_entries_survive_a_standby_outage_and_loss_of_the_primary() -> 
             status["raft"]["received"].as_u64() >= Some(index)
         })
         .await?;
-    eventually("the lock is lost", SOON, async || {
-        ensure!(syncer.log()?.contains("the lock is lost"), "it is not");
+    eventually("the lock has expired", SOON, async || {
+        ensure!(syncer.log()?.contains("the lock has expired"), "it is not");
         Ok(())
     })
     .await?;

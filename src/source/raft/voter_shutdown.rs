@@ -1,8 +1,8 @@
-//! A process that is told to end stays while the primary takes no writes without it. IO.
+//! Delays shutdown while the primary would lose its quorum without this process. IO.
 //!
-//! It was made a voter, and the other voters that answer are one short of a majority. Once
-//! it is gone they cannot even remove it, and it never votes: a primary of one member stays without
-//! a leader then, also when this process is back.
+//! That happens if the learner was made a voter, and the other reachable voters are one short of a
+//! majority. Without this member they could not even remove it. It never votes, so a primary of one
+//! member would then remain without a leader, even after this process restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,17 +13,16 @@ use super::voter_quorum::completes;
 use crate::status::{Board, Joined};
 use crate::text::{Command, Side};
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-/// Returns once this process may end.
-pub async fn until_spared(board: Arc<Board>) {
-    let mut is_said = false;
+pub async fn until_not_needed_for_quorum(board: Arc<Board>) {
+    let mut is_logged = false;
     loop {
         let joined = board.joined.borrow().clone();
         let Some(joined) = joined.filter(is_needed) else {
             return;
         };
-        if !is_said {
+        if !is_logged {
             let remove = Command::etcdctl(Side::Primary, "member remove").arg(joined.member);
             let remove = board.connections.complete(&remove);
             tracing::error!(
@@ -31,9 +30,9 @@ pub async fn until_spared(board: Arc<Board>) {
                  does not end yet: {remove}, and it ends by itself. Told once more it ends at once, \
                  and the primary stands still"
             );
-            is_said = true;
+            is_logged = true;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_EVERY).await;
     }
 }
 

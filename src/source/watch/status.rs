@@ -1,23 +1,23 @@
-//! Shows the progress of a watch on the board.
+//! Publishes the watch source's progress, lag and warnings for the status page.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use super::Stream;
+use super::session::WatchSession;
 use crate::etcd::ids::Revision;
 use crate::source::watch::{NOT_SHARED, Poll, Progress};
 use crate::status::{SourceRow, SourceView};
 use crate::text::{Message, message};
 
-const SHOW_EVERY: Duration = Duration::from_millis(50);
-/// An update that waits for the next revision is written without one after so long, if the primary
+const PUBLISH_EVERY: Duration = Duration::from_millis(50);
+/// An update that waits for the next revision is written without one after this time, if the primary
 /// is silent or the update has a revision itself.
-const HURRY_AFTER: Duration = Duration::from_secs(4);
+const FLUSH_AFTER: Duration = Duration::from_secs(4);
 
-impl Stream<'_> {
-    /// Also frees the buffer of the revisions that the standby holds.
-    pub(super) async fn show(&self) -> Infallible {
-        let (board, progress) = (&self.turn.board, &self.primary.progress);
+impl WatchSession<'_> {
+    /// Also frees the buffer of the revisions that the standby contains.
+    pub(super) async fn publish_status(&self) -> Infallible {
+        let (board, progress) = (&self.cx.board, &self.primary.progress);
         loop {
             let durable = board.replica.follow.borrow().primary_revision;
             let mut behind_since = None;
@@ -26,13 +26,13 @@ impl Stream<'_> {
             if behind_since
                 .into_iter()
                 .chain(view.last_heard)
-                .any(|since| since.elapsed() > HURRY_AFTER)
+                .any(|since| since.elapsed() > FLUSH_AFTER)
             {
-                self.hurry.notify_waiters();
+                self.flush.notify_waiters();
             }
             board.source.send_replace(view);
             board.replica.head.send_replace(progress.borrow().head);
-            tokio::time::sleep(SHOW_EVERY).await;
+            tokio::time::sleep(PUBLISH_EVERY).await;
         }
     }
 
@@ -70,18 +70,18 @@ impl Stream<'_> {
     }
 
     pub(super) fn lacks_users(&self, progress: &Progress) -> bool {
-        self.turn.board.replica.follow.borrow().durable < progress.users_changed
+        self.cx.board.replica.follow.borrow().durable < progress.users_changed
     }
 
     /// The guarantees that differ from a learner's.
     fn rows(&self, progress: &Progress) -> Vec<SourceRow> {
-        let every = humantime::format_duration(self.options.poll_every);
+        let every = humantime::format_duration(self.settings.poll_every);
         let row = |label: &str, text: String, warning: Option<&str>| SourceRow {
             label: label.to_owned(),
             is_warning: warning.is_some(),
             text: warning.map_or(text, str::to_owned),
         };
-        let most = self.options.catch_up_max;
+        let most = self.settings.catch_up_max;
         vec![
             row(
                 "keys",
@@ -93,7 +93,7 @@ impl Stream<'_> {
                 format!("exact with keys; the others polled every {every}"),
                 warning(&progress.leases),
             ),
-            match self.turn.config.replica.scope.is_shared() {
+            match self.cx.config.replica.scope.is_shared() {
                 true => row("users", NOT_SHARED.to_owned(), None),
                 false => row(
                     "users",

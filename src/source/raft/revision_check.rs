@@ -5,7 +5,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{App, discover_urls};
+use super::active::ActiveLearner;
+use super::discover_urls;
 use crate::client::Members;
 use crate::config::Client;
 use crate::etcd::ids::ClusterId;
@@ -93,10 +94,10 @@ pub(super) async fn watch(
     }
 }
 
-impl App {
+impl ActiveLearner<'_> {
     /// Waits until the standby is known to have diverged from the primary.
     pub(super) async fn differs(&self) -> Halt {
-        let mut proof = self.turn.board.proof.subscribe();
+        let mut proof = self.cx.board.proof.subscribe();
         let known = |proof: &Option<Proof>| {
             let difference = proof.as_ref().and_then(Proof::difference);
             difference.map(|difference| Halt::new(Exit::Halted, difference))

@@ -1,8 +1,8 @@
 //! Passes committed entries to the capture log before they go to the standby, if `--capture` is
 //! set.
 
-use super::App;
-use super::replicate::StreamContext;
+use super::active::ActiveLearner;
+use super::active::ReplicationState;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::ConfState;
 use crate::etcd::wal::{Metadata, Snapshot};
@@ -11,34 +11,34 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::CommittedEntry;
 use crate::source::raft::capture::Capture;
 
-impl App {
+impl ActiveLearner<'_> {
     /// Starts or repositions the capture, so that it continues after `checkpoint`.
     pub(super) fn start_capture(
         &self,
-        session: &mut StreamContext,
+        state: &mut ReplicationState,
         checkpoint: &Checkpoint,
     ) -> Result<(), Fatal> {
-        let Some(path) = &self.turn.config.capture else {
+        let Some(path) = &self.cx.config.capture else {
             return Ok(());
         };
-        if session.capture.is_none() {
+        if state.capture.is_none() {
             let us = Metadata {
-                member: session.us,
+                member: state.member,
                 cluster: checkpoint.primary,
             };
             let capture = Capture::start(path.clone(), us).map_err(|error| {
                 Fatal::new(Exit::Failed, format!("start the capturing thread: {error}"))
             })?;
-            session.capture = Some(capture);
+            state.capture = Some(capture);
         }
-        if let Some(capture) = &mut session.capture {
+        if let Some(capture) = &mut state.capture {
             capture.go_to(place(checkpoint));
         }
         Ok(())
     }
 
-    pub(super) async fn record(&self, session: &mut StreamContext, entries: &[CommittedEntry]) {
-        if let Some(capture) = &mut session.capture {
+    pub(super) async fn record(&self, state: &mut ReplicationState, entries: &[CommittedEntry]) {
+        if let Some(capture) = &mut state.capture {
             // The lowest etcd version among the primary's voters, whose rules apply to the entries.
             let release = self.transport.versions().map(|versions| versions.server);
             capture.write(entries, release).await;

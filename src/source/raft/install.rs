@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::replicate::{LearnerChannels, StreamContext};
-use super::{App, saved_snapshot};
+use super::active::ActiveLearner;
+use super::active::{LearnerChannels, ReplicationState};
+use super::saved_snapshot;
 use crate::client::Cluster;
 use crate::command::switchover::fetch_target;
-use crate::config::OnNewHistory;
-use crate::daemon::data_dir::copy_file;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::peer::snapshot::{SpoolFile, TransferPhase};
@@ -23,16 +22,17 @@ use crate::replica::Replica;
 use crate::replica::install::Target;
 use crate::source::raft::learner::{Cut, Delivery};
 use crate::source::watch::WatchedPrimary;
+use crate::source::{NewHistory, Stop, snapshot_file};
 use crate::standby::Etcd;
 use crate::status::Phase;
 
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
-impl App {
+impl ActiveLearner<'_> {
     /// Aborts a snapshot transfer if the sending leader stalls, as it does when a defragmentation
     /// waits for the transfer. The stall is visible only at the leader's client URL.
     pub(super) async fn release_stalled_leaders(&self) -> Infallible {
-        if let Some(members) = self.turn.primary() {
+        if let Some(members) = self.cx.primary() {
             join_all(members.each().map(|member| self.release_if_stalled(member))).await;
         }
         std::future::pending().await
@@ -67,7 +67,7 @@ impl App {
         replica: &mut Replica<Etcd>,
         rules: Rules,
     ) -> Result<(), Fatal> {
-        let config = &self.turn.config;
+        let config = &self.cx.config;
         let Some(primary) = &config.primary else {
             let message = "a watch wrote this standby: go on with --source watch, or give \
                            --primary-endpoints, so that a snapshot tells its place in the raft log";
@@ -75,46 +75,46 @@ impl App {
         };
         let what = "fetching a snapshot, to go on from the checkpoint of a watch; a primary of etcd 3.4 must get a write now";
         tracing::info!("{what}");
-        self.turn.contacting(what);
+        self.cx.contacting(what);
         let watched = WatchedPrimary::meet(primary, &config.replica.scope).await?;
         watched.expect_history_of(replica.checkpoint());
         watched.check_history().await?;
-        let file = copy_file(&config.data_dir).map_err(|error| {
+        let file = snapshot_file::create(&config.data_dir).map_err(|error| {
             Fatal::new(
                 Exit::DataDir,
                 format!("cannot write to --data-dir: {error}"),
             )
         })?;
         let target = fetch_target(primary, &file, None).await?;
-        self.turn.board.phase.send_replace(Phase::Installing(None));
+        self.cx.board.phase.send_replace(Phase::Installing(None));
         let installed = Box::pin(replica.install(target, rules)).await;
         installed.map_err(|error| Fatal::new(error.halt().exit, error))
     }
 
     /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
-    pub(super) async fn await_snapshot(&self, source: &mut LearnerChannels) -> Option<Delivery> {
+    pub(super) async fn await_snapshot(&self, channels: &mut LearnerChannels) -> Option<Delivery> {
         tracing::warn!(
             "waiting for a snapshot of the primary, to be compared with the standby. A leader \
              sends one when its log no longer reaches back to the checkpoint; to get one at once, \
              remove this learner from the primary and add it again"
         );
         let what = "waiting for a snapshot of the primary".to_owned();
-        self.turn
+        self.cx
             .board
             .phase
             .send_replace(Phase::Installing(Some(what.into())));
-        self.turn.unless_stopped(source.deliveries.recv()).await?
+        self.cx.unless_stopped(channels.deliveries.recv()).await?
     }
 
     /// Installs a snapshot. Returns early if the learner stops.
     pub(super) async fn install(
         &self,
-        session: &mut StreamContext,
+        state: &ReplicationState,
         replica: &mut Replica<Etcd>,
         (database, at): (Arc<SpoolFile>, Cut),
-        source: &mut LearnerChannels,
-    ) -> Result<ControlFlow<Option<Halt>>, Fatal> {
-        self.turn.board.phase.send_replace(Phase::Installing(None));
+        channels: &mut LearnerChannels,
+    ) -> ControlFlow<Stop> {
+        self.cx.board.phase.send_replace(Phase::Installing(None));
         let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<Vec<_>>();
         let target = Target {
             path: database.path().to_owned(),
@@ -123,42 +123,44 @@ impl App {
             voters: ids(&at.members.voters),
             learners: ids(&at.members.learners),
         };
-        let judge = session.judge.borrow().clone();
+        let judge = state.judge.borrow().clone();
         let rules = judge.and_then(|judge| judge.rules());
         let rules = match rules {
             Ok(rules) => rules,
-            Err(error) => return Ok(Break(Some(Halt::new(Exit::Halted, &error)))),
+            Err(error) => return Break(Stop::Halt(Halt::new(Exit::Halted, &error))),
         };
-        let copies = self.turn.config.on_new_history == OnNewHistory::Copy;
-        saved_snapshot::keep(&self.turn.config.data_dir, database.path()).await;
+        saved_snapshot::keep(&self.cx.config.data_dir, database.path()).await;
         let installed = tokio::select! {
             installed = Box::pin(replica.install(target, rules)) => installed,
             // The learner delivers nothing during an installation, so this means that it has
             // stopped.
-            _ended = source.deliveries.recv() => return Ok(Break(None)),
-            () = self.turn.stop.cancelled() => {
+            _ended = channels.deliveries.recv() => return Break(Stop::Cancelled),
+            () = self.cx.stop.cancelled() => {
                 tracing::info!("stopped while a snapshot is being installed");
-                return Ok(Break(None));
+                return Break(Stop::Cancelled);
             }
         };
         let Err(error) = installed else {
-            saved_snapshot::discard(&self.turn.config.data_dir).await;
-            return Ok(Continue(()));
+            saved_snapshot::discard(&self.cx.config.data_dir).await;
+            return Continue(());
         };
-        session.found_new_history = error.is_new_history();
-        if session.found_new_history && copies {
-            return Err(self.turn.copy_from_next_start_on(&error).await);
-        }
-        Ok(Break(Some(error.halt())))
+        Break(match error.is_new_history() {
+            true => Stop::NewHistory(NewHistory {
+                evidence: error.to_string(),
+                halt: error.halt(),
+                needs_restart: true,
+            }),
+            false => Stop::Halt(error.halt()),
+        })
     }
 
     /// Deletes all keys in scope from the standby, so that the primary's log can be applied from
     /// its first entry.
-    pub(super) async fn empty(&self, replica: &mut Replica<Etcd>) -> ControlFlow<Option<Halt>> {
-        match self.turn.unless_stopped(Box::pin(replica.restart())).await {
+    pub(super) async fn empty(&self, replica: &mut Replica<Etcd>) -> ControlFlow<Stop> {
+        match self.cx.unless_stopped(Box::pin(replica.restart())).await {
             Some(Ok(())) => Continue(()),
-            Some(Err(error)) => Break(Some(Halt::new(error.exit(), &error))),
-            None => Break(None),
+            Some(Err(error)) => Break(Stop::Halt(Halt::new(error.exit(), &error))),
+            None => Break(Stop::Cancelled),
         }
     }
 }

@@ -11,14 +11,16 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::active::ActiveLearner;
+use super::join;
 use super::voter_quorum::can_spare;
-use super::{App, join};
 use crate::client::Role;
 use crate::config::Config;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment};
+use crate::source::Stop;
 use crate::status::{Board, Joined, Phase};
 use crate::text::{Command, Side, ToMessage as _, message};
 
@@ -154,25 +156,23 @@ pub(super) async fn stay(
     }
 }
 
-impl App {
-    /// Joins the primary and runs `stay`, for an instance that finds itself listed as a voter at
-    /// start-up.
-    pub(super) async fn join_as_voter(&self, found: Enrollment) -> Result<Exit, Fatal> {
-        self.turn.board.joined.send_replace(Some(Joined {
+impl ActiveLearner<'_> {
+    /// If the member is a voter before replication has started, joins the primary only to
+    /// acknowledge entries until the member is removed.
+    pub(super) async fn stay_if_voter(&self, found: &Enrollment) -> Result<(), Stop> {
+        if !*self.transport.is_voter().borrow() {
+            return Ok(());
+        }
+        self.cx.board.joined.send_replace(Some(Joined {
             primary: found.identity.cluster,
             member: found.identity.us,
-
             transport: self.transport.clone(),
         }));
         self.transport.set_muted(true);
         self.transport
-            .join(found.identity, found.members, found.versions);
-        stay(
-            &self.turn.config,
-            &self.turn.board,
-            &self.transport,
-            &self.turn.stop,
-        )
-        .await
+            .join(found.identity, found.members.clone(), found.versions);
+        let cx = self.cx;
+        let exit = Box::pin(stay(&cx.config, &cx.board, &self.transport, &cx.stop)).await?;
+        Err(Stop::Exit(exit))
     }
 }

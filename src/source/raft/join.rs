@@ -1,41 +1,40 @@
-//! Meets the primary: finds this process among its members. Retries as long as that can help.
+//! Finds this instance in the primary's member list, and retries for as long as that can help. IO.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::App;
+use super::active::ActiveLearner;
 use super::join_advice::NotListed;
 use crate::client::Members;
 use crate::config::{Config, Peers};
-use crate::daemon::claim::in_both;
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::command_hints::{Connections, Reached};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
+use crate::etcd::url::first_shared;
 use crate::exit::{Exit, Fatal};
 use crate::peer::member_lookup::{self, Enrollment, Lookup};
 use crate::peer::{Transport, member_queries};
 use crate::replica::ContactError;
 use crate::source::raft::learner::LearnerEnd;
-use crate::status::Phase;
 use crate::text::{Message, ToMessage as _};
 
-/// How long a member may take to answer a question about the membership.
+/// How long a member may take to respond to a request for the member list.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// Finds out again and again which member of the primary we are, so that the transport can answer
-/// the queries that every member gets.
-pub(super) async fn introduce(peers: &Peers, transport: &Transport) -> Infallible {
+/// Keeps looking up this member's identity, so that the transport of a passive instance can respond
+/// to the queries that every member receives.
+pub(super) async fn keep_identity_current(peers: &Peers, transport: &Transport) -> Infallible {
     loop {
         let found = match look_up(peers).await {
             Ok(Lookup::Found(found)) => Some(found),
             Err(member_lookup::JoinError::Voter { found, .. }) => Some(*found),
-            // The replica with the lock reports the error.
+            // The active instance reports the error.
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         };
         if let Some(found) = found {
@@ -57,24 +56,24 @@ pub(super) async fn connections(config: &Config, transport: &Transport) -> Conne
     }
 }
 
-/// The end of a process whose member was removed.
+/// The error for a process whose member was removed.
 pub(super) async fn removed(config: &Config, transport: &Transport, why: String) -> Fatal {
     let connections = Box::pin(connections(config, transport)).await;
     let message = connections.complete(&LearnerEnd::Removed(why));
     Fatal::new(Exit::Removed, message)
 }
 
-impl App {
-    /// Waits until the primary lists us, as a learner or as a voter; none if told to stop.
+impl ActiveLearner<'_> {
+    /// Waits until the primary lists this instance as a learner or a voter. `None` if cancelled.
     pub(super) async fn join(&self) -> Result<Option<Enrollment>, Fatal> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
-            let Some(lookup) = self.turn.unless_stopped(look_up(&self.peers)).await else {
+            let Some(lookup) = self.cx.unless_stopped(look_up(self.peers)).await else {
                 return Ok(None);
             };
             if let Err(member_lookup::JoinError::NoAnswer(_)) = &lookup
                 && let Some(Some(found)) = self
-                    .turn
+                    .cx
                     .unless_stopped(Box::pin(self.find_through_callers()))
                     .await
             {
@@ -85,23 +84,22 @@ impl App {
                 Ok(Lookup::Found(_)) => {
                     "no member of the primary says which release of etcd it runs".into()
                 }
-                // The replica that wrote has had the voter removed, which this one saw while it
-                // waited.
+                // The previously active instance has had the voter removed.
                 Ok(Lookup::NotListed { .. }) if *self.transport.is_voter().borrow() => {
                     let why = "it had been made a voter".to_owned();
-                    return Err(removed(&self.turn.config, &self.transport, why).await);
+                    return Err(removed(&self.cx.config, &self.transport, why).await);
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
                         match self.unfit_certificate().await {
                             Some(why) => why.into(),
                             None => {
-                                how_to_add(&self.turn.config, &self.peers, cluster, &members, false)
+                                how_to_add(&self.cx.config, self.peers, cluster, &members, false)
                                     .await
                             }
                         }
                     };
-                    match self.turn.unless_stopped(Box::pin(advice)).await {
+                    match self.cx.unless_stopped(Box::pin(advice)).await {
                         Some(advice) => advice,
                         None => return Ok(None),
                     }
@@ -112,13 +110,9 @@ impl App {
                     None => error.to_message(),
                 },
             };
-            let phase = Phase::Joining(waiting_for.clone());
-            // Each turn begins here again.
-            if self.turn.board.phase.send_replace(phase.clone()) != phase {
-                tracing::warn!("{waiting_for}");
-            }
+            self.cx.cannot_join(&waiting_for);
             if self
-                .turn
+                .cx
                 .unless_stopped(sleep(backoff.next_wait()))
                 .await
                 .is_none()
@@ -128,7 +122,7 @@ impl App {
         }
     }
 
-    /// Why members would not connect to us, although they let us connect.
+    /// Why the members would reject this instance's server certificate.
     async fn unfit_certificate(&self) -> Option<String> {
         let tls = self.peers.tls.as_ref()?;
         let why = tls.check_ours(None).await?;
@@ -137,14 +131,14 @@ impl App {
         ))
     }
 
-    /// Refuses a standby that has a URL of the primary: it may not let us in to say who it is.
-    pub(super) fn check_other_urls(&self, joined: &Enrollment) -> Result<(), Fatal> {
+    /// Compares the URLs, because the standby may refuse the login before it reports its cluster id.
+    pub(super) fn check_standby_is_not_primary(&self, joined: &Enrollment) -> Result<(), Fatal> {
         let cluster = joined.identity.cluster;
-        same_cluster(&self.turn.config, cluster, &joined.members).map_or(Ok(()), Err)
+        same_cluster(&self.cx.config, cluster, &joined.members).map_or(Ok(()), Err)
     }
 }
 
-/// Why the primary does not take this process for its learner, and how to fix that.
+/// Why the primary does not list this instance as its learner, and how to add it.
 async fn how_to_add(
     config: &Config,
     peers: &Peers,
@@ -153,25 +147,25 @@ async fn how_to_add(
     is_waiting: bool,
 ) -> Message {
     let has_learner = members.iter().any(|member| member.is_learner);
-    let mut release = None;
+    let mut version = None;
     if has_learner && let Some(url) = peers.urls.first() {
         let versions = member_queries::fetch_version(peers.tls.as_ref(), url, JOIN_TIMEOUT).await;
-        release = versions.ok().map(|versions| versions.server);
+        version = versions.ok().map(|versions| versions.server);
     }
     let not_listed = NotListed {
         cluster,
         members,
         url: &peers.advertise,
         stream: &config.replica.stream,
-        release,
+        release: version,
         is_waiting,
         primary: &reached(config, members).await,
     };
     not_listed.to_message()
 }
 
-/// Why a replica that waits could not take over, if the primary says so.
-pub(super) async fn why_barred(config: &Config, peers: &Peers) -> Option<Message> {
+/// Why a passive instance could not take over, judging by the primary's member list.
+pub(super) async fn why_cannot_take_over(config: &Config, peers: &Peers) -> Option<Message> {
     match look_up(peers).await {
         Ok(Lookup::NotListed { cluster, members }) => {
             Some(Box::pin(how_to_add(config, peers, cluster, &members, true)).await)
@@ -196,8 +190,8 @@ pub(super) async fn reached(config: &Config, members: &[Member]) -> Reached {
     reached
 }
 
-/// Why the standby does not let us in: it may be the primary.
-pub(super) async fn unless_primary(config: &Config, peers: &Peers, refused: Fatal) -> Fatal {
+/// Replaces a refused login to the standby with a clearer error, if the standby is the primary.
+pub(super) async fn explain_refusal(config: &Config, peers: &Peers, refused: Fatal) -> Fatal {
     if refused.exit != Exit::StandbyRefuses {
         return refused;
     }
@@ -212,7 +206,7 @@ pub(super) async fn unless_primary(config: &Config, peers: &Peers, refused: Fata
     refused
 }
 
-/// The code with which an error of joining ends the process; none if waiting can help.
+/// The exit code for an error in joining. `None` if a retry can succeed.
 fn join_exit(error: &member_lookup::JoinError) -> Option<Exit> {
     match error {
         member_lookup::JoinError::NoUrls => Some(Exit::Usage),
@@ -220,8 +214,8 @@ fn join_exit(error: &member_lookup::JoinError) -> Option<Exit> {
         member_lookup::JoinError::RunningMember { .. }
         | member_lookup::JoinError::Voter { .. }
         | member_lookup::JoinError::Ambiguous { .. } => Some(Exit::NotALearner),
-        // If no member can be reached, one may be later. If each answers, and not as a
-        // member does, the URLs are wrong: client URLs, for example.
+        // An unreachable member may become reachable. If every URL responds, but not as a peer does,
+        // the URLs are wrong: client URLs, for example.
         member_lookup::JoinError::NoAnswer(causes) => causes
             .0
             .iter()
@@ -239,5 +233,5 @@ async fn look_up(peers: &Peers) -> Result<Lookup, member_lookup::JoinError> {
 fn same_cluster(config: &Config, primary: ClusterId, members: &[Member]) -> Option<Fatal> {
     let theirs = members.iter().flat_map(|member| &member.client_urls);
     let same = ContactError::SameCluster(primary);
-    in_both(&config.standby.endpoints, theirs).map(|_| Fatal::new(Exit::SameCluster, same))
+    first_shared(&config.standby.endpoints, theirs).map(|_| Fatal::new(Exit::SameCluster, same))
 }

@@ -1,18 +1,19 @@
 //! Finds the primary's current peer and client URLs when its members were replaced and the
 //! configured URLs no longer respond. IO.
 
-use super::App;
+use super::active::ActiveLearner;
 use super::join::JOIN_TIMEOUT;
 use crate::client::Members;
 use crate::config::Client;
 use crate::etcd::ids::ClusterId;
+use crate::etcd::url::is_as_secure;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment, Lookup};
 use crate::pipeline::reserved;
 use crate::standby::Standby as _;
 
-impl App {
+impl ActiveLearner<'_> {
     /// Queries the members that connect to this instance's peer port, which send their own peer
     /// URLs. Only members of the checkpoint's primary are accepted, so a new stream never follows
     /// an incoming connection.
@@ -22,9 +23,9 @@ impl App {
         if callers.is_empty() {
             return None;
         }
-        let key = reserved::checkpoint_key(&self.turn.config.replica.stream);
+        let key = reserved::checkpoint_key(&self.cx.config.replica.stream);
         // Errors are ignored, as the next attempt follows within seconds.
-        let stored = self.turn.standby().read(&key).await.ok()??;
+        let stored = self.cx.standby().read(&key).await.ok()??;
         let primary = Checkpoint::decode(&stored.value).ok()?.primary;
         let urls = callers.into_iter().filter(|(of, _)| *of == primary);
         let urls: Vec<String> = urls.map(|(_, url)| url).collect();
@@ -65,11 +66,4 @@ pub(super) async fn client_urls(
     let members = Members::new(urls.clone(), &configured.session);
     let readings = members.read(primary).await.unwrap_or_default();
     (!readings.is_empty()).then_some(urls)
-}
-
-/// A discovered URL must use TLS exactly if the configured URLs do, because a password may be sent
-/// to it.
-pub(in crate::daemon) fn is_as_secure(url: &str, configured: &[String]) -> bool {
-    let is_tls = |url: &str| url.starts_with("https://");
-    is_tls(url) == configured.iter().any(|url| is_tls(url))
 }

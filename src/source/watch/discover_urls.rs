@@ -8,21 +8,15 @@ use std::time::Duration;
 
 use crate::client::{Cluster, Failure, Role};
 use crate::config::Client;
-use crate::daemon::raft::is_as_secure;
-use crate::daemon::turn::with_discovered;
 use crate::etcd::ids::ClusterId;
-use crate::status::Board;
+use crate::etcd::url::is_as_secure;
+use crate::source::context::with_discovered;
+use crate::status::{Board, MemberUrls};
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
-/// A cluster and the client URLs of its voters.
-struct MemberList {
-    cluster: ClusterId,
-    urls: Vec<String>,
-}
-
 /// Publishes the members' URLs on the board when those in use are outdated. Runs until dropped.
-pub(in crate::daemon) async fn follow_members(configured: Client, board: Arc<Board>) {
+pub(super) async fn follow_members(configured: Client, board: Arc<Board>) {
     let connect = |endpoints: Vec<String>| {
         let client = Client {
             endpoints,
@@ -31,21 +25,21 @@ pub(in crate::daemon) async fn follow_members(configured: Client, board: Arc<Boa
         client.cluster(Role::PRIMARY, Duration::ZERO)
     };
     let mut in_use = connect(with_discovered(configured.clone(), &board).endpoints);
-    let mut known: Option<MemberList> = None;
     loop {
+        let known = board.primary_members.borrow().clone();
         match (read(&in_use).await, &known) {
             (Ok(Some(list)), None) if list.urls.iter().any(|url| url == in_use.endpoint()) => {
-                known = Some(list);
+                board.primary_members.send_replace(Some(list));
             }
             (Ok(Some(list)), Some(earlier)) if list.cluster == earlier.cluster => {
-                known = Some(list);
+                board.primary_members.send_replace(Some(list));
             }
             (Err(failure), Some(earlier)) if failure.suggests_another_endpoint() => {
                 let mut others = earlier.urls.clone();
                 others.retain(|url| !in_use.endpoints().contains(url));
                 let found = read(&connect(others)).await.ok().flatten();
                 if let Some(list) = found.filter(|list| list.cluster == earlier.cluster) {
-                    if list.replaces(in_use.endpoints()) {
+                    if replaces(&list.urls, in_use.endpoints()) {
                         tracing::warn!(
                             members = list.urls.join(","),
                             "--primary-endpoints is outdated: no member responds there, so set it \
@@ -55,7 +49,7 @@ pub(in crate::daemon) async fn follow_members(configured: Client, board: Arc<Boa
                         in_use = connect(list.urls.clone());
                         board.discovered_endpoints.send_replace(list.urls.clone());
                     }
-                    known = Some(list);
+                    board.primary_members.send_replace(Some(list));
                 }
             }
             _ => {}
@@ -64,16 +58,14 @@ pub(in crate::daemon) async fn follow_members(configured: Client, board: Arc<Boa
     }
 }
 
-impl MemberList {
-    /// False for members that are only down: an operator may have chosen them on purpose.
-    fn replaces(&self, endpoints: &[String]) -> bool {
-        let has_left = endpoints.iter().any(|url| !self.urls.contains(url));
-        has_left && self.urls.iter().any(|url| !endpoints.contains(url))
-    }
+/// False for members that are only down: an operator may have chosen them on purpose.
+fn replaces(urls: &[String], endpoints: &[String]) -> bool {
+    let has_left = endpoints.iter().any(|url| !urls.contains(url));
+    has_left && urls.iter().any(|url| !endpoints.contains(url))
 }
 
 /// Tries each endpoint once. None without one, or from grpc-proxy, whose list has no header.
-async fn read(cluster: &Cluster) -> Result<Option<MemberList>, Failure> {
+async fn read(cluster: &Cluster) -> Result<Option<MemberUrls>, Failure> {
     let mut result = Ok(None);
     for _ in cluster.endpoints() {
         let asked = cluster.call(|mut to| async move { to.client.member_list().await });
@@ -81,7 +73,7 @@ async fn read(cluster: &Cluster) -> Result<Option<MemberList>, Failure> {
             let voters = response.members().iter().filter(|it| !it.is_learner());
             let urls = voters.flat_map(|member| member.client_urls());
             let urls = urls.filter(|url| is_as_secure(url, cluster.endpoints()));
-            Some(MemberList {
+            Some(MemberUrls {
                 cluster: ClusterId(response.header()?.cluster_id()),
                 urls: urls.cloned().collect(),
             })

@@ -1,0 +1,46 @@
+//! The state of a running instance, shared by the other files of the daemon.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use super::data_dir::DataDir;
+use crate::ledger::checkpoint::Holder;
+use crate::replica::Metrics;
+use crate::replica::lock::Lock;
+use crate::source::{Context, Environment};
+use crate::standby::Etcd;
+
+/// The state that lives as long as the process.
+pub(super) struct Instance {
+    pub(super) env: Environment,
+    pub(super) metrics: Metrics,
+    pub(super) data_dir: DataDir,
+}
+
+/// The state of an instance while it holds the lock.
+pub(super) struct ActiveInstance {
+    pub(super) cx: Context,
+    pub(super) metrics: Metrics,
+    /// Cancelled on shutdown and after a promotion. Unlike `cx.stop`, it outlives the loss of the
+    /// lock, so a halt remains visible.
+    pub(super) quit: CancellationToken,
+    pub(super) holder: Holder,
+}
+
+impl Instance {
+    pub(super) fn activate(&self, lock: &Lock<Etcd>) -> ActiveInstance {
+        let quit = self.env.shutdown.child_token();
+        ActiveInstance {
+            cx: Context {
+                config: Arc::clone(&self.env.config),
+                board: Arc::clone(&self.env.board),
+                stop: quit.child_token(),
+                standby_endpoint: lock.standby().endpoint().to_owned(),
+            },
+            metrics: self.metrics.clone(),
+            quit,
+            holder: lock.holder().clone(),
+        }
+    }
+}

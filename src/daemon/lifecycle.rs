@@ -1,0 +1,138 @@
+//! The order of the steps from acquiring the lock to the exit, the same for every source. IO.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::guard::Next;
+use super::instance::{ActiveInstance, Instance};
+use super::promotion_watch;
+use crate::client::Role;
+use crate::exit::{Exit, Fatal};
+use crate::replica::Replica;
+use crate::source::{self, Outcome, Session, Source, Stop};
+use crate::standby::Etcd;
+use crate::status;
+
+/// How long an instance that has yielded leaves the lock to the others.
+const YIELD_FOR: Duration = Duration::from_secs(1);
+
+impl Instance {
+    /// Alternates between replicating and, after a promotion, guarding the old primary.
+    pub(super) async fn run(&self) -> Result<Exit, Fatal> {
+        let mut is_first = true;
+        loop {
+            let counting = self.spawn_key_counter();
+            let result = Box::pin(self.compete_for_lock(is_first)).await;
+            drop(counting);
+            match Box::pin(self.after_replication(result)).await {
+                Next::Replicate => is_first = false,
+                Next::End(result) => return result,
+            }
+        }
+    }
+
+    /// Counts the keys of both clusters for the status page, until the set is dropped.
+    fn spawn_key_counter(&self) -> JoinSet<()> {
+        let (config, board) = (&self.env.config, Arc::clone(&self.env.board));
+        let primary = config.primary.as_ref();
+        let primary = primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
+        let standby = config.standby.cluster(Role::STANDBY, Duration::ZERO);
+        let scope = Arc::clone(&config.replica.scope);
+        let mut tasks = JoinSet::new();
+        tasks.spawn(status::count_keys(board, scope, (standby, primary)));
+        tasks
+    }
+
+    /// Replicates whenever this instance holds the lock.
+    async fn compete_for_lock(&self, mut is_first: bool) -> Result<Exit, Fatal> {
+        loop {
+            self.env.board.clear();
+            let source = source::open(&self.env, is_first).await?;
+            let outcome = Box::pin(self.replicate_with_lock(&source, is_first)).await;
+            match source.close(outcome).await? {
+                Outcome::Exit(exit) => return Ok(exit),
+                Outcome::LockLost => {}
+                Outcome::Yielded => {
+                    let shutdown = &self.env.shutdown;
+                    shutdown.run_until_cancelled(sleep(YIELD_FOR)).await;
+                }
+            }
+            is_first = false;
+        }
+    }
+
+    async fn replicate_with_lock(
+        &self,
+        source: &Arc<dyn Source>,
+        is_first: bool,
+    ) -> Result<Outcome, Fatal> {
+        let mut lock = match Box::pin(self.acquire_lock(&**source, is_first)).await? {
+            Ok(lock) => lock,
+            Err(outcome) => return Ok(outcome),
+        };
+        let active = self.activate(&lock);
+        let stop = active.cx.stop.clone();
+        let replicating = Box::pin(self.replicate_until_promoted(active, Arc::clone(source)));
+        Box::pin(self.supervise_lock(&mut lock, &**source, &stop, replicating)).await
+    }
+
+    /// Replicates in a separate task, so that a long computation cannot delay the lock's renewal.
+    async fn replicate_until_promoted(
+        &self,
+        active: ActiveInstance,
+        source: Arc<dyn Source>,
+    ) -> Result<Outcome, Fatal> {
+        let quit = active.quit.clone();
+        let mut task = tokio::spawn(async move { Box::pin(active.replicate(&*source)).await });
+        tokio::select! {
+            result = &mut task => result.map_err(|_| Fatal::panicked())?,
+            promoted = Box::pin(promotion_watch::wait(&self.env.config, &self.env.board)) => {
+                quit.cancel();
+                task.await.map_err(|_| Fatal::panicked())?.and(Err(promoted))
+            }
+        }
+    }
+}
+
+impl ActiveInstance {
+    /// Runs one session of the source after another.
+    async fn replicate(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
+        loop {
+            let outcome = match Box::pin(self.start_session(source)).await {
+                Ok((mut session, mut replica)) => {
+                    let stop = Box::pin(self.run_session(&mut *session, &mut replica)).await;
+                    Box::pin(self.handle_stop(stop, Some(&mut replica))).await?
+                }
+                Err(stop) => Box::pin(self.handle_stop(stop, None)).await?,
+            };
+            match outcome {
+                Some(outcome) => return Ok(outcome),
+                None => self.cx.board.clear(),
+            }
+        }
+    }
+
+    async fn start_session<'a>(
+        &'a self,
+        source: &'a dyn Source,
+    ) -> Result<(Box<dyn Session + 'a>, Replica<Etcd>), Stop> {
+        let session = source.connect(&self.cx).await?;
+        let replica = Box::pin(self.claim(&*session)).await?;
+        Ok((session, replica))
+    }
+
+    /// Replicates, and meanwhile keeps the signals that `promote` reads up to date.
+    async fn run_session(&self, session: &mut dyn Session, replica: &mut Replica<Etcd>) -> Stop {
+        let Some(silence_max) = session.primary().silence_max else {
+            return session.replicate(replica).await;
+        };
+        tokio::select! {
+            stop = session.replicate(replica) => stop,
+            never = Box::pin(self.signal_busy()) => match never {},
+            never = Box::pin(self.signal_leader_contact(silence_max)) => match never {},
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Decides when the lock changes hands: waits for it, keeps it, yields it and releases it. IO.
+//!
+//! The lock only keeps instances out of each other's way. Every write is guarded by the checkpoint,
+//! so an instance may continue without the lock where that saves data.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::instance::Instance;
+use super::presence::Presence;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Holder};
+use crate::pipeline::reserved;
+use crate::replica::lock::{Lock, Lost, Shortcut, WaitsFor, Wanted};
+use crate::source::{Identity, Outcome, Source};
+use crate::standby::{Etcd, Standby as _};
+use crate::status::{Board, Phase};
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+impl Instance {
+    /// Waits for the lock. Returns an outcome instead on shutdown, or if the source must be opened
+    /// again.
+    pub(super) async fn acquire_lock(
+        &self,
+        source: &dyn Source,
+        is_first: bool,
+    ) -> Result<Result<Box<Lock<Etcd>>, Outcome>, Fatal> {
+        let (config, board) = (&self.env.config, &self.env.board);
+        let request = Wanted {
+            stream: config.replica.stream.clone(),
+            replica: self.data_dir.instance_id(),
+            shortcut: self.early_takeover(source.identity()),
+            url: config.url(),
+            is_first,
+            ttl: config.lock_ttl,
+        };
+        let standby = config.standby_client(None);
+        let publish = |reason| {
+            board.phase.send_replace(match reason {
+                WaitsFor::Standby(reason) => Phase::Contacting(reason.into()),
+                WaitsFor::Holder(reason) => Phase::Waiting(reason.into()),
+            });
+        };
+        let mut presence = Presence::new(config, source.identity());
+        let acquired = tokio::select! {
+            lock = Box::pin(Lock::take(standby, &request, &self.env.shutdown, publish)) => {
+                lock.map(|lock| lock.map(Box::new).ok_or(Outcome::Exit(Exit::Ok)))
+            }
+            never = Box::pin(presence.announce(board)) => match never {},
+            () = source.stand_by() => Ok(Err(Outcome::LockLost)),
+        };
+        Box::pin(presence.withdraw()).await;
+        board.barred.send_replace(None);
+        acquired
+    }
+
+    fn early_takeover(&self, identity: Identity) -> Shortcut {
+        if identity != Identity::Client {
+            return Shortcut::PeerPorts;
+        }
+        // A lock is renewed after a third of its TTL, so it outlives its holder by more than half.
+        let ago = self.data_dir.lock_held_ago();
+        let left = ago.and_then(|ago| (self.env.config.lock_ttl / 2).checked_sub(ago));
+        left.map_or(Shortcut::None, |left| {
+            Shortcut::OursUntil(Instant::now() + left)
+        })
+    }
+
+    /// Holds the lock while `replicating` runs, and cancels `stop` if the lock is lost or should be
+    /// yielded. Releases the lock afterwards, unless another instance may hold it.
+    pub(super) async fn supervise_lock(
+        &self,
+        lock: &mut Lock<Etcd>,
+        source: &dyn Source,
+        stop: &CancellationToken,
+        mut replicating: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
+    ) -> Result<Outcome, Fatal> {
+        let (finished, interrupted) = tokio::select! {
+            result = &mut replicating => (Some(result), None),
+            lost = Box::pin(self.keep_lock(lock, source)) => {
+                tracing::warn!("the lock is lost: {lost}");
+                source.on_lock_lost();
+                (None, Some(Outcome::LockLost))
+            }
+            () = Box::pin(self.until_cut_off(source)) => (None, Some(Outcome::Yielded)),
+        };
+        self.data_dir.record_lock_held(false);
+        stop.cancel();
+        let result = match finished {
+            Some(result) => result,
+            None => replicating.await,
+        };
+        let result = match result {
+            Ok(stopped @ Outcome::Exit(Exit::Ok)) => Ok(interrupted.unwrap_or(stopped)),
+            Ok(Outcome::Exit(Exit::TakenOver)) => Ok(Outcome::LockLost),
+            Err(fatal) if fatal.exit == Exit::TakenOver => {
+                tracing::warn!("{fatal}");
+                Ok(Outcome::LockLost)
+            }
+            other => other,
+        };
+        // Before the source closes its peer port: an instance that sees the port close takes the
+        // lock, and a later release would revoke that instance's lease.
+        if !matches!(result, Ok(Outcome::LockLost)) {
+            lock.release().await;
+        }
+        result
+    }
+
+    /// Renews the lock until replication must stop. An outage of the standby alone does not stop
+    /// replication, because a lost primary could not send the buffered changes again.
+    async fn keep_lock(&self, lock: &mut Lock<Etcd>, source: &dyn Source) -> Lost {
+        loop {
+            let lost = tokio::select! {
+                lost = lock.keep() => lost,
+                never = self.record_lock_held() => match never {},
+            };
+            // Another instance may already be connected to the primary as the same member.
+            if let Identity::Member {
+                is_only_instance: false,
+            } = source.identity()
+            {
+                return lost;
+            }
+            tracing::warn!(reason = %lost, "the lock has expired, taking it again");
+            loop {
+                let is_regained = lock.try_regain().await;
+                if self.has_successor(lock).await {
+                    return lost;
+                }
+                if is_regained {
+                    break;
+                }
+                sleep(CHECK_EVERY).await;
+            }
+            tracing::info!("the lock is ours again");
+        }
+    }
+
+    async fn record_lock_held(&self) -> Infallible {
+        loop {
+            self.data_dir.record_lock_held(true);
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// True if a later holder has written the checkpoint. False if the checkpoint cannot be read:
+    /// the guard of the next write decides then.
+    async fn has_successor(&self, lock: &Lock<Etcd>) -> bool {
+        let (config, endpoint) = (&self.env.config, lock.standby().endpoint().to_owned());
+        let key = reserved::checkpoint_key(&config.replica.stream);
+        let Ok(Some(stored)) = config.standby_client(Some(&endpoint)).read(&key).await else {
+            return false;
+        };
+        let own = lock.holder();
+        let is_later = |holder: Holder| holder.replica != own.replica && holder.since > own.since;
+        Checkpoint::decode(&stored.value).is_ok_and(|found| found.holder.is_some_and(is_later))
+    }
+
+    /// Returns once the primary has been unreachable for two TTLs of the lock, and another instance
+    /// could try to reach it.
+    async fn until_cut_off(&self, source: &dyn Source) {
+        let (config, board) = (&self.env.config, &self.env.board);
+        let (mut since, waiting) = (Instant::now(), Presence::new(config, source.identity()));
+        loop {
+            sleep(CHECK_EVERY).await;
+            if !waits_for_primary(board) {
+                since = Instant::now();
+            }
+            since = board.last_heard().map_or(since, |heard| heard.max(since));
+            if since.elapsed() <= config.lock_ttl * 2 {
+                continue;
+            }
+            let has_other_instance = match source.identity() {
+                Identity::Client => waiting.is_announced().await,
+                Identity::Member { is_only_instance } => !is_only_instance,
+            };
+            if has_other_instance {
+                // An instance that has never reached the primary yields again and again, and has
+                // logged the reason.
+                if board.last_heard().is_some() {
+                    tracing::warn!("the primary is unreachable: yielding to another instance");
+                }
+                return;
+            }
+        }
+    }
+}
+
+/// True if the instance can do nothing without the primary, and would lose nothing by stopping.
+fn waits_for_primary(board: &Board) -> bool {
+    let needs_primary = match *board.phase.borrow() {
+        Phase::Joining(_) | Phase::Streaming | Phase::Installing(Some(_)) => true,
+        Phase::Installing(None)
+        | Phase::Waiting(_)
+        | Phase::Contacting(_)
+        | Phase::Halted(_)
+        | Phase::Promoting
+        | Phase::Promoted => false,
+    };
+    needs_primary && board.unwritten().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lock_is_not_yielded_while_received_data_is_unwritten() {
+        let board = Board::new("test", String::new(), Vec::new());
+        for (phase, when_idle, when_busy) in [
+            (Phase::Joining("x".into()), true, true),
+            (Phase::Streaming, true, false),
+            (Phase::Installing(Some("x".into())), true, true),
+            (Phase::Installing(None), false, false),
+            (Phase::Contacting("x".into()), false, false),
+        ] {
+            board.phase.send_replace(phase.clone());
+            for (is_busy, waits) in [(false, when_idle), (true, when_busy)] {
+                board.replica.is_busy.send_replace(is_busy);
+                assert_eq!(waits_for_primary(&board), waits, "{phase:?}, {is_busy}");
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The configuration, status channels and clients that the daemon lends to a source.
+
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use tokio_util::sync::CancellationToken;
+
+use crate::client::Members;
+use crate::config::{Client, Config};
+use crate::standby::Etcd;
+use crate::status::{Board, Phase};
+use crate::text::Message;
+
+/// Available for the whole life of the process.
+#[derive(Clone)]
+pub struct Environment {
+    pub config: Arc<Config>,
+    pub board: Arc<Board>,
+    /// Cancelled when the process must exit.
+    pub shutdown: CancellationToken,
+}
+
+/// Available while the instance holds the lock.
+pub struct Context {
+    pub config: Arc<Config>,
+    pub board: Arc<Board>,
+    /// Cancelled on shutdown, after a promotion, and when the lock is lost or yielded.
+    pub stop: CancellationToken,
+    /// The endpoint of the standby that granted the lock.
+    pub standby_endpoint: String,
+}
+
+impl Context {
+    #[must_use]
+    pub fn standby(&self) -> Etcd {
+        self.config.standby_client(Some(&self.standby_endpoint))
+    }
+
+    /// Clients for the primary's members, if `--primary-endpoints` is set.
+    #[must_use]
+    pub fn primary(&self) -> Option<Members> {
+        let primary = with_discovered(self.config.primary.clone()?, &self.board);
+        Some(Members::new(primary.endpoints, &primary.session))
+    }
+
+    /// Publishes a start-up step that waits for the standby.
+    pub fn contacting(&self, step: &str) {
+        let phase = Phase::Contacting(step.into());
+        self.board.phase.send_replace(phase);
+    }
+
+    /// Publishes why the primary cannot be joined yet, and logs the reason if it is new.
+    pub fn cannot_join(&self, reason: &Message) {
+        let phase = Phase::Joining(reason.clone());
+        if self.board.phase.send_replace(phase.clone()) != phase {
+            tracing::warn!("{reason}");
+        }
+    }
+
+    /// Runs `work` to its end, or returns `None` once `stop` is cancelled.
+    pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            done = work => Some(done),
+            () = self.stop.cancelled() => None,
+        }
+    }
+}
+
+impl Environment {
+    /// The primary's client settings, if `--primary-endpoints` is set.
+    #[must_use]
+    pub fn primary(&self) -> Option<Client> {
+        Some(with_discovered(self.config.primary.clone()?, &self.board))
+    }
+}
+
+/// Puts the client URLs of members that replaced the configured ones before the configured URLs.
+pub(super) fn with_discovered(mut client: Client, board: &Board) -> Client {
+    let discovered = board.discovered_endpoints.borrow().clone();
+    let endpoints = discovered.into_iter().chain(client.endpoints);
+    client.endpoints = endpoints.unique().collect();
+    client
+}

@@ -1,0 +1,32 @@
+//! The state of the raft source while its instance holds the lock, shared by the files beside it.
+
+use tokio::sync::{mpsc, watch};
+
+use super::capture::Capture;
+use super::learner::Delivery;
+use crate::config::Peers;
+use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::peer::Transport;
+use crate::pipeline::Judge;
+use crate::pipeline::resolve::UnknownVersion;
+use crate::source::Context;
+
+pub(super) struct ActiveLearner<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) peers: &'a Peers,
+    pub(super) transport: Transport,
+}
+
+/// The state that exists once the standby is claimed.
+pub(super) struct ReplicationState {
+    pub(super) member: MemberId,
+    pub(super) judge: watch::Receiver<Result<Judge, UnknownVersion>>,
+    /// Records the entries for `--capture`. Starts when the log is first followed.
+    pub(super) capture: Option<Capture>,
+}
+
+/// The channels between the learner task and the writer of the standby.
+pub(super) struct LearnerChannels {
+    pub(super) deliveries: mpsc::UnboundedReceiver<Delivery>,
+    pub(super) durable: watch::Sender<RaftIndex>,
+}

@@ -1,0 +1,247 @@
+//! Runs the learner, and writes the entries and snapshots that it delivers to the standby. IO.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::eraftpb::ConfState;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::active::{ActiveLearner, LearnerChannels, ReplicationState};
+use super::learner::{self, Cut, Delivery, Learner, LearnerEnd, LearnerError};
+use super::{join, saved_snapshot};
+use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::exit::{Exit, Fatal, Halt};
+use crate::ledger::checkpoint::{self, Checkpoint};
+use crate::peer::Inbound;
+use crate::pipeline::CommittedEntry;
+use crate::replica::{self, Replica};
+use crate::source::{NewHistory, Stop};
+use crate::standby::Etcd;
+use crate::status::{Phase, TOLD_AFTER};
+
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// A leader that is silent for this long may be lost: an election rarely takes longer.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
+
+impl ActiveLearner<'_> {
+    pub(super) async fn replicate(
+        &self,
+        state: &mut ReplicationState,
+        replica: &mut Replica<Etcd>,
+        inbox: mpsc::Receiver<Inbound>,
+    ) -> Result<Stop, Fatal> {
+        saved_snapshot::discard(&self.cx.config.data_dir).await;
+        let (learner, mut channels) = self.new_learner(state, replica.checkpoint(), inbox)?;
+        let current_from = &self.cx.board.replica.current_from;
+        current_from.send_replace(RaftIndex(u64::MAX));
+        let stop_learner = CancellationToken::new();
+        let learner = tokio::spawn(learner.run(stop_learner.clone()));
+        let stop = tokio::select! {
+            stop = Box::pin(self.write_deliveries(state, replica, &mut channels)) => stop?,
+            never = Box::pin(self.publish_commit_index()) => match never {},
+            never = Box::pin(self.release_stalled_leaders()) => match never {},
+        };
+        if !matches!(stop, Stop::Cancelled) {
+            self.transport.set_muted(true);
+        }
+        stop_learner.cancel();
+        let end = learner.await.map_err(|_| Fatal::panicked())?;
+        let halt = match (stop, end.halt()) {
+            (Stop::Halt(halt), _) | (Stop::Cancelled, Some(halt)) => halt,
+            (Stop::Cancelled, None) => {
+                tracing::info!(index = %replica.checkpoint().index, "stopped replicating");
+                return Ok(Stop::Cancelled);
+            }
+            (other, _) => return Ok(other),
+        };
+        if let LearnerEnd::Raft(LearnerError::NewHistory(evidence)) = end {
+            return Ok(Stop::NewHistory(NewHistory {
+                evidence: evidence.to_string(),
+                halt,
+                needs_restart: true,
+            }));
+        }
+        Ok(Stop::Halt(Box::pin(self.with_member_urls(halt)).await))
+    }
+
+    fn new_learner(
+        &self,
+        state: &ReplicationState,
+        checkpoint: &Checkpoint,
+        inbox: mpsc::Receiver<Inbound>,
+    ) -> Result<(Learner, LearnerChannels), Fatal> {
+        let (deliveries_in, deliveries) = mpsc::unbounded_channel();
+        let (durable, durable_out) = watch::channel(checkpoint.index);
+        let channels = learner::Channels {
+            inbox,
+            deliveries: deliveries_in,
+            durable: durable_out,
+            trouble: self.cx.board.replica.trouble.subscribe(),
+            covered: self.cx.board.replica.covered.subscribe(),
+            view: self.cx.board.learner.clone(),
+        };
+        let (limit, transport) = (self.cx.config.receive_bytes_max, self.transport.clone());
+        let mut learner = Learner::new(state.member, limit, transport, channels);
+        if checkpoint.phase == checkpoint::Phase::Streaming {
+            let start = Cut {
+                index: checkpoint.index,
+                term: checkpoint.term,
+                fingerprint: checkpoint.fingerprint,
+                members: members(checkpoint),
+            };
+            let following = learner.follow(start);
+            following.map_err(|error| Fatal::new(Exit::Failed, error))?;
+        }
+        let channels = LearnerChannels {
+            deliveries,
+            durable,
+        };
+        Ok((learner, channels))
+    }
+
+    /// Returns [`Stop::Cancelled`] also if the learner has stopped.
+    async fn write_deliveries(
+        &self,
+        state: &mut ReplicationState,
+        replica: &mut Replica<Etcd>,
+        channels: &mut LearnerChannels,
+    ) -> Result<Stop, Fatal> {
+        loop {
+            let delivery = if replica.checkpoint().phase == checkpoint::Phase::Streaming {
+                match Box::pin(self.follow(state, replica, channels)).await? {
+                    Continue(delivery) => Some(delivery),
+                    Break(stop) => return Ok(stop),
+                }
+            } else {
+                self.await_snapshot(channels).await
+            };
+            let (result, installed) = match delivery {
+                Some(Delivery::Snapshot {
+                    database,
+                    at,
+                    installed,
+                }) => {
+                    let installing = self.install(state, replica, (database, at), channels);
+                    (Box::pin(installing).await, installed)
+                }
+                Some(Delivery::Beginning(installed)) => (self.empty(replica).await, installed),
+                Some(Delivery::Entries(_)) | None => return Ok(Stop::Cancelled),
+            };
+            match result {
+                Continue(()) => installed.tell(),
+                Break(stop) => return Ok(stop),
+            }
+        }
+    }
+
+    /// Applies entries until the learner delivers something else, or replication stops.
+    async fn follow(
+        &self,
+        state: &mut ReplicationState,
+        replica: &mut Replica<Etcd>,
+        channels: &mut LearnerChannels,
+    ) -> Result<ControlFlow<Stop, Delivery>, Fatal> {
+        self.start_capture(state, replica.checkpoint())?;
+        let (entries_in, entries) = mpsc::unbounded_channel();
+        let flush = Arc::<Notify>::default();
+        let input = replica::Input {
+            entries,
+            durable: channels.durable.clone(),
+            primary: self.cx.primary(),
+            judge: state.judge.clone(),
+            hurry: Some(Arc::clone(&flush)),
+        };
+        self.cx.board.phase.send_replace(Phase::Streaming);
+        let stop = CancellationToken::new();
+        let mut following = Box::pin(replica.follow(input, &stop));
+        let (mut delivery, mut end, mut diverged) = (None, None, None);
+        tokio::select! {
+            () = self.cx.stop.cancelled() => {}
+            halt = self.differs() => diverged = Some(halt),
+            () = self.request_flushes(&flush) => {}
+            ended = &mut following => end = Some(ended),
+            next = self.forward_entries(state, &mut channels.deliveries, entries_in) => {
+                delivery = next;
+                // The replica writes the earlier entries, and then finds its input closed.
+                end = self.cx.unless_stopped(&mut following).await;
+            }
+        }
+        // The replica finishes only the batch in flight. The next process receives the rest again.
+        stop.cancel();
+        let end = match end {
+            Some(end) => end,
+            None => following.as_mut().await,
+        };
+        if let (replica::End::Closed, Some(delivery)) = (&end, delivery) {
+            return Ok(Continue(delivery));
+        }
+        Ok(Break(end.halt().or(diverged).into()))
+    }
+
+    /// Has deferred entries written without waiting for the next revision, while a leader waits for
+    /// the standby, or when the primary may be lost and the standby may be promoted.
+    async fn request_flushes(&self, flush: &Notify) {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let learner = self.cx.board.learner.borrow();
+            let silent = learner.last_heard.map(|last| last.elapsed());
+            if learner.is_waited_for || silent.is_some_and(|silent| silent > SILENT_AFTER) {
+                flush.notify_waiters();
+            }
+        }
+    }
+
+    /// Publishes the primary's commit index to the replica, once that index is known.
+    async fn publish_commit_index(&self) -> Infallible {
+        let board = &self.cx.board;
+        loop {
+            let is_polled =
+                (board.proof.borrow().as_ref()).is_some_and(|it| it.committed.is_some());
+            let times = {
+                let learner = board.learner.borrow();
+                learner.following_since.zip(learner.last_heard)
+            };
+            if is_polled || times.is_some_and(|(since, heard)| heard >= since + TOLD_AFTER) {
+                let committed = RaftIndex(board.committed());
+                board.replica.current_from.send_replace(committed);
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Passes entries to the replica, and returns the first delivery of another kind.
+    async fn forward_entries(
+        &self,
+        state: &mut ReplicationState,
+        deliveries: &mut mpsc::UnboundedReceiver<Delivery>,
+        entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
+    ) -> Option<Delivery> {
+        loop {
+            match deliveries.recv().await {
+                Some(Delivery::Entries(committed)) => {
+                    self.record(state, &committed).await;
+                    // If the replica has stopped, it reports the reason itself.
+                    let _stopped = entries.send(committed);
+                }
+                other => return other,
+            }
+        }
+    }
+
+    /// After a removal, the suggested `member add` must list the URLs of all instances.
+    async fn with_member_urls(&self, mut halt: Halt) -> Halt {
+        if halt.exit == Exit::Removed {
+            let connections = join::connections(&self.cx.config, &self.transport).await;
+            halt.reason = connections.complete(&halt.reason);
+        }
+        halt
+    }
+}
+
+fn members(checkpoint: &Checkpoint) -> ConfState {
+    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
+    ConfState::from((ids(&checkpoint.voters), ids(&checkpoint.learners)))
+}

@@ -1,0 +1,132 @@
+//! A session of the raft source: joins the primary, and starts the tasks of replication. IO.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use super::active::{ActiveLearner, ReplicationState};
+use super::member_versions::{Asking, Release};
+use super::revision_check;
+use crate::etcd::url::canonical;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::peer::Inbound;
+use crate::peer::member_lookup::Enrollment;
+use crate::pipeline::Judge;
+use crate::replica::Replica;
+use crate::source::{NewHistory, Primary, Session, Stop};
+use crate::standby::Etcd;
+use crate::status::Joined;
+
+/// Seven heartbeats, at etcd's default interval.
+const SILENCE_MAX: Duration = Duration::from_millis(700);
+
+pub(super) struct RaftSession<'a> {
+    learner: ActiveLearner<'a>,
+    joined: Enrollment,
+    release: Release,
+    inbox: Option<mpsc::Receiver<Inbound>>,
+    /// Tasks that continue during a halt.
+    tasks: JoinSet<()>,
+}
+
+impl<'a> RaftSession<'a> {
+    pub(super) async fn join(
+        learner: ActiveLearner<'a>,
+        inbox: mpsc::Receiver<Inbound>,
+    ) -> Result<Self, Stop> {
+        let joined = Box::pin(learner.join()).await?.ok_or(Stop::Cancelled)?;
+        let transport = &learner.transport;
+        transport.introduce(joined.identity, joined.members.clone(), joined.versions);
+        learner.stay_if_voter(&joined).await?;
+        let (primary, member) = (joined.identity.cluster, joined.identity.us);
+        tracing::info!(cluster = %primary, %member, "joined the primary");
+        learner.cx.board.joined.send_replace(Some(Joined {
+            primary,
+            member,
+            transport: transport.clone(),
+        }));
+        let release = Release::of(&joined)?;
+        learner.check_standby_is_not_primary(&joined)?;
+        Ok(Self {
+            learner,
+            joined,
+            release,
+            inbox: Some(inbox),
+            tasks: JoinSet::new(),
+        })
+    }
+
+    /// Connects the transport to the members, and starts checking their revisions and versions.
+    fn start_tasks(&mut self) -> ReplicationState {
+        let (joined, cx, transport) = (&self.joined, self.learner.cx, &self.learner.transport);
+        if let Some(client) = cx.config.primary.clone() {
+            let (transport, board) = (transport.clone(), Arc::clone(&cx.board));
+            let primary = joined.identity.cluster;
+            self.tasks
+                .spawn(revision_check::watch(client, primary, transport, board));
+        }
+        let (judge_in, judge) = watch::channel(Ok(Judge::Seen(self.release.seen())));
+        transport.join(joined.identity, joined.members.clone(), joined.versions);
+        let unknown = cx.board.replica.unknown.subscribe();
+        let asking = Asking {
+            transport: transport.clone(),
+            learner: cx.board.learner.subscribe(),
+        };
+        self.tasks
+            .spawn(self.release.follow(asking, unknown, judge_in));
+        ReplicationState {
+            member: joined.identity.us,
+            judge,
+            capture: None,
+        }
+    }
+
+    async fn run(&mut self, replica: &mut Replica<Etcd>) -> Result<Stop, Stop> {
+        let inbox = self.inbox.take().ok_or(Stop::Yield)?;
+        if replica.checkpoint().is_watched() {
+            let converting = Box::pin(self.learner.leave_watch(replica, self.release.rules));
+            let converted = self.learner.cx.unless_stopped(converting).await;
+            converted.ok_or(Stop::Cancelled)??;
+        }
+        // The member may have been promoted while the standby was being claimed.
+        self.learner.stay_if_voter(&self.joined).await?;
+        let mut state = self.start_tasks();
+        let stop = Box::pin(self.learner.replicate(&mut state, replica, inbox)).await;
+        if let Some(capture) = state.capture {
+            capture.finish().await;
+        }
+        Ok(stop?)
+    }
+}
+
+#[async_trait]
+impl Session for RaftSession<'_> {
+    fn primary(&self) -> Primary {
+        let identity = self.joined.identity;
+        let own = self.joined.members.iter().find(|it| it.id == identity.us);
+        let urls = own.into_iter().flat_map(|own| &own.peer_urls);
+        let urls = urls.map(|url| canonical(url));
+        Primary {
+            cluster: identity.cluster,
+            member: Some(identity.us),
+            rules: self.release.rules,
+            sees_all_revisions: true,
+            other_instances: urls
+                .filter(|url| *url != self.learner.peers.advertise)
+                .collect(),
+            silence_max: Some(SILENCE_MAX),
+        }
+    }
+
+    async fn validate(&self, stored: &Checkpoint) -> Result<Option<NewHistory>, Stop> {
+        self.learner.find_new_history(&self.joined, stored).await
+    }
+
+    async fn replicate(&mut self, replica: &mut Replica<Etcd>) -> Stop {
+        let (Ok(stop) | Err(stop)) = Box::pin(self.run(replica)).await;
+        stop
+    }
+}

@@ -1,0 +1,202 @@
+//! The raft source as the daemon runs it: ties the peer port and a voter's duties to the lock. IO.
+
+use std::convert::Infallible;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::active::ActiveLearner;
+use super::peer_listener::PeerListener;
+use super::session::RaftSession;
+use super::{join, voter_removal};
+use crate::client::Role;
+use crate::config::Peers;
+use crate::exit::{Exit, Fatal};
+use crate::peer::{self, Inbound, Transport};
+use crate::replica::Proof;
+use crate::source::{Context, Environment, Identity, Outcome, Session, Source, Stop};
+use crate::status::{self, Phase};
+
+/// How often a passive instance checks that the primary lists its URL.
+const CHECK_URL_EVERY: Duration = Duration::from_secs(30);
+
+pub(in crate::source) struct RaftSource {
+    env: Environment,
+    peers: Peers,
+    is_first: bool,
+    transport: Transport,
+    listener: PeerListener,
+    /// The messages from the peer port. `None` once a session has taken them.
+    inbox: Mutex<Option<mpsc::Receiver<Inbound>>>,
+    voter_removal: AbortOnDropHandle<Infallible>,
+    _log_retention_poll: Option<AbortOnDropHandle<()>>,
+}
+
+impl RaftSource {
+    /// Binds the peer port and leaves it closed, so members move on to the active instance's URL.
+    pub(in crate::source) async fn bind(
+        env: &Environment,
+        peers: &Peers,
+        is_first: bool,
+    ) -> Result<Self, Fatal> {
+        let listener = PeerListener::bind(peers.listen, !is_first).await;
+        let listener = listener.map_err(|error| cannot_listen(peers, &error))?;
+        let (transport, inbox) = Transport::new(peer::TransportConfig {
+            tls: peers.tls.clone(),
+            spool: Some(env.config.data_dir.join("spool")),
+            snapshot_bytes_max: env.config.snapshot_bytes_max,
+            ..peer::TransportConfig::default()
+        });
+        let log_retention_poll = env.config.primary.as_ref().map(|primary| {
+            env.board.proof.send_replace(Some(Proof::default()));
+            let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
+            tokio::spawn(status::watch_log_kept(Arc::clone(&env.board), primary))
+        });
+        let removing = tokio::spawn({
+            let (env, transport) = (env.clone(), transport.clone());
+            async move { Box::pin(voter_removal::withdraw(&env.config, &env.board, &transport)).await }
+        });
+        Ok(Self {
+            env: env.clone(),
+            peers: peers.clone(),
+            is_first,
+            transport,
+            listener,
+            inbox: Mutex::new(Some(inbox)),
+            voter_removal: AbortOnDropHandle::new(removing),
+            _log_retention_poll: log_retention_poll.map(AbortOnDropHandle::new),
+        })
+    }
+
+    fn is_voter(&self) -> bool {
+        *self.transport.is_voter().borrow()
+    }
+
+    /// Opens the port while the standby cannot report who holds the lock, or while the primary
+    /// counts this member as a voter. Returns if another instance then turns out to hold the lock.
+    async fn open_without_lock(&self) {
+        let (mut phase, mut is_voter) =
+            (self.env.board.phase.subscribe(), self.transport.is_voter());
+        let is_held = |phase: &Phase| matches!(phase, Phase::Waiting(_));
+        let is_unknown = |phase: &Phase| matches!(phase, Phase::Contacting(_));
+        // `self` keeps both senders alive, so every wait here ends with a value.
+        tokio::select! {
+            waits = phase.wait_for(is_unknown) => drop(waits),
+            voter = is_voter.wait_for(|is_voter| *is_voter) => drop(voter),
+        }
+        if is_held(&self.env.board.phase.borrow()) {
+            return std::future::pending().await;
+        }
+        if let Err(error) = self.listener.open(&self.peers, &self.transport) {
+            tracing::warn!(%error, "cannot open the peer port before the lock is ours");
+            return std::future::pending().await;
+        }
+        drop(phase.wait_for(is_held).await);
+    }
+
+    /// While another instance is active, reports if this one could not take over, for example
+    /// because the learner does not have its URL.
+    async fn check_could_take_over(&self) -> Infallible {
+        let board = &self.env.board;
+        let mut phase = board.phase.subscribe();
+        loop {
+            let waits = phase.wait_for(|phase| matches!(phase, Phase::Waiting(_)));
+            // The board keeps the sender alive, so the wait ends with a phase.
+            drop(waits.await);
+            let barred = join::why_cannot_take_over(&self.env.config, &self.peers).await;
+            if let Some(why) = &barred
+                && board.barred.borrow().is_none()
+            {
+                tracing::warn!("this replica could not take over: {why}");
+            }
+            board.barred.send_replace(barred);
+            sleep(CHECK_URL_EVERY).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Source for RaftSource {
+    async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
+        match self.listener.open(&self.peers, &self.transport) {
+            Ok(()) => {}
+            Err(error) if !self.is_first && error.kind() == ErrorKind::AddrInUse => {
+                return Err(Stop::Yield);
+            }
+            Err(error) => return Err(cannot_listen(&self.peers, &error).into()),
+        }
+        // A transport serves one session. For another one, the source is opened again.
+        let inbox = self.inbox.lock().await.take().ok_or(Stop::Yield)?;
+        let learner = ActiveLearner {
+            cx,
+            peers: &self.peers,
+            transport: self.transport.clone(),
+        };
+        Ok(Box::new(Box::pin(RaftSession::join(learner, inbox)).await?))
+    }
+
+    fn identity(&self) -> Identity {
+        let joined = self.env.board.joined.borrow();
+        let is_only_instance = joined.as_ref().is_some_and(|joined| {
+            let members = self.transport.members();
+            let own = members.iter().find(|member| member.id == joined.member);
+            own.is_some_and(|own| own.peer_urls.len() == 1)
+        });
+        Identity::Member { is_only_instance }
+    }
+
+    async fn stand_by(&self) {
+        tokio::select! {
+            never = Box::pin(self.check_could_take_over()) => match never {},
+            never = Box::pin(join::keep_identity_current(&self.peers, &self.transport)) => match never {},
+            () = self.open_without_lock() => {}
+        }
+    }
+
+    fn on_lock_lost(&self) {
+        if self.is_voter() {
+            // A voter needs no lock to acknowledge entries.
+            self.transport.set_muted(true);
+        } else {
+            self.listener.close_now();
+        }
+    }
+
+    async fn close(&self, outcome: Result<Outcome, Fatal>) -> Result<Outcome, Fatal> {
+        let Environment {
+            config,
+            board,
+            shutdown,
+        } = &self.env;
+        let was_active = self.inbox.lock().await.is_none();
+        let outcome = match outcome {
+            Ok(Outcome::LockLost | Outcome::Yielded) if was_active && self.is_voter() => {
+                let staying = voter_removal::stay(config, board, &self.transport, shutdown);
+                Box::pin(staying).await.map(Outcome::Exit)
+            }
+            Err(fatal) if !was_active => {
+                Err(Box::pin(join::explain_refusal(config, &self.peers, fatal)).await)
+            }
+            outcome => outcome,
+        };
+        self.voter_removal.abort();
+        let is_removed = match &outcome {
+            Ok(outcome) => *outcome == Outcome::Exit(Exit::Removed),
+            Err(fatal) => fatal.exit == Exit::Removed,
+        };
+        if is_removed {
+            Box::pin(voter_removal::settle(config, &self.transport)).await;
+        }
+        self.listener.close().await;
+        outcome
+    }
+}
+
+fn cannot_listen(peers: &Peers, error: &std::io::Error) -> Fatal {
+    Fatal::cannot_listen("--listen-peer-url", peers.listen, error)
+}

@@ -1,0 +1,58 @@
+//! Responds to commands through signals in the standby, because a watch cannot see the probes that
+//! commands put into the primary's raft log. IO.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use super::session::WatchSession;
+use crate::replica::Signal;
+use crate::standby::{Etcd, Failure, Standby as _};
+
+const CHECK_EVERY: Duration = Duration::from_millis(300);
+
+impl WatchSession<'_> {
+    /// `was_raft`: the stored checkpoint is a learner's. That changes only with the next batch,
+    /// because a separate write would cost an aligned standby a revision.
+    pub(super) async fn respond_to_commands(&self, mut was_raft: bool) -> Infallible {
+        let (mut standby, mut is_polling) = (self.cx.standby(), false);
+        loop {
+            let responding = async {
+                was_raft = was_raft && self.announce(&mut standby).await?;
+                is_polling = self.respond_to_poll(&mut standby, is_polling).await?;
+                Ok::<_, Failure>(())
+            };
+            if let Err(failure) = responding.await {
+                // The replica reports a failing standby.
+                tracing::debug!(%failure, "cannot look for commands, retrying");
+                standby.try_another_endpoint();
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Signals the change of source. Returns false once the checkpoint records it.
+    async fn announce(&self, standby: &mut Etcd) -> Result<bool, Failure> {
+        let stream = &self.cx.config.replica.stream;
+        if self.cx.board.replica.follow.borrow().batches > 0 {
+            return Signal::Watching
+                .lower(standby, stream)
+                .await
+                .map(|()| false);
+        }
+        Signal::Watching.raise(standby, stream).await.map(|()| true)
+    }
+
+    /// True while a poll is under way for a command.
+    async fn respond_to_poll(&self, standby: &mut Etcd, is_polling: bool) -> Result<bool, Failure> {
+        let (stream, progress) = (&self.cx.config.replica.stream, &self.primary.progress);
+        if !is_polling {
+            let is_requested = Signal::Poll.is_raised(standby, stream).await?;
+            progress.send_modify(|progress| progress.is_poll_asked = is_requested);
+            return Ok(is_requested);
+        }
+        if progress.borrow().is_poll_asked || self.lacks_users(&progress.borrow()) {
+            return Ok(true);
+        }
+        Signal::Poll.lower(standby, stream).await.map(|()| false)
+    }
+}

@@ -1,0 +1,227 @@
+//! Follows the primary's watch, and compares with a full copy where a watch cannot catch up. IO.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+use super::session::WatchSession;
+use super::{Attempt, Follower, Interruption, Mirror, Reader, Users, adopt, target};
+use crate::etcd::backoff::Backoff;
+use crate::etcd::ids::RaftIndex;
+use crate::exit::{Exit, Halt};
+use crate::ledger::checkpoint::{self, RecordedSource};
+use crate::pipeline::resolve::Rules;
+use crate::pipeline::{self, Judge};
+use crate::replica::{End, Input, Replica};
+use crate::source::{NewHistory, Stop, snapshot_file};
+use crate::standby::Etcd;
+use crate::status::Phase;
+use crate::text::{ToMessage, message};
+
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+/// The longest pause between comparisons that follow each other closely.
+const COMPARE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// After this many failed snapshots, the copy is read in pages.
+const SNAPSHOT_ATTEMPTS: u32 = 3;
+
+impl WatchSession<'_> {
+    /// The endpoints expose only a namespace, which the next session follows like a prefix.
+    fn reconnect_as_namespace(&self, evidence: &Interruption) -> Stop {
+        tracing::warn!("{evidence}; following that part, without snapshots");
+        self.is_namespace.store(true, Ordering::Relaxed);
+        Stop::Reconnect
+    }
+
+    fn has_new_url(&self, discovered: &[String]) -> bool {
+        let endpoints = self.primary.cluster.endpoints();
+        discovered.iter().any(|url| !endpoints.contains(url))
+    }
+
+    /// Returns when members were found at other URLs than those of this session.
+    async fn until_members_replaced(&self) {
+        let mut discovered = self.cx.board.discovered_endpoints.subscribe();
+        // The board keeps the sender.
+        drop(discovered.wait_for(|urls| self.has_new_url(urls)).await);
+    }
+
+    pub(super) async fn resume(&self, replica: &mut Replica<Etcd>) -> Stop {
+        let checkpoint = replica.checkpoint_mut();
+        if checkpoint.is_disowned() && !checkpoint.is_by_content() {
+            let evidence = "an earlier process found that out".to_owned();
+            return new_history(&Interruption::NewHistory(evidence));
+        }
+        adopt(checkpoint);
+        self.primary.expect_history_of(checkpoint);
+        // Each watch and each copy checks again, and reports a failure.
+        if let Some(Err(error)) = self.cx.unless_stopped(self.primary.check_history()).await {
+            tracing::debug!(%error, "the primary's history is not confirmed yet");
+        }
+        let Break(stop) = Box::pin(self.follow_and_compare(replica)).await;
+        stop
+    }
+
+    async fn follow_and_compare(
+        &self,
+        replica: &mut Replica<Etcd>,
+    ) -> ControlFlow<Stop, Infallible> {
+        let mut users = Users::new(self.cx.config.data_dir.clone());
+        let (mut reader, mut backoff) = (None, Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX));
+        loop {
+            let began = Instant::now();
+            replica.checkpoint_mut().source =
+                RecordedSource::Watch(self.primary.progress.borrow().index_lead);
+            let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
+                true => Box::pin(self.follow(replica, reader, &mut users)).await?,
+                false => "a comparison was asked for, or not finished".to_owned(),
+            };
+            if began.elapsed() > COMPARE_WAIT_MAX {
+                backoff.reset();
+            }
+            tracing::warn!(
+                reason = why,
+                "comparing the standby with a copy of the primary"
+            );
+            self.primary.progress.send_modify(|progress| {
+                progress.comparisons += 1;
+                progress.users_changed = RaftIndex(0);
+                progress.verified = None;
+            });
+            let comparing = Box::pin(self.compare(replica, why, backoff.next_wait()));
+            reader = Some(
+                self.cx
+                    .unless_stopped(comparing)
+                    .await
+                    .unwrap_or(Break(Stop::Cancelled))?,
+            );
+        }
+    }
+
+    /// Follows the watch. Continues with the reason why a comparison is needed.
+    async fn follow(
+        &self,
+        replica: &mut Replica<Etcd>,
+        reader: Option<Reader>,
+        users: &mut Users,
+    ) -> ControlFlow<Stop, String> {
+        // No event ends a freeze, and a switchover records its own.
+        replica.checkpoint_mut().frozen = None;
+        let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
+        let (updates, entries) = mpsc::unbounded_channel();
+        let follower = Follower::new(&self.primary, self.settings, mirror, updates);
+        let (_judging, judge) = watch::channel(Ok(Judge::Rules(Rules::newest())));
+        let input = Input {
+            entries,
+            durable: watch::Sender::default(),
+            primary: self.cx.primary(),
+            judge,
+            hurry: Some(Arc::clone(&self.flush)),
+        };
+        self.cx.board.phase.send_replace(Phase::Streaming);
+        let mut following = Box::pin(replica.follow(input, &self.cx.stop));
+        let (end, interruption) = tokio::select! {
+            end = &mut following => (end, None),
+            why = Box::pin(follower.run(reader, users)) => {
+                let error = Some(why.to_string());
+                self.primary.progress.send_modify(|progress| progress.error = error);
+                (following.await, Some(why))
+            }
+            () = self.until_members_replaced() => {
+                let end = following.await;
+                if matches!(end, End::Closed) {
+                    return Break(Stop::Reconnect);
+                }
+                (end, None)
+            }
+        };
+        match (end, interruption) {
+            (End::Closed, Some(why @ Interruption::NewHistory(_))) => Break(new_history(&why)),
+            (End::Closed, Some(why @ Interruption::Namespace(_))) => {
+                Break(self.reconnect_as_namespace(&why))
+            }
+            (End::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
+                Break(Stop::Halt(Halt::new(Exit::ClusterMismatch, &why)))
+            }
+            (End::Closed, Some(why)) => Continue(why.to_string()),
+            (End::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
+                Continue(gap.to_string())
+            }
+            (end, _) => Break(end.halt().into()),
+        }
+    }
+
+    /// Installs a copy of the primary. Continues with a watch on the revisions after that copy.
+    async fn compare(
+        &self,
+        replica: &mut Replica<Etcd>,
+        mut why: String,
+        mut wait: Duration,
+    ) -> ControlFlow<Stop, Reader> {
+        let (phase, folder) = (&self.cx.board.phase, &self.cx.config.data_dir);
+        let (index, mut backoff) = (
+            replica.checkpoint().index,
+            Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
+        );
+        let (held, mut failed_snapshots) = (replica.checkpoint().revision, 0);
+        let (_file, reader, target) = loop {
+            phase.send_replace(Phase::Installing(Some(message![
+                "copying the primary: {why}"
+            ])));
+            sleep(wait).await;
+            let copying = async {
+                let file = snapshot_file::create(folder)?;
+                let attempt = Attempt {
+                    folder,
+                    held,
+                    is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
+                    on_received: &|| drop(phase.send_replace(Phase::Installing(None))),
+                };
+                let copied = Box::pin(self.primary.copy(file.as_file(), attempt)).await?;
+                if let Some(reason) = &copied.no_snapshot {
+                    tracing::warn!(
+                        reason,
+                        "no snapshot: the keys were read in pages, without history"
+                    );
+                }
+                let target = target(file.path(), index)?;
+                Ok::<_, Interruption>((file, copied.reader, target))
+            };
+            match Box::pin(copying).await {
+                Ok(copied) => break copied,
+                Err(error @ Interruption::NewHistory(_)) => {
+                    return Break(new_history(&error));
+                }
+                Err(error @ Interruption::Namespace(_)) => {
+                    return Break(self.reconnect_as_namespace(&error));
+                }
+                Err(error) => {
+                    failed_snapshots += u32::from(matches!(error, Interruption::Snapshot(_)));
+                    why = error.to_string();
+                }
+            }
+            if self.has_new_url(&self.cx.board.discovered_endpoints.borrow()) {
+                return Break(Stop::Reconnect);
+            }
+            tracing::warn!(reason = why, "cannot copy the primary, retrying");
+            self.primary.cluster.leave_endpoint();
+            wait = backoff.next_wait();
+        };
+        match Box::pin(replica.install(target, Rules::newest())).await {
+            Ok(()) => Continue(reader),
+            Err(error) if error.is_new_history() => Break(new_history(&error)),
+            Err(error) => Break(Stop::Halt(error.halt())),
+        }
+    }
+}
+
+fn new_history(evidence: &impl ToMessage) -> Stop {
+    Stop::NewHistory(NewHistory {
+        evidence: evidence.to_message().to_string(),
+        halt: Halt::new(Exit::Halted, evidence),
+        needs_restart: false,
+    })
+}

@@ -1,0 +1,21 @@
+//! The state of the watch source while its instance holds the lock, shared by `replicate`,
+//! `control` and `status`.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use tokio::sync::Notify;
+
+use super::primary::WatchedPrimary;
+use crate::config::Watching;
+use crate::source::Context;
+
+pub(super) struct WatchSession<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) primary: WatchedPrimary,
+    pub(super) settings: Watching,
+    /// Has deferred updates written without waiting for the next revision.
+    pub(super) flush: Arc<Notify>,
+    /// Set for the following sessions, once the endpoints turn out to expose only a namespace.
+    pub(super) is_namespace: &'a AtomicBool,
+}

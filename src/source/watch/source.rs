@@ -1,0 +1,105 @@
+//! The watch source as the daemon runs it. IO.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::discover_urls::follow_members;
+use super::primary::WatchedPrimary;
+use super::session::WatchSession;
+use crate::config::{Client, Watching};
+use crate::etcd::backoff::Backoff;
+use crate::ledger::checkpoint::RecordedSource;
+use crate::pipeline::resolve::Rules;
+use crate::replica::Replica;
+use crate::source::context::with_discovered;
+use crate::source::{Context, Environment, Primary, Session, Source, Stop};
+use crate::standby::Etcd;
+use crate::status::Phase;
+use crate::text::ToMessage as _;
+
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+const LONGEST_WAIT: Duration = Duration::from_secs(3);
+/// An idle watch source reads from the primary every 1.5 s.
+const SILENCE_MAX: Duration = Duration::from_millis(2_500);
+
+pub(in crate::source) struct WatchSource {
+    primary: Client,
+    settings: Watching,
+    is_namespace: AtomicBool,
+    _member_poll: AbortOnDropHandle<()>,
+}
+
+impl WatchSource {
+    pub(in crate::source) fn new(env: &Environment, primary: &Client, settings: Watching) -> Self {
+        let member_poll = tokio::spawn(follow_members(primary.clone(), Arc::clone(&env.board)));
+        Self {
+            primary: primary.clone(),
+            settings,
+            is_namespace: AtomicBool::new(false),
+            _member_poll: AbortOnDropHandle::new(member_poll),
+        }
+    }
+
+    /// Retries until the primary responds and permits reading.
+    async fn connect_with_retry(&self, cx: &Context) -> WatchedPrimary {
+        let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+        let phase = Phase::Joining("asking the primary".into());
+        cx.board.phase.send_replace(phase);
+        loop {
+            let client = with_discovered(self.primary.clone(), &cx.board);
+            match WatchedPrimary::meet(&client, &cx.config.replica.scope).await {
+                Ok(primary) => return primary,
+                Err(error) => cx.cannot_join(&error.to_message()),
+            }
+            sleep(backoff.next_wait()).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Source for WatchSource {
+    async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
+        let connecting = Box::pin(self.connect_with_retry(cx));
+        let mut primary = cx.unless_stopped(connecting).await.ok_or(Stop::Cancelled)?;
+        primary.held_bytes_max = cx.config.receive_bytes_max;
+        primary.snapshot_bytes_max = cx.config.snapshot_bytes_max;
+        primary.is_namespace = self.is_namespace.load(Ordering::Relaxed);
+        Ok(Box::new(WatchSession {
+            cx,
+            primary,
+            settings: self.settings,
+            flush: Arc::default(),
+            is_namespace: &self.is_namespace,
+        }))
+    }
+}
+
+#[async_trait]
+impl Session for WatchSession<'_> {
+    fn primary(&self) -> Primary {
+        Primary {
+            cluster: self.primary.id,
+            member: None,
+            rules: Rules::newest(),
+            sees_all_revisions: self.primary.sees_all_keys(),
+            other_instances: Vec::new(),
+            silence_max: Some(SILENCE_MAX),
+        }
+    }
+
+    async fn replicate(&mut self, replica: &mut Replica<Etcd>) -> Stop {
+        let checkpoint = replica.checkpoint();
+        let was_raft = checkpoint.source == RecordedSource::Raft && checkpoint.index.0 > 0;
+        tokio::select! {
+            stop = Box::pin(self.resume(replica)) => stop,
+            never = Box::pin(self.primary.keep_contact()) => match never {},
+            never = Box::pin(self.publish_status()) => match never {},
+            never = Box::pin(self.respond_to_commands(was_raft)) => match never {},
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Detects a ZooKeeper stream and an etcd stream that have the same name in one standby. IO.
+
+use crate::config::Config;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::scope::Mode;
+
+/// Two such streams, typically with the default name, would wait for each other's lock like
+/// instances of one stream. Returns `None` if the standby does not respond: the claim rejects the
+/// checkpoint later.
+pub async fn name_clash(config: &Config) -> Option<Fatal> {
+    let (standby, stream) = (config.standby_client(None), &config.replica.stream);
+    let stored = standby
+        .cluster()
+        .read(&reserved::checkpoint_key(stream))
+        .await
+        .ok()??;
+    let modes = [
+        Checkpoint::decode(&stored.value).ok()?.scope.mode,
+        config.replica.scope.prefixes().mode,
+    ];
+    let source = match modes.map(|mode| mode == Mode::ZooKeeper) {
+        [true, false] => "ZooKeeper",
+        [false, true] => "an etcd primary",
+        _ => return None,
+    };
+    let message =
+        format!("stream {stream:?} follows {source}: name this one differently with --stream");
+    Some(Fatal::new(Exit::ForeignCheckpoint, message))
+}

@@ -1,0 +1,103 @@
+//! The ZooKeeper source as the daemon runs it. IO.
+
+use std::convert::Infallible;
+
+use async_trait::async_trait;
+use tokio_util::sync::CancellationToken;
+
+use super::follow::follow;
+use super::{ZooKeeperView, check};
+use crate::config::ZooKeeperSettings;
+use crate::exit::Halt;
+use crate::ledger::checkpoint::RecordedSource;
+use crate::pipeline::resolve::Rules;
+use crate::replica::Replica;
+use crate::source::{Context, Primary, Session, Source, Stop};
+use crate::standby::Etcd;
+use crate::standby::shared::Sample;
+use crate::status::{Phase, SourceView};
+use crate::zookeeper::CLUSTER;
+
+pub(in crate::source) struct ZooKeeperSource {
+    settings: ZooKeeperSettings,
+}
+
+struct ReplicationSession<'a> {
+    cx: &'a Context,
+    settings: &'a ZooKeeperSettings,
+}
+
+impl ZooKeeperSource {
+    pub(in crate::source) fn new(settings: &ZooKeeperSettings) -> Self {
+        Self {
+            settings: settings.clone(),
+        }
+    }
+}
+
+#[async_trait]
+impl Source for ZooKeeperSource {
+    /// Does not contact ZooKeeper yet: a connection needs the zxid in the checkpoint.
+    async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
+        let settings = &self.settings;
+        Ok(Box::new(ReplicationSession { cx, settings }))
+    }
+}
+
+#[async_trait]
+impl Session for ReplicationSession<'_> {
+    fn primary(&self) -> Primary {
+        Primary {
+            cluster: CLUSTER,
+            member: None,
+            rules: Rules::newest(),
+            sees_all_revisions: true,
+            other_instances: Vec::new(),
+            silence_max: None,
+        }
+    }
+
+    async fn replicate(&mut self, replica: &mut Replica<Etcd>) -> Stop {
+        let was_copied =
+            matches!(&replica.checkpoint().source, RecordedSource::ZooKeeper(it) if it.is_copied);
+        let (cx, copied) = (self.cx, CancellationToken::new());
+        let publish = |view: &ZooKeeperView| {
+            cx.board.source.send_replace(SourceView::from(view));
+            if view.is_copied {
+                copied.cancel();
+            }
+        };
+        cx.board.phase.send_replace(Phase::Streaming);
+        let Err(error) = tokio::select! {
+            () = cx.stop.cancelled() => return Stop::Cancelled,
+            failed = Box::pin(follow(self.settings, replica, &publish)) => failed,
+            never = Box::pin(log_leftovers(cx, &copied)), if !was_copied => match never {},
+        };
+        Stop::Halt(Halt::new(error.exit(), &error))
+    }
+}
+
+/// Logs the keys that an earlier tool may have left, once the first copy is complete.
+async fn log_leftovers(cx: &Context, copied: &CancellationToken) -> Infallible {
+    copied.cancelled().await;
+    let (standby, options) = (cx.standby(), &cx.config.replica);
+    let remarks = [
+        "leftovers without a node stay until they are deleted; `etcd-syncer check` with the same \
+         servers, endpoints and stream lists them",
+        "keys with another value than their nodes were not adopted; \
+         `etcd-syncer check --repair --take` with the same servers, endpoints and stream takes them",
+    ];
+    match check::leftovers(standby.cluster(), &options.stream, &options.scope).await {
+        Ok(lists) => {
+            for (keys, remark) in lists
+                .iter()
+                .zip(remarks)
+                .filter(|(keys, _)| !keys.is_empty())
+            {
+                tracing::warn!(keys = %Sample::of(keys.iter()), "{remark}");
+            }
+        }
+        Err(error) => tracing::warn!(%error, "cannot list leftovers; `etcd-syncer check` does"),
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,83 @@
+//! Converts the ZooKeeper source's status into the rows and figures of the status page. Pure.
+
+use super::status::ZooKeeperView;
+use crate::etcd::plural::counted;
+use crate::status::{SourceRow, SourceView};
+use crate::zookeeper::Watches;
+
+fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
+    let mut rows = Vec::new();
+    if view.error.is_none() {
+        let watches = match view.watches {
+            Watches::Recursive => "recursive",
+            Watches::OneShot => "one-shot",
+        };
+        let server = format!(
+            "{} at zxid {:#x}, {watches} watches",
+            view.server, view.zxid
+        );
+        rows.push(SourceRow::new("server", server, false));
+    }
+    let nodes = counted(view.nodes.nodes, "node");
+    rows.push(SourceRow::new(
+        "tree",
+        format!("{nodes}, {} ephemeral", view.nodes.ephemeral),
+        false,
+    ));
+    if view.is_compared && view.absent_prefixes.count > 0 && view.not_in_sync().is_none() {
+        let text = format!("ZooKeeper has no node for {}", view.absent_prefixes);
+        rows.push(SourceRow::new("prefix", text, true));
+    }
+    if view.outside > 0 {
+        let text = format!(
+            "{} of earlier prefixes stay as they are",
+            counted(view.outside, "key")
+        );
+        rows.push(SourceRow::new("prefix", text, true));
+    }
+    if view.has_applications {
+        let text = "Dubbo consumers on etcd cannot read the instances below /services: have \
+                    providers register by interface, too";
+        rows.push(SourceRow::new("dubbo", text.to_owned(), true));
+    }
+    rows
+}
+
+impl From<&ZooKeeperView> for SourceView {
+    fn from(view: &ZooKeeperView) -> Self {
+        let figures = [
+            ("zxid", view.zxid.unsigned_abs()),
+            ("nodes", view.nodes.nodes),
+            ("ephemeral_nodes", view.nodes.ephemeral),
+            ("holding", view.held.is_some().into()),
+            (
+                "held_keys",
+                view.held.as_ref().map_or(0, |held| held.keys as u64),
+            ),
+            (
+                "other_tree",
+                view.held
+                    .as_ref()
+                    .is_some_and(|it| it.seconds_left.is_none())
+                    .into(),
+            ),
+            ("unreadable_nodes", view.unreadable.count),
+            ("oversized_nodes", view.too_large.count),
+            ("reads", view.reads),
+            ("failures", view.failures),
+            ("fixed", view.fixed),
+        ];
+        Self {
+            last_heard: view.synced,
+            missing: view.backlog as u64,
+            behind_since: view.handled,
+            error: view.error.clone(),
+            not_in_sync: view.not_in_sync(),
+            evidence: "ZooKeeper's leader answered a sync, and the changes before it are written"
+                .to_owned(),
+            rows: rows(view),
+            figures: figures.map(|(name, count)| (name.to_owned(), count)).into(),
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The metrics of a ZooKeeper stream, and of any stream with shared keys. Pure.
+
+use super::row::Samples::Computed;
+use super::row::{Family, metric};
+
+pub(super) const FAMILIES: &[Family] = &[
+    metric(
+        "shared_foreign_keys",
+        "Keys in a shared scope that only other writers have.",
+        Computed(|page| page.source.figure("foreign_keys")),
+    ),
+    metric(
+        "shared_shadowed_keys",
+        "Keys of this stream in whose place another writer's key stands.",
+        Computed(|page| page.source.figure("shadowed_keys")),
+    ),
+    metric(
+        "zookeeper_zxid",
+        "Highest zxid of the current session.",
+        Computed(|page| page.source.figure("zxid")),
+    ),
+    metric(
+        "zookeeper_nodes",
+        "Nodes that exist and are copied.",
+        Computed(|page| page.source.figure("nodes")),
+    ),
+    metric(
+        "zookeeper_ephemeral_nodes",
+        "The ephemeral ones among them.",
+        Computed(|page| page.source.figure("ephemeral_nodes")),
+    ),
+    metric(
+        "zookeeper_holding",
+        "1 while deletions are held back.",
+        Computed(|page| page.source.figure("holding")),
+    ),
+    metric(
+        "zookeeper_held_keys",
+        "Keys whose deletion is held back.",
+        Computed(|page| page.source.figure("held_keys")),
+    ),
+    metric(
+        "zookeeper_other_tree",
+        "1 while ZooKeeper has an empty, another or an older tree than the one that was copied.",
+        Computed(|page| page.source.figure("other_tree")),
+    ),
+    metric(
+        "zookeeper_unreadable_nodes",
+        "Nodes whose ACL denies reading.",
+        Computed(|page| page.source.figure("unreadable_nodes")),
+    ),
+    metric(
+        "zookeeper_oversized_nodes",
+        "Nodes that are too large for the standby.",
+        Computed(|page| page.source.figure("oversized_nodes")),
+    ),
+    metric(
+        "zookeeper_reads_total",
+        "Reads of a node's data or children.",
+        Computed(|page| page.source.figure("reads")),
+    ),
+    metric(
+        "zookeeper_failures_total",
+        "Lost connections, and failed attempts to connect.",
+        Computed(|page| page.source.figure("failures")),
+    ),
+    metric(
+        "zookeeper_fixed_total",
+        "Changes that a comparison found before an event did.",
+        Computed(|page| page.source.figure("fixed")),
+    ),
+];
