@@ -3,14 +3,15 @@
 use std::io::{self, Write};
 
 use super::confirm::{confirm, is_confirmed};
-use super::output::{print_json, say};
+use super::output::{print_json, print_wrapped};
 use super::terminal::Screen;
-use crate::client::aloud;
+use crate::client::log_if_slow;
 use crate::command::attach::{
-    Added, Attaching, Check, CheckOutcome, Detaching, Leftover, Preflight, look_for_watch,
+    Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight,
+    look_for_watch,
 };
 use crate::config::{
-    self, Client, Config, PrimaryArgs, RunArgs, SourceConfig, TlsArgs, advertised_url,
+    self, ClusterConfig, Config, PrimaryArgs, RunArgs, SourceConfig, TlsArgs, advertised_url,
 };
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
@@ -19,7 +20,7 @@ use crate::exit::{Exit, Fatal};
 #[derive(Debug, clap::Args)]
 pub(super) struct Attach {
     #[command(flatten)]
-    verb: Verb,
+    verb: ChangeFlags,
     /// Advertised peer URLs of all other replicas of the stream, which the learner gets, too.
     #[arg(
         long,
@@ -37,7 +38,7 @@ pub(super) struct Attach {
 #[derive(Debug, clap::Args)]
 pub(super) struct Detach {
     #[command(flatten)]
-    verb: Verb,
+    verb: ChangeFlags,
     /// Id of the learner, in hexadecimal.
     #[arg(long, value_name = "ID", value_parser = member)]
     member: Option<MemberId>,
@@ -57,7 +58,7 @@ pub(super) struct Detach {
 
 /// How the primary is to be changed.
 #[derive(Debug, clap::Args)]
-struct Verb {
+struct ChangeFlags {
     /// Look, and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -93,15 +94,15 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
             "this source needs no learner: start `etcd-syncer run`",
         ));
     };
-    let attaching = Attaching {
+    let attaching = AttachOptions {
         config,
         peers,
         replicas: args.replica_peer_urls.concat(),
     };
     let (verb, runtime) = (args.verb, super::runtime()?);
     let mut show = rows(&verb);
-    let looking = Box::pin(attaching.look(&mut show));
-    let known = runtime.block_on(aloud("looking at both clusters", looking));
+    let looking = Box::pin(attaching.preflight(&mut show));
+    let known = runtime.block_on(log_if_slow("looking at both clusters", looking));
     let done = runtime.block_on(Box::pin(change(&attaching, &known, &verb)));
     if verb.json {
         let added = done.as_ref().ok().cloned().flatten();
@@ -115,12 +116,12 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
             "\nLearner {member} is there. Now start `etcd-syncer run` with the same options, if it does \
              not run yet, and watch it with `etcd-syncer status --watch`."
         );
-        say(&text)?;
+        print_wrapped(&text)?;
     }
     Ok(Exit::Ok)
 }
 
-fn rows(verb: &Verb) -> impl FnMut(&Check) {
+fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {
     let screen = Screen::of_stdout();
     move |check: &Check| {
         if !verb.json {
@@ -131,10 +132,10 @@ fn rows(verb: &Verb) -> impl FnMut(&Check) {
 }
 
 /// Runs only the checks, because a watch source needs no learner.
-fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fatal> {
+fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> Result<Exit, Fatal> {
     let mut show = rows(verb);
     let looking = Box::pin(look_for_watch(config, client, &mut show));
-    let checks = &super::runtime()?.block_on(aloud("looking at both clusters", looking));
+    let checks = &super::runtime()?.block_on(log_if_slow("looking at both clusters", looking));
     if verb.json {
         print_json(&Attached {
             checks,
@@ -145,7 +146,7 @@ fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fa
         return Err(Fatal::new(Exit::Failed, "not ready: see the errors above"));
     }
     if !verb.json {
-        say(
+        print_wrapped(
             "\nA watch adds nothing to the primary. Start `etcd-syncer run` with the same options.",
         )?;
     }
@@ -155,12 +156,12 @@ fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fa
 /// Adds the learner, unless a check failed, the learner exists, this is a dry run, or the operator
 /// declines.
 async fn change(
-    attaching: &Attaching,
+    attaching: &AttachOptions,
     known: &Preflight,
-    verb: &Verb,
+    verb: &ChangeFlags,
 ) -> Result<Option<Added>, Fatal> {
     let stop = |why: &str| Err(Fatal::new(Exit::Failed, why));
-    if !known.is_good() {
+    if !known.has_passed() {
         return stop("not attached: see the errors above. Nothing was changed in the primary");
     }
     if verb.dry_run || known.member().is_some() {
@@ -190,7 +191,7 @@ async fn change(
     if !verb.yes && !is_confirmed(&question)? {
         return Ok(Some(added));
     }
-    attaching.take_back(known, &added).await?;
+    attaching.remove_added(known, &added).await?;
     stop("the learner was added and removed again: not all members connect to it")
 }
 
@@ -198,7 +199,7 @@ async fn change(
 fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
     let word = match check.outcome {
         CheckOutcome::Ok => screen.good("ok      "),
-        CheckOutcome::Warning => screen.doubtful("warning "),
+        CheckOutcome::Warning => screen.warning("warning "),
         CheckOutcome::Error => screen.bad("error   "),
     };
     const INDENT: usize = 26;
@@ -213,20 +214,20 @@ fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
 
 pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
     let missing = "--primary-endpoints is missing";
-    let detaching = Detaching {
+    let detaching = DetachOptions {
         primary: args.primary.required(args.tls.min_version, missing)?,
         member: args.member,
         url: args.advertise_peer_url,
     };
     let (verb, runtime) = (args.verb, super::runtime()?);
-    let looking = Box::pin(detaching.look());
+    let looking = Box::pin(detaching.find());
     let complete = |fatal: Fatal| fatal.completed(&detaching.primary.primary_connections());
     let found = runtime
-        .block_on(aloud("asking the primary", looking))
+        .block_on(log_if_slow("asking the primary", looking))
         .map_err(complete)?;
     if let Some(found) = &found {
         if !verb.json {
-            say(&described(found))?;
+            print_wrapped(&described(found))?;
         }
         if !verb.dry_run {
             confirm_removal(found, &verb)?;
@@ -240,9 +241,9 @@ pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
         let report = serde_json::json!({ "learner": found, "removed": is_removed });
         print_json(&report)?;
     } else if found.is_none() {
-        say("The primary has no learner of this program: there is nothing to remove.")?;
+        print_wrapped("The primary has no learner of this program: there is nothing to remove.")?;
     } else if is_removed {
-        say(REMOVED)?;
+        print_wrapped(REMOVED)?;
     }
     Ok(Exit::Ok)
 }
@@ -253,7 +254,7 @@ there: `etcd-syncer attach`, and start the process; one with --source watch need
 To use the standby in place of the primary: \
 `etcd-syncer promote`. A process that still runs for the learner ends now, with code 17.";
 
-fn described(found: &Leftover) -> String {
+fn described(found: &FoundLearner) -> String {
     let state = if found.is_alive {
         "something listens there, which may be a process that replicates"
     } else {
@@ -266,7 +267,7 @@ fn described(found: &Leftover) -> String {
     )
 }
 
-fn confirm_removal(found: &Leftover, verb: &Verb) -> Result<(), Fatal> {
+fn confirm_removal(found: &FoundLearner, verb: &ChangeFlags) -> Result<(), Fatal> {
     if verb.yes && !found.is_certain {
         let message = format!(
             "not removed: it may be another's, as nothing named it. Add --member={}",

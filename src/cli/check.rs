@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::output;
-use crate::client::aloud;
+use crate::client::log_if_slow;
 use crate::command::check::members::{self, Verdict};
 use crate::command::check::{CheckOptions, CheckReport, Differences, Kind};
 use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::command_hints::{Connections, Reached};
-use crate::etcd::plural::counted;
+use crate::etcd::command_hints::{ConnectionFlags, Connections};
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::source::zookeeper::control::Request;
 use crate::text::{Command, Escape as _, Side, ToMessage as _, message};
@@ -88,7 +88,7 @@ fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
         args.json,
     );
     runtime
-        .block_on(aloud("comparing", checking))
+        .block_on(log_if_slow("comparing", checking))
         .map_err(cannot_tell)
 }
 
@@ -105,10 +105,13 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let primary = args.primary.required(args.standby.min_version(), missing)?;
     let runtime = super::runtime()?;
     if args.members {
-        let report = runtime.block_on(aloud("comparing the members", members::compare(&primary)));
+        let report = runtime.block_on(log_if_slow(
+            "comparing the members",
+            members::compare(&primary),
+        ));
         let report = report.map_err(|fatal| fatal.completed(&primary.primary_connections()))?;
         output::print(&report, args.json, |report, out| {
-            print_members(report, &primary.reached, out)
+            print_members(report, &primary.connection_flags, out)
         })?;
         return Ok(match report.verdict {
             Verdict::Same if report.unreachable.is_empty() => Exit::Ok,
@@ -137,11 +140,11 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         bar.set_position(report.keys);
     };
     bar.set_message("comparing");
-    let checking = runtime.block_on(aloud("comparing", options.check(show)));
+    let checking = runtime.block_on(log_if_slow("comparing", options.check(show)));
     let mut report = checking.map_err(cannot_tell)?;
-    if args.repair && report.is_mendable() {
+    if args.repair && report.is_repairable() {
         bar.set_message("mending, and comparing again");
-        let repairing = aloud("mending, and comparing again", options.repair(report, show));
+        let repairing = log_if_slow("mending, and comparing again", options.repair(report, show));
         let repairing = runtime.block_on(repairing);
         report = repairing.map_err(cannot_tell)?;
     }
@@ -161,8 +164,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
 
 fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) -> io::Result<()> {
     let (keys, bytes, seconds) = (
-        counted(report.keys, "key"),
-        counted(report.bytes, "byte"),
+        pluralize(report.keys, "key"),
+        pluralize(report.bytes, "byte"),
         report.seconds,
     );
     if let Some(repaired) = &report.repaired {
@@ -174,7 +177,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         out,
         "compared {keys} ({bytes}) and {} in {seconds:.1} s, up to the primary's \
          revision {}",
-        counted(report.leases, "lease"),
+        pluralize(report.leases, "lease"),
         report.revision
     )?;
     let missing = report.latest_revision.saturating_sub(report.revision);
@@ -182,7 +185,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         writeln!(
             out,
             "{} had not reached the standby yet",
-            counted(missing, "later revision")
+            pluralize(missing, "later revision")
         )?;
     }
     print_differences(&report.differences, out)?;
@@ -192,7 +195,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         writeln!(
             out,
             "other writers have {} in the place of this stream's",
-            counted(report.shadowed, "key")
+            pluralize(report.shadowed, "key")
         )?;
     }
     if let Some(why) = &report.not_compared {
@@ -238,7 +241,7 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
         writeln!(
             out,
             "{} {kind}, such as {}",
-            counted(count, "key"),
+            pluralize(count, "key"),
             examples.join(", ")
         )?;
     }
@@ -251,7 +254,7 @@ fn print_all(lines: &[impl std::fmt::Display], out: &mut impl Write) -> io::Resu
 
 fn print_members(
     report: &members::MembersReport,
-    primary: &Reached,
+    primary: &ConnectionFlags,
     out: &mut impl Write,
 ) -> io::Result<()> {
     for member in &report.members {
@@ -267,7 +270,7 @@ fn print_members(
             member.name.escaped(),
             member.endpoint,
             member.version,
-            counted(member.keys, "key"),
+            pluralize(member.keys, "key"),
             member.digest
         )?;
     }

@@ -40,7 +40,7 @@ pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
     if args.json {
         output::print_json(&report)?;
     } else {
-        output::unless_closed(print(&report, &mut io::stdout()))?;
+        output::ignore_broken_pipe(print(&report, &mut io::stdout()))?;
     }
     checked?;
     Ok(Exit::Ok)

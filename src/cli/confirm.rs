@@ -3,12 +3,12 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use super::output::unwritten;
+use super::output::output_error;
 use crate::exit::{Exit, Fatal};
 
 /// True if the operator types `yes`. Always false if standard input is not a terminal.
 pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
-    ask(question).map_err(unwritten)
+    ask(question).map_err(output_error)
 }
 
 /// Fails with the message `refusal` unless the operator types `yes`.

@@ -143,7 +143,7 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
 
 /// Creates the async runtime for a subcommand, and sets up minimal logging if there is none yet.
 fn runtime() -> Result<tokio::runtime::Runtime, Fatal> {
-    signals_and_logging::say_what_takes_long();
+    signals_and_logging::start_minimal_log();
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -17,21 +17,21 @@ pub(super) fn print<R: Serialize>(
         return print_json(report);
     }
     let mut text = Vec::new();
-    words(report, &mut text).map_err(unwritten)?;
-    say(String::from_utf8_lossy(&text).trim_end())
+    words(report, &mut text).map_err(output_error)?;
+    print_wrapped(String::from_utf8_lossy(&text).trim_end())
 }
 
 /// Prints prose, wrapped to the terminal's width.
-pub(super) fn say(text: &str) -> Result<(), Fatal> {
-    let text = Screen::of_stdout().fitted(text);
-    unless_closed(writeln!(io::stdout(), "{text}"))
+pub(super) fn print_wrapped(text: &str) -> Result<(), Fatal> {
+    let text = Screen::of_stdout().wrap_prose(text);
+    ignore_broken_pipe(writeln!(io::stdout(), "{text}"))
 }
 
 /// Ignores a broken pipe: a reader that exits early, such as `head`, must not change the exit code.
-pub(super) fn unless_closed(written: io::Result<()>) -> Result<(), Fatal> {
+pub(super) fn ignore_broken_pipe(written: io::Result<()>) -> Result<(), Fatal> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => written.map_err(unwritten),
+        written => written.map_err(output_error),
     }
 }
 
@@ -39,10 +39,10 @@ pub(super) fn unless_closed(written: io::Result<()>) -> Result<(), Fatal> {
 pub(super) fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
     let text = serde_json::to_string_pretty(report).map_err(io::Error::other);
     let printed = text.and_then(|text| writeln!(io::stdout(), "{text}"));
-    unless_closed(printed)
+    ignore_broken_pipe(printed)
 }
 
 /// The error for output that cannot be written.
-pub(super) fn unwritten(error: io::Error) -> Fatal {
+pub(super) fn output_error(error: io::Error) -> Fatal {
     Fatal::new(Exit::Failed, format!("write the output: {error}"))
 }

@@ -9,11 +9,11 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgMatches, Command, Parser};
 
 use super::{help, output};
-use crate::config::{self, File, Retired, is_left_out};
+use crate::config::{self, File, Retired, is_unset};
 use crate::exit::{Exit, Fatal};
 
 /// The options from the command line, the environment and the file.
-pub(super) struct Given<P> {
+pub(super) struct Parsed<P> {
     pub(super) options: P,
     pub(super) retired: Vec<&'static Retired>,
     pub(super) sources: Sources,
@@ -26,7 +26,7 @@ pub(super) struct Sources {
 }
 
 /// Returns `None` if only the help or the version was requested.
-pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>, Fatal> {
+pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>, Fatal> {
     let arguments = without_empty_options(&command, std::env::args_os());
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         command = help::summarised(command);
@@ -34,8 +34,8 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>,
     let read = |command| without_empty_variables(command).try_get_matches_from(&arguments);
     let mut matches = match read(command.clone()) {
         Ok(matches) => matches,
-        Err(error) if error.use_stderr() => return Err(wrong(&error)),
-        Err(help) => return output::unless_closed(help.print()).map(|()| None),
+        Err(error) if error.use_stderr() => return Err(usage_error(&error)),
+        Err(help) => return output::ignore_broken_pipe(help.print()).map(|()| None),
     };
     config::check_variables(&command, &matches)?;
     let mut file = File::default();
@@ -48,20 +48,20 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>,
         file = file.in_effect(&find(verb), given);
         let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
         // The flags and variables were valid, so any error now comes from the file.
-        matches = read(command).map_err(|error| wrong_in(&file, error))?;
+        matches = read(command).map_err(|error| file_error(&file, error))?;
     }
-    let options = P::from_arg_matches(&matches).map_err(|error| wrong(&error))?;
+    let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
     let retired = Retired::given(&matches).collect();
     let (_, matches) = matches.remove_subcommand().unwrap_or_default();
     let sources = Sources { matches, file };
-    Ok(Some(Given {
+    Ok(Some(Parsed {
         options,
         retired,
         sources,
     }))
 }
 
-fn wrong(error: &clap::Error) -> Fatal {
+fn usage_error(error: &clap::Error) -> Fatal {
     let text = error.render().to_string();
     if text.contains("-----BEGIN") {
         let message =
@@ -73,7 +73,7 @@ fn wrong(error: &clap::Error) -> Fatal {
 
 /// Converts an error about a value in the file. The file may contain a misplaced password, so the
 /// value is shown only if it is a number with an optional unit.
-fn wrong_in(file: &File, mut error: clap::Error) -> Fatal {
+fn file_error(file: &File, mut error: clap::Error) -> Fatal {
     let is_number = |text: &str| {
         let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
         unit.len() < text.len() && unit.len() <= 3
@@ -83,7 +83,7 @@ fn wrong_in(file: &File, mut error: clap::Error) -> Fatal {
         let hidden = ContextValue::String("(not shown)".to_owned());
         error.insert(ContextKind::InvalidValue, hidden);
     }
-    let message = wrong(&error).message;
+    let message = usage_error(&error).message;
     let without_tips = message.split("\n\n").next().unwrap_or_default();
     let place = file.locate(without_tips).unwrap_or_default();
     Fatal::new(Exit::Usage, without_tips).followed_by(place)
@@ -93,7 +93,7 @@ fn wrong_in(file: &File, mut error: clap::Error) -> Fatal {
 fn without_empty_variables(command: Command) -> Command {
     let is_empty = |arg: &Arg| {
         let value = arg.get_env().and_then(std::env::var_os);
-        value.is_some_and(|value| is_left_out(arg, &value.to_string_lossy()))
+        value.is_some_and(|value| is_unset(arg, &value.to_string_lossy()))
     };
     let command = command.mut_args(|arg| {
         if is_empty(&arg) {
@@ -129,7 +129,7 @@ fn without_empty_options(
         let option = option.filter(|option| option.get_action().takes_values());
         let next = arguments.peek().and_then(|next| next.to_str());
         match (option, value.or(next)) {
-            (Some(option), Some(given)) if is_left_out(option, given) => {
+            (Some(option), Some(given)) if is_unset(option, given) => {
                 if value.is_none() {
                     arguments.next();
                 }

@@ -9,7 +9,7 @@ use super::output;
 use crate::config::{LogFormat, StandbyArgs, StreamArgs};
 
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
 use crate::replica::{FILES_REPLAY_LIMIT, ReplayLimit};
@@ -156,7 +156,7 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
     } else {
         "not applied"
     };
-    let (count, member) = (counted(tail.count, "entry"), tail.member);
+    let (count, member) = (pluralize(tail.count, "entry"), tail.member);
     writeln!(
         out,
         "undetermined  {count} in the log of member {member}, {done}:"

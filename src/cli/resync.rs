@@ -1,8 +1,8 @@
 //! The arguments and output of `etcd-syncer resync`, which makes a stream start again from a
 //! snapshot.
 
-use super::output::say;
-use crate::client::aloud;
+use super::output::print_wrapped;
+use crate::client::log_if_slow;
 use crate::config::{StandbyArgs, StreamName};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
@@ -22,7 +22,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
     let connections = standby.connections(None, &args.stream.name);
     let resyncing = resync::resync(standby.open(), &args.stream.name);
-    let done = super::runtime()?.block_on(aloud("marking the stream", resyncing));
+    let done = super::runtime()?.block_on(log_if_slow("marking the stream", resyncing));
     let before = done.map_err(|error| Fatal::new(exit(&error), error));
     let before = before.map_err(|fatal| fatal.completed(&connections))?;
     let again = match before.member {
@@ -30,7 +30,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         MemberId(0) => "add the learner to the primary".to_owned(),
         member => format!("remove learner {member} from the primary and add it again"),
     };
-    let at_once = match before.is_watched() {
+    let at_once = match before.is_from_watch() {
         true => String::new(),
         false => format!(
             "\nA leader sends a snapshot when its log no longer reaches back to it. To get one at once, \
@@ -43,7 +43,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
          A process that runs for it ends now (exit code 18): start it again.{at_once}",
         args.stream.name, before.index, before.revision,
     );
-    say(&text)?;
+    print_wrapped(&text)?;
     Ok(Exit::Ok)
 }
 

@@ -10,7 +10,7 @@ use crate::exit::{Exit, Fatal};
 use crate::status::{Board, Events};
 
 /// How long the shutdown waits for blocking file operations.
-const FILES_PATIENCE: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> {
     let config = args.check()?;
@@ -19,7 +19,7 @@ pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> 
     let runtime = super::runtime()?;
     let ended = runtime.block_on(async {
         let scope = config.replica.scope.prefixes().to_string();
-        let mut board = Board::new(&config.replica.stream, scope, config.protected());
+        let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
         board.url = config.url();
         board.source_name = config.source.name();
         board.peer_port = config.standby.peer_port.clone();
@@ -33,6 +33,6 @@ pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> 
         let stop = super::signals_and_logging::stop_on_signals(may_end)?;
         Box::pin(crate::daemon::run(config, board, stop)).await
     });
-    runtime.shutdown_timeout(FILES_PATIENCE);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended
 }

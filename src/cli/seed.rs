@@ -7,12 +7,12 @@ use itertools::Itertools as _;
 
 use super::output;
 use super::replay::cluster;
-use crate::client::aloud;
+use crate::client::log_if_slow;
 use crate::command::seed::{From, SeedOptions, SeedReport};
 use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
-use crate::etcd::command_hints::{Connections, Reached};
+use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::ids::ClusterId;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::text::Command;
 use crate::tls::Target;
@@ -87,10 +87,10 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         output: args.output,
         overwrite: args.force,
     };
-    let seeding = aloud("copying the primary's database", Box::pin(options.seed()));
+    let seeding = log_if_slow("copying the primary's database", Box::pin(options.seed()));
     let report = super::runtime()?.block_on(seeding);
     let report = report.map_err(|fatal| fatal.completed(&connections))?;
-    let next = Next::of(
+    let next = NextSteps::of(
         &report,
         options.source,
         &args.initial_cluster,
@@ -116,7 +116,7 @@ fn member(text: &str) -> Result<(String, String), &'static str> {
 
 /// The report on the written file, and the commands that turn the file into a running standby.
 #[derive(serde::Serialize)]
-struct Next<'a> {
+struct NextSteps<'a> {
     #[serde(flatten)]
     report: &'a SeedReport,
     /// One command for each member.
@@ -126,12 +126,12 @@ struct Next<'a> {
     run: Command,
 }
 
-impl<'a> Next<'a> {
+impl<'a> NextSteps<'a> {
     fn of(
         report: &'a SeedReport,
         source: SourceKind,
         members: &[(String, String)],
-        primary: Reached,
+        primary: ConnectionFlags,
     ) -> Self {
         let mut list = members.iter().map(|(name, url)| format!("{name}={url}"));
         let list = list.join(",");
@@ -177,7 +177,7 @@ impl<'a> Next<'a> {
             report,
             restore: restore.collect(),
             add_learner: (source == SourceKind::Raft).then(|| {
-                let primary = Reached {
+                let primary = ConnectionFlags {
                     endpoints: report.primary_endpoints.clone(),
                     ..primary
                 };
@@ -188,15 +188,15 @@ impl<'a> Next<'a> {
     }
 }
 
-fn print(next: &Next<'_>, out: &mut impl Write) -> io::Result<()> {
+fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     let report = next.report;
     writeln!(
         out,
         "{}: {}, {} and {} of primary {} at revision {}, index {}",
         report.file.display(),
-        counted(report.keys, "key"),
-        counted(report.leases, "lease"),
-        counted(report.users, "user"),
+        pluralize(report.keys, "key"),
+        pluralize(report.leases, "lease"),
+        pluralize(report.users, "user"),
         report.primary,
         report.revision,
         report.index,
@@ -246,13 +246,13 @@ mod tests {
             primary_endpoints: vec!["http://p:2379".to_owned()],
         };
         let members = ["a=http://a:1", "b=http://b:1", "b=http://b:2"];
-        let next = Next::of(
+        let next = NextSteps::of(
             &report,
             SourceKind::Raft,
             &members.map(|text| member(text).unwrap()),
-            Reached {
+            ConnectionFlags {
                 user: Some("us".to_owned()),
-                ..Reached::default()
+                ..ConnectionFlags::default()
             },
         );
         assert_eq!(

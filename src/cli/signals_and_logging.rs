@@ -46,7 +46,7 @@ pub(super) fn stop_on_signals(
 
 /// Sets up minimal logging to standard error, without timestamps, so that an interactive command
 /// can report what it is waiting for. Does nothing if logging is already set up.
-pub(super) fn say_what_takes_long() {
+pub(super) fn start_minimal_log() {
     let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
     let words = tracing_subscriber::fmt::layer()
         .with_ansi(false)

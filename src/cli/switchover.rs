@@ -10,16 +10,17 @@ use std::time::Duration;
 
 use self::report_text::{describe, describe_missing, print, print_old_primary};
 use super::confirm::confirm;
-use super::output::{self, unwritten};
-use crate::client::aloud;
-use crate::command::switchover::drill::DrillSite;
-use crate::command::switchover::steps::Done;
+use super::output::{self, output_error};
+use crate::client::log_if_slow;
+use crate::command::switchover::drill::DrillOptions;
+use crate::command::switchover::steps::FinishedStep;
 use crate::command::switchover::{
-    self, Assessment, Caveat, Clusters, Course, Forecast, Handover, Presence, Remains,
+    self, Assessment, CatchUpMode, Caveat, Clusters, Forecast, Handover, PromotionSignal,
+    RecoveryOptions,
 };
 use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::command_hints::Reached;
-use crate::etcd::plural::counted;
+use crate::etcd::command_hints::ConnectionFlags;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Escape as _, printable};
 
@@ -117,11 +118,11 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         force: true,
         ..Clusters::of_standby(args.standby.check()?, args.stream.name)
     };
-    let place = DrillSite {
-        programs: args.etcd_dir,
-        folder: args.dir,
+    let place = DrillOptions {
+        etcd_dir: args.etcd_dir,
+        dir: args.dir,
     };
-    let drilling = aloud("rehearsing", switchover::drill(&options, &place, show));
+    let drilling = log_if_slow("rehearsing", switchover::drill(&options, &place, show));
     let report = super::runtime()?.block_on(async {
         let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
         let drilled = stop.run_until_cancelled(Box::pin(drilling)).await;
@@ -134,7 +135,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
             out,
             "\nThe rest describes the copy, as a promotion would report it."
         )?;
-        print(report, &Reached::default(), out)?;
+        print(report, &ConnectionFlags::default(), out)?;
         writeln!(
             out,
             "\nThis was a rehearsal: the copy is gone, and nothing changed."
@@ -153,7 +154,7 @@ pub(super) fn promote(args: Promote, file: Option<PathBuf>) -> Result<Exit, Fata
         return forgotten.map_err(|fatal| fatal.completed(&options.connections()));
     }
     let mut options = Clusters {
-        remains: Remains {
+        recovery: RecoveryOptions {
             data_dirs: args.data_dir,
             accepts_loss: args.accept_loss,
         },
@@ -194,13 +195,13 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
 
 fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
     let runtime = super::runtime()?;
-    runtime.block_on(aloud(
+    runtime.block_on(log_if_slow(
         "reading the promotion",
         Box::pin(switchover::check_forget(options)),
     ))?;
     if args.dry_run {
         let what = "our keys below -etcd-syncer-meta-/ and our user would be removed";
-        writeln!(io::stderr(), "ready    {what}").map_err(unwritten)?;
+        writeln!(io::stderr(), "ready    {what}").map_err(output_error)?;
         return Ok(Exit::Ok);
     }
     if !args.yes {
@@ -209,7 +210,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         confirm(question, "nothing was removed")?;
     }
     let forgetting = switchover::forget(options, show);
-    runtime.block_on(aloud("removing our records", forgetting))?;
+    runtime.block_on(log_if_slow("removing our records", forgetting))?;
     Ok(Exit::Ok)
 }
 
@@ -219,7 +220,7 @@ async fn hold(options: &Clusters, time: Duration) -> Result<(), Fatal> {
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nrenewing leases for {text}: move clients now");
     let left = switchover::hold_leases(options, time).await?;
-    let _gone = writeln!(err, "left {} to the clients", counted(left, "lease"));
+    let _gone = writeln!(err, "left {} to the clients", pluralize(left, "lease"));
     Ok(())
 }
 
@@ -238,31 +239,37 @@ fn run(args: &Common, options: Clusters, kind: Move, file: Option<PathBuf>) -> R
 fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> {
     let is_planned = matches!(kind, Move::Switchover { .. });
     let runtime = super::runtime()?;
-    runtime.block_on(aloud("asking both clusters", options.find_members()));
+    runtime.block_on(log_if_slow(
+        "asking both clusters",
+        options.order_endpoints(),
+    ));
     let mut err = io::stderr();
     if args.abort {
-        let calling_off = switchover::call_off(&options, show);
-        runtime.block_on(aloud("taking it back", calling_off))?;
+        let calling_off = switchover::abort_promotion(&options, show);
+        runtime.block_on(log_if_slow("taking it back", calling_off))?;
         return Ok(Exit::Ok);
     }
-    let known = runtime.block_on(aloud("asking both clusters", switchover::look(&options)))?;
-    describe(&known, &mut err).map_err(unwritten)?;
-    let mut course = Course::Exact;
+    let known = runtime.block_on(log_if_slow(
+        "asking both clusters",
+        switchover::assess(&options),
+    ))?;
+    describe(&known, &mut err).map_err(output_error)?;
+    let mut course = CatchUpMode::Exact;
     if is_planned {
         let following = switchover::ready_to_switch(&options, &known);
-        course = runtime.block_on(aloud(
+        course = runtime.block_on(log_if_slow(
             "waiting until the standby follows closely",
             following,
         ))?;
     }
     let looking = forecast(&options, &known, is_planned.then_some(course));
-    let forecast = runtime.block_on(aloud("comparing what clients have seen", looking))?;
+    let forecast = runtime.block_on(log_if_slow("comparing what clients have seen", looking))?;
     if let Some(hook) = &options.handover.on_open {
         let command = printable(&hook.command);
-        writeln!(err, "on-open  {command}").map_err(unwritten)?;
+        writeln!(err, "on-open  {command}").map_err(output_error)?;
     }
     if args.dry_run {
-        crate::source::files::check_data_dirs(&options.remains.data_dirs)?;
+        crate::source::files::check_data_dirs(&options.recovery.data_dirs)?;
         if args.json {
             output::print_json(&forecast)?;
         }
@@ -270,13 +277,16 @@ fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result
             true => "nothing was changed, and nothing is in the way",
             false => "nothing was changed. Make sure that the primary is stopped",
         };
-        writeln!(err, "ready    {verdict}").map_err(unwritten)?;
+        writeln!(err, "ready    {verdict}").map_err(output_error)?;
         return Ok(Exit::Ok);
     }
     if !args.yes {
         confirm("Promote this standby?", "not promoted: nothing was changed")?;
     }
-    let presence = runtime.block_on(aloud("contacting the standby", Presence::begin(&options)));
+    let presence = runtime.block_on(log_if_slow(
+        "contacting the standby",
+        PromotionSignal::begin(&options),
+    ));
     let moving = Box::pin(execute(args, &options, &known, (kind, course)));
     let moved = runtime.block_on(async {
         if options.handover.on_open.is_none() {
@@ -296,7 +306,7 @@ async fn execute(
     args: &Common,
     options: &Clusters,
     known: &Assessment,
-    (kind, course): (Move, Course),
+    (kind, course): (Move, CatchUpMode),
 ) -> Result<Exit, Fatal> {
     let report = match kind {
         Move::Failover => Box::pin(switchover::promote(options, known, show)).await?,
@@ -305,7 +315,7 @@ async fn execute(
         }
     };
     output::print(&report, args.json, |report, out| {
-        print(report, &options.standby.reached, out)?;
+        print(report, &options.standby.connection_flags, out)?;
         print_old_primary(report, out)
     })?;
     if let Move::Switchover { hold: Some(time) } = kind {
@@ -326,7 +336,7 @@ async fn execute(
 async fn forecast(
     clusters: &Clusters,
     known: &Assessment,
-    course: Option<Course>,
+    course: Option<CatchUpMode>,
 ) -> Result<Forecast, Fatal> {
     let mut err = io::stderr();
     let mut caveats = Box::pin(switchover::caveats(clusters, known, course.is_some())).await?;
@@ -336,21 +346,21 @@ async fn forecast(
         text: user.warning(),
     }));
     for Caveat { subject, text } in &caveats {
-        writeln!(err, "{subject:<8} {text}").map_err(unwritten)?;
+        writeln!(err, "{subject:<8} {text}").map_err(output_error)?;
     }
     let clients = match course {
         _ if known.promotion.is_some() => None,
         Some(course) => {
-            let (clients, locked_out) = switchover::clients(clusters, course).await?;
+            let (clients, locked_out) = switchover::switchover_impact(clusters, course).await?;
             for user in locked_out {
                 let what = "cannot log in until it gets a new password there";
-                writeln!(err, "users    {} {what}", user.in_quotes()).map_err(unwritten)?;
+                writeln!(err, "users    {} {what}", user.in_quotes()).map_err(output_error)?;
             }
             Some(clients)
         }
         None => {
-            describe_missing(known, clusters, &mut err).map_err(unwritten)?;
-            Some(switchover::clients_after_loss(clusters, known).await?)
+            describe_missing(known, clusters, &mut err).map_err(output_error)?;
+            Some(switchover::failover_impact(clusters, known).await?)
         }
     };
     let label = if course.is_some() {
@@ -359,7 +369,7 @@ async fn forecast(
         "at worst"
     };
     for line in clients.iter().flat_map(|clients| clients.lines()) {
-        writeln!(err, "{label} {line}").map_err(unwritten)?;
+        writeln!(err, "{label} {line}").map_err(output_error)?;
     }
     Ok(Forecast {
         clients,
@@ -372,6 +382,6 @@ async fn forecast(
 
 /// Prints a finished step. Write errors are ignored, so that a closed terminal does not interrupt a
 /// promotion.
-fn show(done: &Done) {
+fn show(done: &FinishedStep) {
     let _gone = writeln!(io::stderr(), "{:>7.2} s  {}", done.seconds, done.what);
 }

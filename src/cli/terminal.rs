@@ -28,7 +28,7 @@ impl Screen {
         self.painted(text, "1;32")
     }
 
-    pub(super) fn doubtful(self, text: &str) -> String {
+    pub(super) fn warning(self, text: &str) -> String {
         self.painted(text, "1;33")
     }
 
@@ -45,7 +45,7 @@ impl Screen {
     }
 
     /// Wraps prose if the output is a terminal. Indented lines are commands, and are not wrapped.
-    pub(super) fn fitted(self, text: &str) -> String {
+    pub(super) fn wrap_prose(self, text: &str) -> String {
         let lines = text.split('\n').map(|line| match self.columns {
             Some(_) if !line.starts_with(' ') => self.wrapped(line, 0),
             Some(_) | None => line.to_owned(),
@@ -109,7 +109,7 @@ mod tests {
             has_colours: true,
             columns: Some(5),
         };
-        assert_eq!(terminal.fitted("abc def\n  ab cd"), "abc\ndef\n  ab cd");
+        assert_eq!(terminal.wrap_prose("abc def\n  ab cd"), "abc\ndef\n  ab cd");
         assert_eq!(terminal.good("x"), "\x1b[1;32mx\x1b[0m");
     }
 }

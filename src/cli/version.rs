@@ -76,7 +76,7 @@ pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
 }
 
 pub(super) fn completions(args: &Completions) -> Result<Exit, Fatal> {
-    output::unless_closed(io::stdout().write_all(completion_script(args.shell).as_bytes()))?;
+    output::ignore_broken_pipe(io::stdout().write_all(completion_script(args.shell).as_bytes()))?;
     Ok(Exit::Ok)
 }
 

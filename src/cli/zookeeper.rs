@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{confirm, output};
-use crate::client::{Cluster, Role, aloud};
-use crate::config::{Client, StandbyArgs, StreamName};
-use crate::etcd::plural::counted;
+use crate::client::{Cluster, Role, log_if_slow};
+use crate::config::{ClusterConfig, StandbyArgs, StreamName};
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::source::zookeeper::check::{Finding, compare};
@@ -37,7 +37,7 @@ pub(super) struct AllowDeletions {
 pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
     let (runtime, stream) = (super::runtime()?, &args.stream.name);
-    let standby = runtime.block_on(aloud("connecting", standby.connect(Role::STANDBY)))?;
+    let standby = runtime.block_on(log_if_slow("connecting", standby.connect(Role::STANDBY)))?;
     runtime
         .block_on(scope_of(&standby, stream))?
         .ok_or_else(no_stream)?;
@@ -46,7 +46,7 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
         let question = format!("{state}.\nDelete every key whose node is missing?");
         confirm::confirm(&question, &format!("nothing was changed; {state}"))?;
     }
-    output::say(&runtime.block_on(async {
+    output::print_wrapped(&runtime.block_on(async {
         let stop = super::signals_and_logging::stop_on_signals(async {})?;
         Box::pin(Request::AllowDeletions.send(&standby, stream, &stop)).await
     })?)?;
@@ -109,7 +109,7 @@ impl Report {
 /// Sends the repair requests, if any, and then compares the ZooKeeper tree with the standby.
 pub(super) async fn check(
     (ensemble, given): (&Ensemble, Scope),
-    standby: &Client,
+    standby: &ClusterConfig,
     stream: &str,
     requests: &[Request],
     as_json: bool,
@@ -165,7 +165,7 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
         seconds,
         ..
     } = report;
-    let nodes = counted(report.nodes, "node");
+    let nodes = pluralize(report.nodes, "node");
     writeln!(
         out,
         "compared {nodes} ({scope}) in {seconds:.1} s, up to zxid {zxid:#x}"
@@ -180,7 +180,7 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
             Finding::Foreign => "of other streams or with a lease, without a node",
             Finding::Leftover => "left over or written by hand, without a node",
         };
-        writeln!(out, "{} {text}:", counted(keys.len(), "key"))?;
+        writeln!(out, "{} {text}:", pluralize(keys.len(), "key"))?;
         for key in keys.iter().take(KEYS_SHOWN) {
             writeln!(out, "  {}", key.escaped())?;
         }

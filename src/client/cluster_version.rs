@@ -8,7 +8,7 @@ use crate::etcd::pb::etcdpb;
 
 /// How long to wait for a cluster version. A new cluster agrees on one about 4 s after it starts,
 /// but never does while one of its initial members has not joined.
-const UNSETTLED_MAX: Duration = Duration::from_secs(30);
+const CLUSTER_VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 const DOWNGRADE: &str = "/etcdserverpb.Maintenance/Downgrade";
 const DOWNGRADE_VALIDATE: i32 = 0;
@@ -19,11 +19,11 @@ impl Cluster {
     /// Returns whether auth is enabled, and the auth revision. None unless all members are known to
     /// run 3.5 or later, because the request crashes members of 3.4.0 to 3.4.30.
     pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, Failure> {
-        if self.takes_hashes().await != Ok(true) {
+        if self.accepts_password_hashes().await != Ok(true) {
             return Ok(None);
         }
         let status: etcdpb::AuthStatusResponse = self
-            .ask_for(AUTH_STATUS, &etcdpb::AuthStatusRequest {})
+            .send_with_retry(AUTH_STATUS, &etcdpb::AuthStatusRequest {})
             .await?;
         Ok(Some((status.enabled, status.auth_revision)))
     }
@@ -32,7 +32,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::call`], and while the members have not agreed on a cluster version.
-    pub async fn takes_hashes(&self) -> Result<bool, Failure> {
+    pub async fn accepts_password_hashes(&self) -> Result<bool, Failure> {
         let asked = self.call(|mut to| async move { to.client.status().await });
         let version = asked.await?.version().to_owned();
         let mut numbers = version
@@ -70,14 +70,14 @@ impl Cluster {
                 Err(why) if why.reason().contains("cluster version not found") => break,
                 Err(other) => return Err(other),
             };
-            self.place().unsettled_since = None;
+            self.endpoint_state().no_version_since = None;
             return Ok(is_at_least_3_5);
         }
         let since = *self
-            .place()
-            .unsettled_since
+            .endpoint_state()
+            .no_version_since
             .get_or_insert_with(Instant::now);
-        if since.elapsed() < UNSETTLED_MAX {
+        if since.elapsed() < CLUSTER_VERSION_TIMEOUT {
             return Err(Failure::NotApplied(
                 "its members have not agreed on a version of the cluster yet; until then it is not \
                  known whether it takes hashes of passwords"

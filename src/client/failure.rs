@@ -43,7 +43,7 @@ pub enum Failure {
     LeaseNotFound(String),
     /// Not applied: the requested change was already made.
     #[error("done already: {0}")]
-    Already(String),
+    AlreadyDone(String),
     /// Not applied, and a retry would fail too.
     #[error("{}", self.to_message())]
     Refused(Message),
@@ -59,9 +59,9 @@ impl Failure {
             let (code, message) = (status.code(), status.message());
             return match causes.last().map(ToString::to_string) {
                 Some(cause) if !message.contains(&cause) => {
-                    Self::of_status(code, &format!("{message}: {cause}"))
+                    Self::from_status(code, &format!("{message}: {cause}"))
                 }
-                Some(_) | None => Self::of_status(code, message),
+                Some(_) | None => Self::from_status(code, message),
             };
         }
         // All other errors are connection errors, which leave the outcome of the request unknown.
@@ -70,9 +70,9 @@ impl Failure {
 
     /// Classifies a gRPC status by its message, or else by its code.
     #[must_use]
-    pub fn of_status(code: Code, message: &str) -> Self {
+    pub fn from_status(code: Code, message: &str) -> Self {
         let text = message.to_owned();
-        for (part, meaning) in TEXTS {
+        for (part, meaning) in KNOWN_MESSAGES {
             if message.contains(part) {
                 return meaning(text);
             }
@@ -109,7 +109,7 @@ impl Failure {
             | Self::TooManyOps(what)
             | Self::Diverged(what)
             | Self::LeaseNotFound(what)
-            | Self::Already(what) => what,
+            | Self::AlreadyDone(what) => what,
             Self::Refused(what) => what,
         }
     }
@@ -125,7 +125,7 @@ impl Failure {
 
     /// True if the cluster requires a login or a new token.
     #[must_use]
-    pub fn wants_login(&self) -> bool {
+    pub fn requires_login(&self) -> bool {
         auth_session::LOGIN_TEXTS
             .iter()
             .any(|text| self.reason().contains(text))
@@ -133,13 +133,13 @@ impl Failure {
 
     /// True if the user is authenticated but does not have the required permission.
     #[must_use]
-    pub fn is_denied(&self) -> bool {
+    pub fn is_permission_denied(&self) -> bool {
         self.reason().contains("permission denied")
     }
 
     /// Adds the endpoint to the message, for failures that may be specific to one endpoint.
     #[must_use]
-    pub fn from_endpoint(self, endpoint: &str) -> Self {
+    pub fn with_endpoint(self, endpoint: &str) -> Self {
         let host = endpoint.rsplit('/').next().unwrap_or(endpoint);
         match self {
             Self::Unknown(what) if what.contains(host) => Self::Unknown(what),
@@ -150,14 +150,14 @@ impl Failure {
             | Self::TooManyOps(_)
             | Self::Diverged(_)
             | Self::LeaseNotFound(_)
-            | Self::Already(_)
+            | Self::AlreadyDone(_)
             | Self::Refused(_)) => same,
         }
     }
 
     /// True if a retry at another endpoint may succeed.
     #[must_use]
-    pub fn suggests_another_endpoint(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         matches!(self, Self::NotApplied(_) | Self::Unknown(_))
     }
 }
@@ -186,7 +186,7 @@ impl ToMessage for Failure {
             | Self::Unknown(_)
             | Self::TooLarge(_)
             | Self::TooManyOps(_)
-            | Self::Already(_) => Message::plain(self),
+            | Self::AlreadyDone(_) => Message::plain(self),
         }
     }
 }
@@ -194,7 +194,7 @@ impl ToMessage for Failure {
 /// For commands that exit on the first failure.
 impl From<Failure> for Fatal {
     fn from(failure: Failure) -> Self {
-        if failure.suggests_another_endpoint() {
+        if failure.is_retryable() {
             let message = format!("the standby does not answer: {}", failure.reason());
             return Self::new(Exit::CannotTell, message);
         }
@@ -202,10 +202,10 @@ impl From<Failure> for Fatal {
     }
 }
 
-type Meaning = fn(String) -> Failure;
+type MakeFailure = fn(String) -> Failure;
 
 /// Substrings of etcd's error messages, each with the failure that it indicates.
-const TEXTS: [(&str, Meaning); 22] = [
+const KNOWN_MESSAGES: [(&str, MakeFailure); 22] = [
     // For a user without a password, etcd returns this message without a specific gRPC code.
     ("authentication failed", |text| {
         Failure::Refused(text.into())
@@ -217,8 +217,8 @@ const TEXTS: [(&str, Meaning); 22] = [
     ("too many operations in txn request", Failure::TooManyOps),
     ("key not found", Failure::Diverged),
     ("requested lease not found", Failure::LeaseNotFound),
-    ("lease already exists", Failure::Already),
-    ("required revision has been compacted", Failure::Already),
+    ("lease already exists", Failure::AlreadyDone),
+    ("required revision has been compacted", Failure::AlreadyDone),
     ("not a primary lessor", Failure::NotApplied),
     ("waiting for the applied index", Failure::NotApplied),
     ("too many requests", Failure::NotApplied),
@@ -369,7 +369,7 @@ mod tests {
                 "refused",
             ),
         ] {
-            let name = match Failure::of_status(code, message) {
+            let name = match Failure::from_status(code, message) {
                 Failure::NotApplied(_) => "not applied",
                 Failure::Unknown(_) => "unknown",
                 Failure::NoSpace(_) => "no space",
@@ -377,7 +377,7 @@ mod tests {
                 Failure::TooManyOps(_) => "too many ops",
                 Failure::Diverged(_) => "diverged",
                 Failure::LeaseNotFound(_) => "lease not found",
-                Failure::Already(_) => "already",
+                Failure::AlreadyDone(_) => "already",
                 Failure::Refused(_) => "refused",
             };
             assert_eq!(name, expected, "{message}");

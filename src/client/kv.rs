@@ -4,21 +4,21 @@
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, ResponseHeader, Txn, TxnResponse};
 
-use super::{ANSWER_BYTES_MAX, Cluster, Failure, Role};
+use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
 
 /// A cluster's id and revision, from the header of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct About {
+pub struct ClusterHeader {
     pub cluster: ClusterId,
     pub revision: i64,
 }
 
 /// A key's value and mod revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredValue {
     pub value: Bytes,
     pub mod_revision: i64,
 }
@@ -26,12 +26,12 @@ pub struct Stored {
 impl Cluster {
     /// Reads the cluster's id and revision. The read is linearizable, so success also proves that
     /// the cluster has a quorum.
-    pub async fn about(&self) -> Result<About, Failure> {
-        self.about_by(b"-").await
+    pub async fn read_header(&self) -> Result<ClusterHeader, Failure> {
+        self.read_header_via_key(b"-").await
     }
 
     /// Like `about`, but reads `key`, for a user who has no permission to read all keys.
-    pub async fn about_by(&self, key: &[u8]) -> Result<About, Failure> {
+    pub async fn read_header_via_key(&self, key: &[u8]) -> Result<ClusterHeader, Failure> {
         let answer = self.get(key, GetOptions::new().with_count_only()).await?;
         about(answer.header())
     }
@@ -42,7 +42,7 @@ impl Cluster {
     /// # Errors
     /// The first endpoint's failure if none responds. A rejection by the cluster is returned at
     /// once.
-    pub async fn reach(&self) -> Result<About, Failure> {
+    pub async fn find_reachable_endpoint(&self) -> Result<ClusterHeader, Failure> {
         let mut first = None;
         for _ in self.endpoints() {
             let asked = self.call(|to| async move {
@@ -53,27 +53,27 @@ impl Cluster {
             match asked.await {
                 Ok(answer) => return about(answer.header()),
                 // The primary's user may have permissions for a prefix only.
-                Err(failure) if failure.is_denied() && self.role() == Role::PRIMARY => {
+                Err(failure) if failure.is_permission_denied() && self.role() == Role::PRIMARY => {
                     let status = self.status().await.map_err(|_| failure)?;
                     return about(status.header());
                 }
                 Err(failure @ Failure::Refused(_)) => return Err(failure),
                 Err(failure) => {
                     first.get_or_insert(failure);
-                    self.leave_endpoint();
+                    self.switch_endpoint();
                 }
             }
         }
         Err(first.unwrap_or(Failure::Unknown("no endpoint".to_owned())))
     }
 
-    /// Like `reach`, for a command that cannot continue without the cluster.
+    /// Like `find_reachable_endpoint`, for a command that cannot continue without the cluster.
     ///
     /// # Errors
     /// [`Fatal`], with a message that distinguishes an unreachable cluster from a rejection.
-    pub async fn connected(self) -> Result<Self, Fatal> {
+    pub async fn require_reachable(self) -> Result<Self, Fatal> {
         let name = self.role().name;
-        let message = match Box::pin(self.reach()).await {
+        let message = match Box::pin(self.find_reachable_endpoint()).await {
             Ok(_) => return Ok(self),
             Err(Failure::Refused(why)) => format!("the {name} does not let us in: {why}"),
             Err(failure) => format!("the {name} does not answer: {}", failure.reason()),
@@ -85,7 +85,7 @@ impl Cluster {
     /// several keys is limited to 4 MiB: beyond that the result is [`Failure::TooLarge`], and the
     /// caller should request fewer keys.
     pub async fn get(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Failure> {
-        self.ask(|to| {
+        self.call_with_retry(|to| {
             let options = options.clone();
             async move { to.client.kv_client().get(key, Some(options)).await }
         })
@@ -94,11 +94,11 @@ impl Cluster {
 
     /// Like `get` without the 4 MiB limit, for a response that requesting fewer keys cannot shrink.
     pub async fn get_large(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Failure> {
-        self.ask(|to| {
+        self.call_with_retry(|to| {
             let options = options.clone();
             async move {
                 let kv = to.client.kv_client();
-                let mut kv = kv.max_decoding_message_size(ANSWER_BYTES_MAX);
+                let mut kv = kv.max_decoding_message_size(RESPONSE_BYTES_MAX);
                 kv.get(key, Some(options)).await
             }
         })
@@ -106,11 +106,11 @@ impl Cluster {
     }
 
     /// Reads one key, linearizably.
-    pub async fn read(&self, key: &[u8]) -> Result<Option<Stored>, Failure> {
+    pub async fn read(&self, key: &[u8]) -> Result<Option<StoredValue>, Failure> {
         let mut answer = self.get_large(key, GetOptions::new()).await?;
         Ok(answer.take_kvs().into_iter().next().map(|kv| {
             let mod_revision = kv.mod_revision();
-            Stored {
+            StoredValue {
                 value: kv.into_key_value().1.into(),
                 mod_revision,
             }
@@ -119,9 +119,9 @@ impl Cluster {
 
     /// Sends a transaction, with retries. The transaction must be safe to apply twice.
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, Failure> {
-        self.ask(|to| async move {
+        self.call_with_retry(|to| async move {
             let kv = to.client.kv_client();
-            let mut kv = kv.max_decoding_message_size(ANSWER_BYTES_MAX);
+            let mut kv = kv.max_decoding_message_size(RESPONSE_BYTES_MAX);
             kv.txn(txn.clone()).await
         })
         .await
@@ -142,7 +142,7 @@ impl Cluster {
     }
 
     /// Returns the cluster's revision and its total number of keys.
-    pub async fn size(&self) -> Result<(i64, i64), Fatal> {
+    pub async fn revision_and_key_count(&self) -> Result<(i64, i64), Fatal> {
         let everything = GetOptions::new().with_from_key().with_count_only();
         let answer = self.get(b"\0", everything).await;
         let answer = answer.map_err(|failure| self.fatal("count the keys of", &failure))?;
@@ -151,9 +151,9 @@ impl Cluster {
     }
 }
 
-fn about(header: Option<&ResponseHeader>) -> Result<About, Failure> {
+fn about(header: Option<&ResponseHeader>) -> Result<ClusterHeader, Failure> {
     let header = header.ok_or_else(|| Failure::Unknown("an answer without a header".to_owned()))?;
-    Ok(About {
+    Ok(ClusterHeader {
         cluster: ClusterId(header.cluster_id()),
         revision: header.revision(),
     })

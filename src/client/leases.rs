@@ -22,16 +22,16 @@ const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 
 /// Maximum number of requests in flight. More gain little, and etcd rejects requests when 5,000 are
 /// pending.
-const AT_A_TIME: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 /// From this many leases on, requests go directly to the leader, and renewals use several streams.
-const MANY: usize = 500;
+const BULK_LEASES_MIN: usize = 500;
 const STREAMS: usize = 8;
 
 const STREAM_ENDED: &str = "the end of the stream of keep-alives";
 
 /// An existing lease, as the cluster reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Granted {
+pub struct GrantedLease {
     /// The granted TTL in seconds, which is at least the cluster's minimum TTL.
     pub ttl: i64,
     pub has_keys: bool,
@@ -39,7 +39,7 @@ pub struct Granted {
 
 /// The remaining time to live of a lease.
 #[derive(Clone, Copy, Debug)]
-pub struct Remaining {
+pub struct RemainingTtl {
     /// Rounded towards zero; negative for a lease that has expired and is not revoked yet.
     pub seconds: i64,
     pub granted: i64,
@@ -49,11 +49,11 @@ pub struct Remaining {
 
 impl Cluster {
     /// Grants leases with the given ids and TTLs in seconds. Returns one result per lease, in
-    /// order; [`Failure::Already`] for a lease that exists.
+    /// order; [`Failure::AlreadyDone`] for a lease that exists.
     pub async fn grant(&self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
         let all = |failure: &Failure| leases.iter().map(|_| Err(failure.clone())).collect();
-        if leases.len() >= MANY {
-            self.go_to_leader().await;
+        if leases.len() >= BULK_LEASES_MIN {
+            self.switch_to_leader().await;
         }
         let connection = match self.connection().await {
             Ok(connection) => connection,
@@ -67,26 +67,26 @@ impl Cluster {
                 self.attempt(granting).await.map(drop)
             }
         });
-        stream::iter(grants).buffered(AT_A_TIME).collect().await
+        stream::iter(grants).buffered(IN_FLIGHT_MAX).collect().await
     }
 
     /// Lists the ids of all leases.
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Failure> {
         let request = etcdpb::LeaseLeasesRequest {};
-        let answer: PbLeaseLeasesResponse = self.ask_for(LEASES, &request).await?;
+        let answer: PbLeaseLeasesResponse = self.send_with_retry(LEASES, &request).await?;
         let leases = answer.leases.into_iter();
         Ok(leases.map(|lease| LeaseId(lease.id)).collect())
     }
 
     /// Looks up each lease's granted TTL and whether it has keys; None for a lease that does not
     /// exist.
-    pub async fn look_at_leases(
+    pub async fn describe_leases(
         &self,
         leases: &[LeaseId],
-    ) -> Result<Vec<Option<Granted>>, Failure> {
+    ) -> Result<Vec<Option<GrantedLease>>, Failure> {
         let asked = leases.iter().copied();
-        let asked = asked.map(|lease| self.look_at_lease(lease));
-        let asked = stream::iter(asked).buffered(AT_A_TIME);
+        let asked = asked.map(|lease| self.describe_lease(lease));
+        let asked = stream::iter(asked).buffered(IN_FLIGHT_MAX);
         let answers: Vec<_> = asked.collect().await;
         answers.into_iter().collect()
     }
@@ -98,11 +98,11 @@ impl Cluster {
         leases: Vec<LeaseId>,
     ) -> Result<BTreeMap<LeaseId, Option<i64>>, Failure> {
         let asked = leases.into_iter().map(|lease| async move {
-            let answer = self.ask_about_lease(lease, false).await?;
+            let answer = self.time_to_live(lease, false).await?;
             Ok((lease, answer.map(|answer| answer.granted_ttl)))
         });
         stream::iter(asked)
-            .buffer_unordered(AT_A_TIME)
+            .buffer_unordered(IN_FLIGHT_MAX)
             .try_collect()
             .await
     }
@@ -112,40 +112,43 @@ impl Cluster {
     pub async fn remaining_ttls(
         &self,
         leases: &[LeaseId],
-    ) -> Result<Vec<Option<Remaining>>, Failure> {
+    ) -> Result<Vec<Option<RemainingTtl>>, Failure> {
         let asked = leases.iter().copied().map(|lease| async move {
-            let response = self.ask_about_lease(lease, false).await?;
-            Ok(response.map(|response| Remaining {
+            let response = self.time_to_live(lease, false).await?;
+            Ok(response.map(|response| RemainingTtl {
                 seconds: response.ttl,
                 granted: response.granted_ttl,
                 term: Term(response.header.map_or(0, |header| header.raft_term)),
             }))
         });
-        stream::iter(asked).buffered(AT_A_TIME).try_collect().await
+        stream::iter(asked)
+            .buffered(IN_FLIGHT_MAX)
+            .try_collect()
+            .await
     }
 
     /// Returns the keys attached to a lease; empty if the lease does not exist.
     pub async fn keys_of_lease(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>, Failure> {
-        let response = self.ask_about_lease(lease, true).await?;
+        let response = self.time_to_live(lease, true).await?;
         Ok(response.map(|response| response.keys).unwrap_or_default())
     }
 
-    async fn look_at_lease(&self, lease: LeaseId) -> Result<Option<Granted>, Failure> {
-        let answer = self.ask_about_lease(lease, true).await?;
-        Ok(answer.map(|answer| Granted {
+    async fn describe_lease(&self, lease: LeaseId) -> Result<Option<GrantedLease>, Failure> {
+        let answer = self.time_to_live(lease, true).await?;
+        Ok(answer.map(|answer| GrantedLease {
             ttl: answer.granted_ttl,
             has_keys: !answer.keys.is_empty(),
         }))
     }
 
     /// Sends `LeaseTimeToLive`, which the leader serves. None if the lease does not exist.
-    pub(super) async fn ask_about_lease(
+    pub(super) async fn time_to_live(
         &self,
         lease: LeaseId,
         keys: bool,
     ) -> Result<Option<PbLeaseTimeToLiveResponse>, Failure> {
         let request = etcdpb::LeaseTimeToLiveRequest { id: lease.0, keys };
-        let asked = self.ask_for(TIME_TO_LIVE, &request).await;
+        let asked = self.send_with_retry(TIME_TO_LIVE, &request).await;
         let answer: PbLeaseTimeToLiveResponse = match asked {
             Err(Failure::LeaseNotFound(_)) => return Ok(None),
             answer => answer?,
@@ -157,12 +160,12 @@ impl Cluster {
 
     /// Renews leases once. Returns each lease's TTL; None for a lease that does not exist.
     pub async fn renew(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
-        if leases.len() < MANY {
-            return self.renew_on_one(leases).await;
+        if leases.len() < BULK_LEASES_MIN {
+            return self.renew_on_one_stream(leases).await;
         }
-        self.go_to_leader().await;
+        self.switch_to_leader().await;
         let parts = leases.chunks(leases.len().div_ceil(STREAMS));
-        let renewed = future::try_join_all(parts.map(|part| self.renew_on_one(part)));
+        let renewed = future::try_join_all(parts.map(|part| self.renew_on_one_stream(part)));
         Ok(renewed.await?.concat())
     }
 
@@ -182,11 +185,11 @@ impl Cluster {
             }
         });
         let ended: Vec<Result<(), Failure>> =
-            stream::iter(ends).buffered(AT_A_TIME).collect().await;
+            stream::iter(ends).buffered(IN_FLIGHT_MAX).collect().await;
         ended.into_iter().collect()
     }
 
-    async fn renew_on_one(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
+    async fn renew_on_one_stream(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
         let mut kept = Vec::with_capacity(leases.len());
         while let Some((first, rest)) = leases[kept.len()..].split_first() {
             match self.renew_first(*first).await? {
@@ -249,9 +252,11 @@ impl Cluster {
                     Some(answer) => {
                         let other = LeaseId(answer.id());
                         let what = format!("an answer about lease {other}, asked about {id}");
-                        return Err(Failure::Unknown(self.told_by(&what)));
+                        return Err(Failure::Unknown(self.annotate_with_endpoint(&what)));
                     }
-                    None => return Err(Failure::Unknown(self.told_by(STREAM_ENDED))),
+                    None => {
+                        return Err(Failure::Unknown(self.annotate_with_endpoint(STREAM_ENDED)));
+                    }
                 }
             }
             Ok(kept)

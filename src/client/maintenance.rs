@@ -16,14 +16,15 @@ use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
 
 /// Maximum number of requests in flight.
-const AT_A_TIME: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 /// Hashing a database of 8 GB takes about a minute.
-const DIGEST_PATIENCE: Duration = Duration::from_secs(600);
+const HASH_KV_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Cluster {
     /// Returns the status of the member at the current endpoint.
     pub async fn status(&self) -> Result<StatusResponse, Fatal> {
-        let asked = self.ask(|to| async move { to.client.maintenance_client().status().await });
+        let asked =
+            self.call_with_retry(|to| async move { to.client.maintenance_client().status().await });
         let answer = asked.await;
         answer.map_err(|failure| self.fatal("ask for the status of", &failure))
     }
@@ -35,7 +36,7 @@ impl Cluster {
 
     /// Switches to the leader's endpoint, if it is among the configured ones. The leader serves
     /// lease requests without forwarding them.
-    pub(super) async fn go_to_leader(&self) {
+    pub(super) async fn switch_to_leader(&self) {
         if self.endpoints().len() < 2 {
             return;
         }
@@ -48,13 +49,13 @@ impl Cluster {
         });
         let answers = future::join_all(asked).await;
         if let Some(leader) = answers.into_iter().flatten().next() {
-            self.go_to(leader);
+            self.switch_to(leader);
         }
     }
 
     /// Lists the active alarms, each as a member id and an alarm type.
     pub async fn alarms(&self) -> Result<Vec<(MemberId, AlarmType)>, Fatal> {
-        self.alarms_asked_as(MemberId(0)).await
+        self.alarms_tagged_with(MemberId(0)).await
     }
 
     /// Like `alarms`, but returns the `Failure`, for a caller that retries.
@@ -65,7 +66,7 @@ impl Cluster {
 
     /// Like `alarms`, with `member` in the request. etcd passes every alarm request through raft,
     /// so this leaves a log entry that carries the member id.
-    pub async fn alarms_asked_as(
+    pub async fn alarms_tagged_with(
         &self,
         member: MemberId,
     ) -> Result<Vec<(MemberId, AlarmType)>, Fatal> {
@@ -93,7 +94,7 @@ impl Cluster {
         member: MemberId,
         kind: AlarmType,
     ) -> Result<Vec<(MemberId, AlarmType)>, Failure> {
-        let asked = self.ask(|to| async move {
+        let asked = self.call_with_retry(|to| async move {
             let mut options = AlarmOptions::new();
             options.with_member(member.0);
             let mut client = to.client.maintenance_client();
@@ -108,7 +109,8 @@ impl Cluster {
 
     /// Lists the members, sorted by id.
     pub async fn member_list(&self) -> Result<Vec<Member>, Fatal> {
-        let asked = self.ask(|to| async move { to.client.cluster_client().member_list().await });
+        let asked = self
+            .call_with_retry(|to| async move { to.client.cluster_client().member_list().await });
         let listed = asked.await;
         let listed = listed.map_err(|failure| self.fatal("list the members of", &failure))?;
         let members = listed.members().iter().map(|member| Member {
@@ -152,15 +154,16 @@ impl Cluster {
 
     /// Fails unless the user may change the membership, or auth is disabled. The check lists the
     /// users, which requires role root too.
-    pub async fn must_be_root(&self) -> Result<(), Fatal> {
-        let asked = self.ask(|to| async move { to.client.auth_client().user_list().await });
+    pub async fn require_root(&self) -> Result<(), Fatal> {
+        let asked =
+            self.call_with_retry(|to| async move { to.client.auth_client().user_list().await });
         let listed = asked.await.map(drop);
         listed.map_err(|failure| self.fatal("list the users of", &failure))
     }
 
     /// Runs `HashKV` on the member at the current endpoint: a hash of all keys and their history up
     /// to `revision`. The member's writes are blocked meanwhile.
-    pub async fn digest(&self, revision: i64) -> Result<HashKvResponse, Fatal> {
+    pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Fatal> {
         let failed = |why: &str| {
             let name = self.role().name;
             Fatal::new(
@@ -171,8 +174,8 @@ impl Cluster {
         let connection = self.connection().await;
         let connection = connection.map_err(|failure| failed(failure.reason()))?;
         let mut client = connection.client.maintenance_client();
-        let asked = tokio::time::timeout(DIGEST_PATIENCE, client.hash_kv(revision)).await;
-        let answer = asked.map_err(|_| failed(&format!("no answer within {DIGEST_PATIENCE:?}")))?;
+        let asked = tokio::time::timeout(HASH_KV_TIMEOUT, client.hash_kv(revision)).await;
+        let answer = asked.map_err(|_| failed(&format!("no answer within {HASH_KV_TIMEOUT:?}")))?;
         answer.map_err(|error| failed(Failure::of(&error).reason()))
     }
 
@@ -186,11 +189,11 @@ impl Cluster {
         let leases = self.leases().await.map_err(failed)?;
         let (read, asked) = (&read, leases.into_iter());
         let asked = asked.map(|id| async move {
-            let answer = self.ask_about_lease(id, true).await?;
+            let answer = self.time_to_live(id, true).await?;
             Ok(answer.map(|answer| (id, read(answer.granted_ttl, &answer.keys))))
         });
         let answers: Vec<Result<Option<(LeaseId, T)>, Failure>> =
-            stream::iter(asked).buffered(AT_A_TIME).collect().await;
+            stream::iter(asked).buffered(IN_FLIGHT_MAX).collect().await;
         // Skip leases that were revoked or expired since they were listed.
         let there = answers.into_iter().filter_map(Result::transpose);
         there.collect::<Result<_, _>>().map_err(failed)
@@ -199,7 +202,7 @@ impl Cluster {
 
 /// Parses an alarm such as `memberID:7 alarm:CORRUPT` from the errors in a member's status.
 #[must_use]
-pub fn alarm_of(error: &str) -> Option<(MemberId, AlarmType)> {
+pub fn parse_alarm(error: &str) -> Option<(MemberId, AlarmType)> {
     let field = |name| {
         let mut fields = error.split_whitespace();
         fields.find_map(|field| field.strip_prefix(name))

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The client uses one endpoint at a time, because a writer that must keep its order gains nothing
-//! from load balancing. Only idempotent requests may go through `ask`. A request that is rejected
+//! from load balancing. Only idempotent requests may go through `call_with_retry`. A request that is rejected
 //! for a missing or stale token was not applied, so with credentials it is sent again after a
 //! login.
 //!
@@ -33,15 +33,15 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 
-pub use crate::etcd::auth_session::ANSWER_BYTES_MAX;
+pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
 pub use failure::Failure;
-pub use kv::{About, Stored};
-pub use leases::{Granted, Remaining};
-pub use maintenance::alarm_of;
-pub use per_member::{Figures, Members, Reading};
-pub use retry::{Wait, aloud};
+pub use kv::{ClusterHeader, StoredValue};
+pub use leases::{GrantedLease, RemainingTtl};
+pub use maintenance::parse_alarm;
+pub use per_member::{MemberClients, StatusReading, StatusSample};
+pub use retry::{RetryTimer, log_if_slow};
 pub use snapshot_download::{SnapshotError, Stalled};
-pub use watch::{Watch, Watched, record};
+pub use watch::{Watch, WatchMessage, to_stored_key_value};
 
 use crate::etcd::auth_session::{self, AuthSession, Connection, LoginOutcome};
 use crate::etcd::grpc_channel::ChannelTimeouts;
@@ -76,7 +76,7 @@ impl Role {
 
     /// Changes the name used in messages, and keeps the option prefix.
     #[must_use]
-    pub const fn called(self, name: &'static str) -> Self {
+    pub const fn with_name(self, name: &'static str) -> Self {
         Self { name, ..self }
     }
 }
@@ -90,7 +90,7 @@ pub struct ClusterOptions {
     /// Timeout of a single attempt.
     pub timeout: Duration,
     /// How long an idempotent request is retried while the cluster does not respond.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     /// Sets gRPC's `hasleader` metadata, so that a member without a leader rejects requests at
     /// once.
     pub needs_leader: bool,
@@ -100,16 +100,16 @@ pub struct ClusterOptions {
 pub struct Cluster {
     options: ClusterOptions,
     session: AuthSession,
-    place: Mutex<Place>,
+    endpoint_state: Mutex<EndpointState>,
 }
 
 /// The current endpoint and its connection.
 #[derive(Default)]
-struct Place {
+struct EndpointState {
     endpoint: usize,
     connection: Option<Connection>,
     /// When the cluster was first seen without an agreed cluster version.
-    unsettled_since: Option<Instant>,
+    no_version_since: Option<Instant>,
 }
 
 impl std::fmt::Debug for Cluster {
@@ -127,7 +127,7 @@ impl Cluster {
         Self {
             options,
             session,
-            place: Mutex::default(),
+            endpoint_state: Mutex::default(),
         }
     }
 
@@ -147,21 +147,21 @@ impl Cluster {
     #[must_use]
     pub fn another_connection(&self) -> Self {
         let another = Self::new(self.options.clone(), self.session.clone());
-        another.place().endpoint = self.place().endpoint;
+        another.endpoint_state().endpoint = self.endpoint_state().endpoint;
         another
     }
 
     /// Returns a client that logs in as another user, with the same password.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
-        let place = Place {
-            endpoint: self.place().endpoint,
-            ..Place::default()
+        let place = EndpointState {
+            endpoint: self.endpoint_state().endpoint,
+            ..EndpointState::default()
         };
         Self {
             options: self.options.clone(),
             session: self.session.as_user(name),
-            place: Mutex::new(place),
+            endpoint_state: Mutex::new(place),
         }
     }
 
@@ -185,19 +185,19 @@ impl Cluster {
     pub fn endpoint(&self) -> &str {
         let endpoints = &self.options.endpoints;
         endpoints
-            .get(self.place().endpoint)
+            .get(self.endpoint_state().endpoint)
             .map_or("no endpoint", String::as_str)
     }
 
     /// Drops the connection and switches to the next endpoint.
-    pub fn leave_endpoint(&self) {
-        let at = self.place().endpoint;
-        self.leave(at);
+    pub fn switch_endpoint(&self) {
+        let at = self.endpoint_state().endpoint;
+        self.switch_from(at);
     }
 
     /// Switches away from `endpoint`, unless a concurrent request has already done so.
-    fn leave(&self, endpoint: usize) {
-        let mut place = self.place();
+    fn switch_from(&self, endpoint: usize) {
+        let mut place = self.endpoint_state();
         if place.endpoint == endpoint {
             place.connection = None;
             place.endpoint = (endpoint + 1) % self.options.endpoints.len().max(1);
@@ -205,10 +205,10 @@ impl Cluster {
     }
 
     /// Switches to `endpoint`, if it is among the configured ones.
-    fn go_to(&self, endpoint: &str) {
+    fn switch_to(&self, endpoint: &str) {
         let endpoints = &self.options.endpoints;
         if let Some(at) = endpoints.iter().position(|one| one == endpoint) {
-            let mut place = self.place();
+            let mut place = self.endpoint_state();
             if place.endpoint != at {
                 place.endpoint = at;
                 place.connection = None;
@@ -216,9 +216,11 @@ impl Cluster {
         }
     }
 
-    fn place(&self) -> MutexGuard<'_, Place> {
+    fn endpoint_state(&self) -> MutexGuard<'_, EndpointState> {
         // Poisoning is harmless: lock holders only assign fields.
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+        self.endpoint_state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request to the current endpoint. Repeats it once, after a login, if the cluster
@@ -237,7 +239,7 @@ impl Cluster {
         };
         if self.session.is_refused() {
             self.log_in(&connection).await?;
-        } else if !(failure.is_denied()
+        } else if !(failure.is_permission_denied()
             && self.session.has_unused_password()
             && self.log_in(&connection).await == Ok(LoginOutcome::Done))
         {
@@ -248,22 +250,25 @@ impl Cluster {
 
     /// Sends an idempotent request, and retries it at one endpoint after another until the retry
     /// deadline.
-    pub async fn ask<T, F>(&self, request: impl Fn(Connection) -> F) -> Result<T, Failure>
+    pub async fn call_with_retry<T, F>(
+        &self,
+        request: impl Fn(Connection) -> F,
+    ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        let mut wait = Wait::new(self.options.patience);
+        let mut wait = RetryTimer::new(self.options.retry_timeout);
         loop {
-            let endpoint = self.place().endpoint;
+            let endpoint = self.endpoint_state().endpoint;
             let failure = match self.call(&request).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
             let what = format!("the {} to answer", self.options.role.name);
-            if !failure.suggests_another_endpoint() || !wait.again(&what, &failure).await {
+            if !failure.is_retryable() || !wait.wait_for_retry(&what, &failure).await {
                 return Err(failure);
             }
-            self.leave(endpoint);
+            self.switch_from(endpoint);
         }
     }
 
@@ -274,16 +279,21 @@ impl Cluster {
         Q: Message + Clone + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
-        self.call(|to| sent(to, path, request.clone())).await
+        self.call(|to| send_raw(to, path, request.clone())).await
     }
 
     /// Like `send`, with retries. The request must be idempotent.
-    pub(crate) async fn ask_for<Q, A>(&self, path: &'static str, request: &Q) -> Result<A, Failure>
+    pub(crate) async fn send_with_retry<Q, A>(
+        &self,
+        path: &'static str,
+        request: &Q,
+    ) -> Result<A, Failure>
     where
         Q: Message + Clone + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
-        self.ask(|to| sent(to, path, request.clone())).await
+        self.call_with_retry(|to| send_raw(to, path, request.clone()))
+            .await
     }
 
     /// Awaits one request under the timeout and classifies its error, without login or retry. For
@@ -292,27 +302,29 @@ impl Cluster {
         &self,
         request: impl Future<Output = Result<T, etcd_client::Error>>,
     ) -> Result<T, Failure> {
-        self.within(request).await?.map_err(|error| {
+        self.with_timeout(request).await?.map_err(|error| {
             let etcd_client::Error::GRpcStatus(status) = &error else {
-                return Failure::of(&error).from_endpoint(self.endpoint());
+                return Failure::of(&error).with_endpoint(self.endpoint());
             };
-            if auth_session::wants_login(status) {
+            if auth_session::requires_login(status) {
                 self.session.note_refused();
-                if self.session.credentials().is_none() && !auth_session::is_overtaken(status) {
-                    return Failure::Refused(self.no_login(status.message()).into());
+                if self.session.credentials().is_none()
+                    && !auth_session::is_stale_auth_revision(status)
+                {
+                    return Failure::Refused(self.missing_login_message(status.message()).into());
                 }
             }
             if status.message().contains("permission denied") {
-                return Failure::Refused(self.not_root(status.message()));
+                return Failure::Refused(self.missing_root_message(status.message()));
             }
-            Failure::of(&error).from_endpoint(self.endpoint())
+            Failure::of(&error).with_endpoint(self.endpoint())
         })
     }
 
     /// Returns a connection to the current endpoint. Logs in first if the token was rejected or is
     /// about to expire.
     pub async fn connection(&self) -> Result<Connection, Failure> {
-        let connection = self.link().await?;
+        let connection = self.connection_without_login().await?;
         if self.session.is_login_due() {
             self.log_in(&connection).await?;
         } else if self.session.take_login_advice()
@@ -325,13 +337,13 @@ impl Cluster {
     }
 
     /// Like `connection`, but never logs in. A member without a quorum cannot serve a login.
-    pub async fn link(&self) -> Result<Connection, Failure> {
-        let known = self.place().connection.clone();
+    pub async fn connection_without_login(&self) -> Result<Connection, Failure> {
+        let known = self.endpoint_state().connection.clone();
         if let Some(connection) = known {
             return Ok(connection);
         }
         let connection = self.connect().await?;
-        self.place().connection = Some(connection.clone());
+        self.endpoint_state().connection = Some(connection.clone());
         Ok(connection)
     }
 
@@ -343,7 +355,8 @@ impl Cluster {
         let (endpoint, needs_leader) = (self.endpoint(), self.options.needs_leader);
         let connecting = self.session.connect(endpoint, needs_leader, patience);
         let connected = Box::pin(connecting).await;
-        connected.map_err(|error| Failure::NotApplied(self.told_by(&error.to_string())))
+        connected
+            .map_err(|error| Failure::NotApplied(self.annotate_with_endpoint(&error.to_string())))
     }
 
     /// Obtains a new token.
@@ -352,36 +365,40 @@ impl Cluster {
             let login = self.session.log_in(connection).await;
             login.map_err(etcd_client::Error::GRpcStatus)
         };
-        match self.within(Box::pin(log_in)).await? {
+        match self.with_timeout(Box::pin(log_in)).await? {
             Ok(login) => Ok(login),
             Err(error) => Err(match Failure::of(&error) {
                 // Only the login's outcome is unknown: the caller's request was not sent.
                 Failure::Unknown(what) | Failure::NotApplied(what) => {
-                    Failure::NotApplied(self.told_by(&what))
+                    Failure::NotApplied(self.annotate_with_endpoint(&what))
                 }
-                Failure::Refused(what) => Failure::Refused(self.refused_login(&what).into()),
+                Failure::Refused(what) => {
+                    Failure::Refused(self.login_rejected_message(&what).into())
+                }
                 same @ (Failure::NoSpace(_)
                 | Failure::TooLarge(_)
                 | Failure::TooManyOps(_)
                 | Failure::Diverged(_)
                 | Failure::LeaseNotFound(_)
-                | Failure::Already(_)) => same,
+                | Failure::AlreadyDone(_)) => same,
             }),
         }
     }
 
     /// Applies the request timeout.
-    async fn within<T>(&self, request: impl Future<Output = T>) -> Result<T, Failure> {
+    async fn with_timeout<T>(&self, request: impl Future<Output = T>) -> Result<T, Failure> {
         let timeout = self.options.timeout;
         let answer = tokio::time::timeout(timeout, request).await;
-        answer.map_err(|_| Failure::Unknown(self.told_by(&format!("nothing within {timeout:?}"))))
+        answer.map_err(|_| {
+            Failure::Unknown(self.annotate_with_endpoint(&format!("nothing within {timeout:?}")))
+        })
     }
 
-    fn told_by(&self, what: &str) -> String {
+    fn annotate_with_endpoint(&self, what: &str) -> String {
         format!("{what} from {}", self.endpoint())
     }
 
-    fn refused_login(&self, what: &str) -> String {
+    fn login_rejected_message(&self, what: &str) -> String {
         let Role { name, options, .. } = self.options.role;
         let user = self.session.credentials().map(|user| user.name.as_str());
         let user = user.unwrap_or_default().in_quotes();
@@ -401,12 +418,12 @@ impl Cluster {
         text
     }
 
-    fn not_root(&self, what: &str) -> crate::text::Message {
+    fn missing_root_message(&self, what: &str) -> crate::text::Message {
         let named = self.session.credentials().map(|user| user.name.clone());
         // On a standby, the client certificate's user may not exist yet.
         let certified = self
             .session
-            .certified()
+            .certificate_user()
             .filter(|_| self.options.role == Role::PRIMARY);
         match named.or(certified) {
             Some(user) => {
@@ -414,13 +431,13 @@ impl Cluster {
                 let (grant, user) = (grant.as_root().names([&user, "root"]), user.in_quotes());
                 message!["{what}: user {user} needs role root there: ", grant]
             }
-            None => self.no_login(what).into(),
+            None => self.missing_login_message(what).into(),
         }
     }
 
-    fn no_login(&self, what: &str) -> String {
+    fn missing_login_message(&self, what: &str) -> String {
         let Role { name, options, .. } = self.options.role;
-        match self.session.certified().map(|user| user.in_quotes()) {
+        match self.session.certificate_user().map(|user| user.in_quotes()) {
             Some(user) => format!(
                 "{what}: the {name} has auth enabled and does not let us in by our certificate, as \
                  {user}: start its members with --client-cert-auth and give that user role root, \
@@ -441,7 +458,11 @@ impl Cluster {
     }
 }
 
-async fn sent<Q, A>(to: Connection, path: &'static str, request: Q) -> Result<A, etcd_client::Error>
+async fn send_raw<Q, A>(
+    to: Connection,
+    path: &'static str,
+    request: Q,
+) -> Result<A, etcd_client::Error>
 where
     Q: Message + Send + Sync + 'static,
     A: Message + Default + Send + Sync + 'static,

@@ -18,27 +18,27 @@ use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
 /// A member's status, read twice in a row because etcd does not sample its indexes and its revision
 /// atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reading {
+pub struct StatusReading {
     pub member: MemberId,
-    pub first: Figures,
-    pub second: Figures,
+    pub first: StatusSample,
+    pub second: StatusSample,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Figures {
+pub struct StatusSample {
     pub committed: RaftIndex,
     pub applied: RaftIndex,
     pub revision: Revision,
 }
 
 /// Timeout of a request to one member.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One client per endpoint.
 #[derive(Debug)]
-pub struct Members(Vec<Cluster>);
+pub struct MemberClients(Vec<Cluster>);
 
-impl Members {
+impl MemberClients {
     /// Creates clients that do not retry, and that work without a leader.
     #[must_use]
     pub fn new(endpoints: Vec<String>, session: &AuthSession) -> Self {
@@ -46,8 +46,8 @@ impl Members {
             let options = ClusterOptions {
                 role: Role::PRIMARY,
                 endpoints: vec![endpoint],
-                timeout: PATIENCE,
-                patience: Duration::ZERO,
+                timeout: REQUEST_TIMEOUT,
+                retry_timeout: Duration::ZERO,
                 needs_leader: false,
             };
             Cluster::new(options, session.clone())
@@ -62,7 +62,7 @@ impl Members {
     /// Returns the cluster id of each endpoint that responds within `patience`.
     pub async fn clusters(&self, patience: Duration) -> Vec<(String, ClusterId)> {
         let asked = self.0.iter().map(|member| async move {
-            let asked = tokio::time::timeout(patience, Box::pin(member.reading()));
+            let asked = tokio::time::timeout(patience, Box::pin(member.read_status_twice()));
             let answer = asked.await.ok()?.ok()?;
             Some((member.endpoint().to_owned(), answer.0))
         });
@@ -74,21 +74,21 @@ impl Members {
     ///
     /// # Errors
     /// If no status could be read and a member responded with "permission denied".
-    pub async fn read(&self, expected: ClusterId) -> Result<Vec<Reading>, Failure> {
+    pub async fn read(&self, expected: ClusterId) -> Result<Vec<StatusReading>, Failure> {
         let asked = self.0.iter().map(|member| async move {
-            let asked = tokio::time::timeout(PATIENCE, Box::pin(member.reading()));
+            let asked = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(member.read_status_twice()));
             let endpoint = member.endpoint();
             match asked.await {
                 Ok(Ok((cluster, reading))) if cluster == expected => return Some(Ok(reading)),
                 Ok(Ok((cluster, _))) => {
                     tracing::warn!(endpoint, %cluster, "a primary endpoint is another cluster");
                 }
-                Ok(Err(failure)) if failure.is_denied() => return Some(Err(failure)),
+                Ok(Err(failure)) if failure.is_permission_denied() => return Some(Err(failure)),
                 Ok(Err(failure)) => tracing::debug!(endpoint, %failure, "ask the primary"),
                 Err(_) => tracing::debug!(endpoint, "the primary does not answer"),
             }
             // Reuse a connection only after a valid response.
-            member.leave_endpoint();
+            member.switch_endpoint();
             None
         });
         let results = join_all(asked).await.into_iter().flatten();
@@ -110,7 +110,7 @@ impl Members {
                     let found = found.into_iter();
                     return found.map(|stored| stored.map(|it| it.value)).collect();
                 }
-                Err(_) => member.leave_endpoint(),
+                Err(_) => member.switch_endpoint(),
             }
         }
         vec![None; keys.len()]
@@ -119,22 +119,23 @@ impl Members {
     /// Returns a lease's granted TTL in seconds, from the first endpoint that responds; None if the
     /// lease does not exist.
     pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<i64>, Failure> {
-        let found = self.first(|member| async move { member.look_at_leases(&[lease]).await });
+        let found =
+            self.first_response(|member| async move { member.describe_leases(&[lease]).await });
         Ok(found.await?.into_iter().flatten().next().map(|it| it.ttl))
     }
 
     /// Returns an upper bound for the index of every entry that was committed before the call.
     pub async fn committed(&self) -> Result<RaftIndex, Failure> {
-        self.first(|member| async move {
+        self.first_response(|member| async move {
             // The member may lag. A linearizable read makes it catch up first.
-            member.reach().await?;
-            Ok(member.reading().await?.1.first.committed)
+            member.find_reachable_endpoint().await?;
+            Ok(member.read_status_twice().await?.1.first.committed)
         })
         .await
     }
 
     /// Tries the endpoints in order and returns the first response, or the last failure.
-    async fn first<'a, T, F: Future<Output = Result<T, Failure>>>(
+    async fn first_response<'a, T, F: Future<Output = Result<T, Failure>>>(
         &'a self,
         ask: impl Fn(&'a Cluster) -> F,
     ) -> Result<T, Failure> {
@@ -143,7 +144,7 @@ impl Members {
             match ask(member).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => {
-                    member.leave_endpoint();
+                    member.switch_endpoint();
                     last = failure;
                 }
             }
@@ -152,15 +153,17 @@ impl Members {
     }
 
     /// True if etcdctl needs a password, according to the first member that responds.
-    pub async fn want_user(&self) -> bool {
+    pub async fn requires_password(&self) -> bool {
         for member in &self.0 {
-            let Ok(connection) = member.link().await else {
+            let Ok(connection) = member.connection_without_login().await else {
                 continue;
             };
             let mut client = connection.client.kv_client();
             match member.attempt(client.get("-", None)).await {
                 Ok(_) => return member.session().has_token(),
-                Err(failure) if failure.wants_login() || failure.is_denied() => return true,
+                Err(failure) if failure.requires_login() || failure.is_permission_denied() => {
+                    return true;
+                }
                 Err(_) => {}
             }
         }
@@ -169,15 +172,15 @@ impl Members {
 }
 
 impl Cluster {
-    async fn reading(&self) -> Result<(ClusterId, Reading), Failure> {
+    async fn read_status_twice(&self) -> Result<(ClusterId, StatusReading), Failure> {
         let asked = || self.call(|to| async move { to.client.maintenance_client().status().await });
-        let (cluster, member, first) = figures(&asked().await?)?;
-        let (_, other, second) = figures(&asked().await?)?;
+        let (cluster, member, first) = parse_status(&asked().await?)?;
+        let (_, other, second) = parse_status(&asked().await?)?;
         if member != other {
             let what = format!("{member} and {other} answer in turn");
             return Err(Failure::Unknown(what));
         }
-        let reading = Reading {
+        let reading = StatusReading {
             member,
             first,
             second,
@@ -186,10 +189,10 @@ impl Cluster {
     }
 }
 
-fn figures(status: &StatusResponse) -> Result<(ClusterId, MemberId, Figures), Failure> {
+fn parse_status(status: &StatusResponse) -> Result<(ClusterId, MemberId, StatusSample), Failure> {
     let header = status.header();
     let header = header.ok_or_else(|| Failure::Unknown("an answer without a header".to_owned()))?;
-    let figures = Figures {
+    let figures = StatusSample {
         committed: RaftIndex(status.raft_index()),
         applied: RaftIndex(status.raft_applied_index()),
         revision: Revision(header.revision()),

@@ -21,7 +21,7 @@ use crate::exit::{Exit, Fatal};
 
 /// Timeout for each chunk of a snapshot. The first chunk arrives only after the member's backend
 /// has committed.
-const PART_PATIENCE: Duration = Duration::from_secs(60);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 const STALLED_AFTER: Duration = Duration::from_secs(4);
 
@@ -53,7 +53,7 @@ pub enum SnapshotError {
 impl From<Failure> for SnapshotError {
     fn from(failure: Failure) -> Self {
         let reason = failure.reason().to_owned();
-        match failure.is_denied() || matches!(failure, Failure::Refused(_)) {
+        match failure.is_permission_denied() || matches!(failure, Failure::Refused(_)) {
             true => Self::Refused(reason),
             false => Self::Failed(reason),
         }
@@ -76,7 +76,8 @@ impl Cluster {
 
     /// Like `save`, with a size limit and an error that the caller can match on.
     pub async fn download(&self, file: File, bytes_max: u64) -> Result<u64, SnapshotError> {
-        let opened = self.ask(|to| async move { to.client.maintenance_client().snapshot().await });
+        let opened = self
+            .call_with_retry(|to| async move { to.client.maintenance_client().snapshot().await });
         let parts = Box::pin(opened).await?;
         let stalled = async {
             loop {
@@ -126,9 +127,9 @@ async fn receive(
 ) -> Result<u64, SnapshotError> {
     let mut bytes = 0;
     loop {
-        let part = timeout(PART_PATIENCE, parts.message()).await;
+        let part = timeout(CHUNK_TIMEOUT, parts.message()).await;
         let part =
-            part.map_err(|_| Failure::Unknown(format!("nothing within {PART_PATIENCE:?}")))?;
+            part.map_err(|_| Failure::Unknown(format!("nothing within {CHUNK_TIMEOUT:?}")))?;
         let Some(part) = part.map_err(|error| Failure::of(&error))? else {
             break;
         };

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use etcd_client::proto::{PbKeyValue, PbWatchResponse};
 use etcd_client::{EventType, WatchOptions, WatchStream};
 
-use super::{ANSWER_BYTES_MAX, Cluster, Failure};
+use super::{Cluster, Failure, RESPONSE_BYTES_MAX};
 use crate::etcd::ids::Revision;
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
@@ -13,7 +13,7 @@ use crate::etcd::range::KeyRange;
 /// An open watch stream. Dropping it cancels the watch.
 pub struct Watch(WatchStream);
 
-pub enum Watched {
+pub enum WatchMessage {
     /// The events of whole revisions, in order. A deletion has version 0.
     Events(Vec<KeyValue>),
     /// The response to [`Watch::request_progress`].
@@ -37,40 +37,40 @@ impl Cluster {
             let mut client = to
                 .client
                 .watch_client()
-                .max_decoding_message_size(ANSWER_BYTES_MAX);
+                .max_decoding_message_size(RESPONSE_BYTES_MAX);
             let mut stream = client.watch(range.start().clone(), Some(options)).await?;
             let created = stream.message().await?;
             Ok((stream, created))
         });
         let (stream, created) = Box::pin(opening).await?;
-        let created = unless_ended(created.map(|created| created.0))?;
+        let created = require_open(created.map(|created| created.0))?;
         Ok((Watch(stream), revision(&created)))
     }
 }
 
 impl Watch {
     /// Waits for the next response, without a timeout. Cancel safe.
-    pub async fn receive(&mut self) -> Result<Watched, Failure> {
+    pub async fn receive(&mut self) -> Result<WatchMessage, Failure> {
         let response = self
             .0
             .message()
             .await
             .map_err(|error| Failure::of(&error))?;
-        let response = unless_ended(response.map(|response| response.0))?;
+        let response = require_open(response.map(|response| response.0))?;
         if response.compact_revision > 0 {
-            return Ok(Watched::Compacted(Revision(response.compact_revision)));
+            return Ok(WatchMessage::Compacted(Revision(response.compact_revision)));
         }
         if response.events.is_empty() {
-            return Ok(Watched::Progress(revision(&response)));
+            return Ok(WatchMessage::Progress(revision(&response)));
         }
         let events = response.events.into_iter().map(|event| {
             let kind = EventType::try_from(event.r#type).ok()?;
             event
                 .kv
                 .filter(|kv| (kind == EventType::Delete) == (kv.version == 0))
-                .map(record)
+                .map(to_stored_key_value)
         });
-        let events = events.collect::<Option<_>>().map(Watched::Events);
+        let events = events.collect::<Option<_>>().map(WatchMessage::Events);
         events.ok_or_else(|| {
             Failure::Unknown("an event that is neither a put nor a deletion".to_owned())
         })
@@ -86,7 +86,7 @@ impl Watch {
 
 /// Converts a key-value of the client API to the type in which the database stores it.
 #[must_use]
-pub fn record(kv: PbKeyValue) -> KeyValue {
+pub fn to_stored_key_value(kv: PbKeyValue) -> KeyValue {
     KeyValue {
         key: Bytes::from(kv.key),
         create_revision: kv.create_revision,
@@ -101,7 +101,7 @@ fn revision(response: &PbWatchResponse) -> Revision {
     Revision(response.header.as_ref().map_or(0, |header| header.revision))
 }
 
-fn unless_ended(response: Option<PbWatchResponse>) -> Result<PbWatchResponse, Failure> {
+fn require_open(response: Option<PbWatchResponse>) -> Result<PbWatchResponse, Failure> {
     match response {
         Some(response) if !response.canceled || response.compact_revision > 0 => Ok(response),
         Some(response) => Err(Failure::Unknown(format!(

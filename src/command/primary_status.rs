@@ -12,19 +12,19 @@ use std::time::Duration;
 use etcd_client::GetOptions;
 use futures_util::future;
 
-use super::switchover::freeze_alarms::{can_thaw, stopped_by};
-use crate::client::{Cluster, Failure, Members, Role, alarm_of};
-use crate::config::Client;
+use super::switchover::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
 
 /// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct SurveyAnswer {
+pub struct MemberResponse {
     /// `None` if the member refuses the login.
     pub status: Option<Status>,
     /// True if a linearizable read through this member reached a quorum.
@@ -52,7 +52,7 @@ impl Status {
     /// behind or has a different history. For a watch source, only entries with a revision can be
     /// counted.
     pub(crate) fn ahead_of(&self, held: &Checkpoint) -> Option<u64> {
-        match held.is_watched() {
+        match held.is_from_watch() {
             _ if self.is_of_other_history(held) => None,
             true => u64::try_from(self.revision - held.revision.0).ok(),
             false => self.index.0.checked_sub(held.index.0),
@@ -60,7 +60,7 @@ impl Status {
     }
 }
 
-impl SurveyAnswer {
+impl MemberResponse {
     /// True if an alarm makes the primary reject writes.
     #[must_use]
     pub fn is_frozen(&self) -> bool {
@@ -71,46 +71,46 @@ impl SurveyAnswer {
 
 /// Each queried endpoint, with its response or error.
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Survey {
-    pub members: Vec<(String, Result<SurveyAnswer, String>)>,
+pub struct PrimaryStatus {
+    pub members: Vec<(String, Result<MemberResponse, String>)>,
 }
 
-impl Survey {
+impl PrimaryStatus {
     /// Queries all endpoints concurrently.
-    pub async fn ask(primary: Option<&Client>) -> Self {
+    pub async fn query(primary: Option<&ClusterConfig>) -> Self {
         let Some(primary) = primary else {
             return Self::default();
         };
         Self {
-            members: ask_all(primary, 2 * PATIENCE).await,
+            members: query_all(primary, 2 * RESPONSE_TIMEOUT).await,
         }
     }
 
-    fn answers(&self) -> impl Iterator<Item = &SurveyAnswer> {
+    fn responses(&self) -> impl Iterator<Item = &MemberResponse> {
         let members = self.members.iter();
         members.filter_map(|(_, answer)| answer.as_ref().ok())
     }
 
     /// The statuses of the members that accepted the login.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
-        self.answers().filter_map(|answer| answer.status.as_ref())
+        self.responses().filter_map(|answer| answer.status.as_ref())
     }
 
     /// False if no member responded. The cause may be a network partition as well as a lost
     /// primary.
     #[must_use]
     pub fn has_response(&self) -> bool {
-        self.answers().next().is_some()
+        self.responses().next().is_some()
     }
 
     #[must_use]
     pub fn has_quorum(&self) -> bool {
-        self.answers().any(|answer| answer.has_quorum)
+        self.responses().any(|answer| answer.has_quorum)
     }
 
     #[must_use]
-    pub fn takes_writes(&self) -> bool {
-        let mut answers = self.answers();
+    pub fn accepts_writes(&self) -> bool {
+        let mut answers = self.responses();
         answers.any(|answer| answer.has_quorum && !answer.is_frozen())
     }
 
@@ -153,10 +153,13 @@ impl Survey {
 
 /// Fails unless all endpoints belong to one cluster, and to `expected` if that is set. Unreachable
 /// endpoints are ignored.
-pub async fn must_be_one(primary: &Client, expected: Option<ClusterId>) -> Result<(), Fatal> {
-    let members = Members::new(primary.endpoints.clone(), &primary.session);
+pub async fn require_one_cluster(
+    primary: &ClusterConfig,
+    expected: Option<ClusterId>,
+) -> Result<(), Fatal> {
+    let members = MemberClients::new(primary.endpoints.clone(), &primary.session);
     let mut first = expected;
-    for (endpoint, cluster) in members.clusters(PATIENCE).await {
+    for (endpoint, cluster) in members.clusters(RESPONSE_TIMEOUT).await {
         let other = *first.get_or_insert(cluster);
         if cluster != other {
             let message = match expected {
@@ -176,17 +179,17 @@ pub async fn must_be_one(primary: &Client, expected: Option<ClusterId>) -> Resul
 }
 
 /// Moves unresponsive endpoints to the end, because requests try the endpoints in order.
-pub(crate) async fn sort_endpoints(cluster: &mut Client) {
-    let mut members = ask_all(cluster, PATIENCE).await;
+pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
+    let mut members = query_all(cluster, RESPONSE_TIMEOUT).await;
     members.sort_by_key(|(_, answer)| answer.is_err());
     cluster.endpoints = members.into_iter().map(|(endpoint, _)| endpoint).collect();
 }
 
 /// Queries all endpoints concurrently, with `patience` as the timeout for each.
-async fn ask_all(
-    cluster: &Client,
+async fn query_all(
+    cluster: &ClusterConfig,
     patience: Duration,
-) -> Vec<(String, Result<SurveyAnswer, String>)> {
+) -> Vec<(String, Result<MemberResponse, String>)> {
     let asking = cluster.endpoints.iter().map(|endpoint| async move {
         let member = cluster.cluster(Role::PRIMARY, Duration::ZERO);
         let member = member.member(endpoint);
@@ -198,18 +201,18 @@ async fn ask_all(
     future::join_all(asking).await
 }
 
-async fn ask(member: &Cluster) -> Result<SurveyAnswer, String> {
+async fn ask(member: &Cluster) -> Result<MemberResponse, String> {
     // Run both concurrently: without a quorum, the login and the read each block until the timeout.
     let has_quorum = async { Ok(has_quorum(member).await) };
     let asking = future::try_join(status(member), has_quorum);
     let (status, has_quorum) = asking.await?;
-    Ok(SurveyAnswer { status, has_quorum })
+    Ok(MemberResponse { status, has_quorum })
 }
 
 /// The member's status, or `None` if the member refuses the login.
 async fn status(member: &Cluster) -> Result<Option<Status>, String> {
     let silent = |failure: Failure| format!("does not answer: {}", failure.reason());
-    let connection = member.link().await.map_err(silent)?;
+    let connection = member.connection_without_login().await.map_err(silent)?;
     let asked = || async {
         let mut client = connection.client.maintenance_client();
         member.attempt(client.status()).await
@@ -217,16 +220,18 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
     let mut answer = asked().await;
     if answer
         .as_ref()
-        .is_err_and(|failure| failure.wants_login() || failure.is_denied())
+        .is_err_and(|failure| failure.requires_login() || failure.is_permission_denied())
     {
         // A password login needs a quorum.
-        if !member.session().is_somebody() || member.log_in(&connection).await.is_err() {
+        if !member.session().has_user() || member.log_in(&connection).await.is_err() {
             return Ok(None);
         }
         answer = asked().await;
     }
     let answer = match answer {
-        Err(failure) if failure.wants_login() || failure.is_denied() => return Ok(None),
+        Err(failure) if failure.requires_login() || failure.is_permission_denied() => {
+            return Ok(None);
+        }
         answer => answer.map_err(silent)?,
     };
     let header = answer.header().ok_or("an answer without a header")?;
@@ -242,12 +247,15 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
 
 /// etcd lists the active alarms in the `errors` field of a status response.
 fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
-    let alarms: Vec<_> = errors.iter().filter_map(|error| alarm_of(error)).collect();
-    stopped_by(&alarms, can_thaw(version))
+    let alarms: Vec<_> = errors
+        .iter()
+        .filter_map(|error| parse_alarm(error))
+        .collect();
+    write_blocking_members(&alarms, nospace_lifts_corrupt(version))
 }
 
 async fn has_quorum(member: &Cluster) -> bool {
-    let Ok(connection) = member.link().await else {
+    let Ok(connection) = member.connection_without_login().await else {
         return false;
     };
     let mut client = connection.client.kv_client();
@@ -255,7 +263,7 @@ async fn has_quorum(member: &Cluster) -> bool {
     match member.attempt(read).await {
         Ok(_) => true,
         // etcd confirms the quorum before it checks permissions, so an auth error proves a quorum.
-        Err(failure) => failure.wants_login() || failure.is_denied(),
+        Err(failure) => failure.requires_login() || failure.is_permission_denied(),
     }
 }
 
@@ -289,7 +297,7 @@ mod tests {
         index: u64,
         member: MemberId,
         alarms: &[&str],
-    ) -> (String, Result<SurveyAnswer, String>) {
+    ) -> (String, Result<MemberResponse, String>) {
         let errors = alarms
             .iter()
             .map(|alarm| format!("memberID:{} alarm:{alarm} ", member.0));
@@ -301,7 +309,7 @@ mod tests {
             database_bytes: 0,
             frozen_by: stopped_by_errors(&errors.collect::<Vec<_>>(), "3.5.36"),
         };
-        let answer = SurveyAnswer {
+        let answer = MemberResponse {
             status: Some(status),
             has_quorum: false,
         };
@@ -313,7 +321,7 @@ mod tests {
         let [ours, other] = [1, 2].map(|random| freeze::member(ClusterId(1), "s", random));
         let by = |members: &[_]| {
             let members = members.to_vec();
-            Survey { members }.is_frozen_by(ours)
+            PrimaryStatus { members }.is_frozen_by(ours)
         };
         assert!(by(&[answer(5, ours, &FROZEN)]));
         assert!(by(&[answer(5, ours, &FROZEN), answer(4, ours, &[])]));
@@ -321,7 +329,7 @@ mod tests {
         assert!(!by(&[answer(5, ours, &FROZEN[..1])]), "it takes deletes");
         assert!(!by(&[answer(5, other, &FROZEN)]));
         let members = vec![answer(5, ours, &FROZEN)];
-        let survey = Survey { members };
+        let survey = PrimaryStatus { members };
         assert!(!survey.is_frozen_for_another(ClusterId(1), "s"));
         assert!(survey.is_frozen_for_another(ClusterId(2), "s"));
         assert!(!by(&[]));

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::client::Cluster;
-use crate::config::Client;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::{HistoryPolicy, liveness_probe, reserved};
-use crate::replica::{self, Revisions};
-use crate::standby::{Etcd, Leases as _, Standby as _};
+use crate::replica::{self, RevisionMode};
+use crate::standby::{EtcdStandby, Leases as _, Standby as _};
 
 /// How long the checkpoint may stay unchanged before the standby has reached the goal.
-const STILL_MAX: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for reaching the goal while the checkpoint keeps changing.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Reads the checkpoint of an existing stream, and the mod revision of its key.
 pub(crate) async fn checkpoint(
-    standby: &mut Etcd,
+    standby: &mut EtcdStandby,
     stream: &str,
 ) -> Result<(Checkpoint, i64), Fatal> {
     let stored = standby.read(&reserved::checkpoint_key(stream)).await;
@@ -31,7 +31,7 @@ pub(crate) async fn checkpoint(
         Fatal::new(Exit::Fenced, message)
     };
     let stored = stored?.ok_or_else(gone)?;
-    let checkpoint = replica::following(&stored.value, Exit::Fenced)?;
+    let checkpoint = replica::decode_active_checkpoint(&stored.value, Exit::Fenced)?;
     Ok((checkpoint, stored.mod_revision))
 }
 
@@ -49,7 +49,7 @@ impl Goal {
     /// The primary's current revision.
     pub(crate) async fn revision_of(primary: &Cluster) -> Result<Self, Fatal> {
         let about = primary
-            .about()
+            .read_header()
             .await
             .map_err(|failure| primary.fatal("ask", &failure))?;
         Ok(Self::Revision(Revision(about.revision)))
@@ -57,8 +57,8 @@ impl Goal {
 }
 
 /// Waits until the standby has reached the goal. Returns the reason if that takes too long.
-pub(crate) async fn follows(
-    standby: &mut Etcd,
+pub(crate) async fn wait_for_goal(
+    standby: &mut EtcdStandby,
     stream: &str,
     goal: Goal,
 ) -> Result<Option<String>, Fatal> {
@@ -69,7 +69,9 @@ pub(crate) async fn follows(
         let is_reached = match goal {
             Goal::Entry(question, index) => {
                 checkpoint.index >= index
-                    || standby.is_granted(liveness_probe::answer(question)).await?
+                    || standby
+                        .is_granted(liveness_probe::ack_lease(question))
+                        .await?
             }
             Goal::Revision(revision) => {
                 checkpoint.phase == Phase::Streaming && checkpoint.revision >= revision
@@ -82,14 +84,14 @@ pub(crate) async fn follows(
         if revision > written.0 {
             written = (revision, Instant::now());
         }
-        if written.1.elapsed() > STILL_MAX || began.elapsed() > BEHIND_MAX {
-            return Ok(Some(late(&checkpoint, goal)));
+        if written.1.elapsed() > STALL_TIMEOUT || began.elapsed() > BEHIND_MAX {
+            return Ok(Some(lag_message(&checkpoint, goal)));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
-fn late(checkpoint: &Checkpoint, goal: Goal) -> String {
+fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> String {
     let places = match goal {
         Goal::Entry(_, index) => format!("index {}, and the primary at {index}", checkpoint.index),
         Goal::Revision(revision) => format!(
@@ -113,7 +115,7 @@ fn late(checkpoint: &Checkpoint, goal: Goal) -> String {
 /// Options for writing to an existing stream, with its scope and revision numbering unchanged and
 /// the default batch size.
 pub(crate) fn options(
-    standby: &Client,
+    standby: &ClusterConfig,
     stream: &str,
     checkpoint: &Checkpoint,
 ) -> Result<replica::ReplicaOptions, Fatal> {
@@ -125,7 +127,7 @@ pub(crate) fn options(
         batch_ops_max: 1_000,
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::None,
-        revisions: Revisions::Same,
+        revisions: RevisionMode::Same,
         exact_replay_max: replica::FILES_REPLAY_LIMIT,
         check_every: None,
         stray_file: None,

@@ -9,17 +9,17 @@ use super::ConfigError;
 use super::file::absolute;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::standby_peers::StandbyPeerArgs;
-use super::tls_options::Protection;
+use super::tls_options::TlsOptions;
 use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, min_version, required_list};
 use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::auth_session::AuthSession;
-use crate::etcd::command_hints::{Connections, Reached};
+use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::secret::Credentials;
 use crate::exit::{Exit, Fatal};
-use crate::pipeline::plan::auth::Access;
-use crate::standby::{Etcd, PeerPort};
+use crate::pipeline::plan::auth::StandbyLogin;
+use crate::standby::{EtcdStandby, PeerPort};
 use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 
 /// The standby, as every subcommand that writes to it is told of it.
@@ -160,27 +160,27 @@ pub struct PrimaryArgs {
 
 /// The validated settings for connecting and logging in to a cluster's client API.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub struct ClusterConfig {
     pub endpoints: Vec<String>,
     /// The name of etcd-syncer's user.
     pub user: String,
     /// How that user logs in.
-    pub access: Access,
+    pub access: StandbyLogin,
     pub session: AuthSession,
     /// The timeout for one request.
     pub timeout: Duration,
     /// The connection options for suggested commands.
-    pub reached: Reached,
+    pub connection_flags: ConnectionFlags,
     /// Set for a standby that gets ordered writes.
     pub peer_port: Option<PeerPort>,
 }
 
-impl Client {
+impl ClusterConfig {
     /// The connection options for suggested commands that involve only this primary.
     #[must_use]
     pub fn primary_connections(&self) -> Connections {
         Connections {
-            primary: self.reached.clone(),
+            primary: self.connection_flags.clone(),
             ..Connections::default()
         }
     }
@@ -189,8 +189,10 @@ impl Client {
     #[must_use]
     pub fn connections(&self, primary: Option<&Self>, stream: &str) -> Connections {
         Connections {
-            standby: self.reached.clone(),
-            primary: primary.map(|it| it.reached.clone()).unwrap_or_default(),
+            standby: self.connection_flags.clone(),
+            primary: primary
+                .map(|it| it.connection_flags.clone())
+                .unwrap_or_default(),
             stream: stream.to_owned(),
             peer_urls: "URL".to_owned(),
             config: None,
@@ -204,7 +206,7 @@ impl Client {
             role,
             endpoints: self.endpoints.clone(),
             timeout: self.timeout,
-            patience,
+            retry_timeout: patience,
             needs_leader: true,
         };
         Cluster::new(options, self.session.clone())
@@ -212,28 +214,29 @@ impl Client {
 
     /// Creates a client for a command, and waits until the cluster responds.
     pub async fn connect(&self, role: Role) -> Result<Cluster, Fatal> {
-        self.cluster(role, PATIENCE).connected().await
+        self.cluster(role, RETRY_FOR).require_reachable().await
     }
 
     /// Creates the client through which a command reads and writes the standby. Does not connect
     /// yet.
     #[must_use]
-    pub fn open(&self) -> Etcd {
-        Etcd::new(self.cluster(Role::STANDBY, PATIENCE)).with_peer_port(self.peer_port.clone())
+    pub fn open(&self) -> EtcdStandby {
+        EtcdStandby::new(self.cluster(Role::STANDBY, RETRY_FOR))
+            .with_peer_port(self.peer_port.clone())
     }
 }
 
 impl StandbyArgs {
     /// Validates the options, and reads the files that they specify.
-    pub fn check(self) -> Result<Client, ConfigError> {
+    pub fn check(self) -> Result<ClusterConfig, ConfigError> {
         let endpoints = required_list("standby-endpoints", self.standby_endpoints)?;
         let name = self.standby_server_name.iter();
         let name = name.map(|name| format!("--standby-server-name={name}"));
         let more = name.chain(self.peers.options()).collect();
-        let client = Parts {
+        let client = ClientOptions {
             endpoints,
             more,
-            protection: Protection {
+            protection: TlsOptions {
                 link: Link::Standby,
                 cert: self.standby_cert,
                 key: self.standby_key,
@@ -261,7 +264,7 @@ impl StandbyArgs {
 
 impl PrimaryArgs {
     /// Validates the options. Returns `None` if no endpoint is set.
-    pub fn check(self, min_version: MinVersion) -> Result<Option<Client>, ConfigError> {
+    pub fn check(self, min_version: MinVersion) -> Result<Option<ClusterConfig>, ConfigError> {
         let endpoints: Vec<String> = self.primary_endpoints.into_iter().flatten().collect();
         if endpoints.is_empty() {
             return Ok(None);
@@ -270,10 +273,10 @@ impl PrimaryArgs {
         let more = name
             .map(|name| format!("--primary-server-name={name}"))
             .collect();
-        let client = Parts {
+        let client = ClientOptions {
             endpoints,
             more,
-            protection: Protection {
+            protection: TlsOptions {
                 link: Link::Primary,
                 cert: self.primary_cert,
                 key: self.primary_key,
@@ -292,7 +295,7 @@ impl PrimaryArgs {
 
     /// Like `check`, for a command that needs the primary. `missing` is the error message if no
     /// endpoint is set.
-    pub fn required(self, min_version: MinVersion, missing: &str) -> Result<Client, Fatal> {
+    pub fn required(self, min_version: MinVersion, missing: &str) -> Result<ClusterConfig, Fatal> {
         let client = self.check(min_version)?;
         client.ok_or_else(|| Fatal::new(Exit::Usage, missing))
     }
@@ -302,13 +305,13 @@ impl PrimaryArgs {
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a command retries a request: long enough for a leader election.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_FOR: Duration = Duration::from_secs(10);
 
-struct Parts {
+struct ClientOptions {
     endpoints: Vec<String>,
-    /// Additional options for [`Reached::more`].
+    /// Additional options for [`ConnectionFlags::extra_options`].
     more: Vec<String>,
-    protection: Protection,
+    protection: TlsOptions,
     server_name: Option<String>,
     user: Option<String>,
     password_file: Option<PathBuf>,
@@ -316,8 +319,8 @@ struct Parts {
     timeout: Duration,
 }
 
-impl Parts {
-    fn check(self) -> Result<Client, ConfigError> {
+impl ClientOptions {
+    fn check(self) -> Result<ClusterConfig, ConfigError> {
         // As in etcdctl, a bare HOST:PORT uses TLS if any TLS option is set.
         let scheme = self.protection.given().map_or("http", |_| "https");
         let complete = |url: String| match url.contains("://") {
@@ -325,7 +328,7 @@ impl Parts {
             false => format!("{scheme}://{url}"),
         };
         let endpoints: Vec<String> = self.endpoints.into_iter().map(complete).collect();
-        let Protection {
+        let TlsOptions {
             cert,
             key,
             trusted_ca,
@@ -334,13 +337,13 @@ impl Parts {
         } = &self.protection;
         let files = [("cacert", trusted_ca), ("cert", cert), ("key", key)];
         let files = files.map(|(option, file)| Some((option, absolute(file.as_ref()?))));
-        let mut reached = Reached {
+        let mut reached = ConnectionFlags {
             endpoints: endpoints.clone(),
             files: files.into_iter().flatten().collect(),
             skips_verify: *skip_verify,
             user: None,
             password_file: self.password_file.as_deref().map(absolute),
-            more: self.more,
+            extra_options: self.more,
         };
         let protected = endpoints.iter().find(|url| url.starts_with("https:"));
         let tls = self.protection.load(protected, |settings| TlsSettings {
@@ -355,13 +358,15 @@ impl Parts {
             name: user.clone(),
             password: password.secret,
         });
-        Ok(Client {
+        Ok(ClusterConfig {
             endpoints,
             user,
             access,
-            session: AuthSession::new(credentials).or_password(former).over(tls),
+            session: AuthSession::new(credentials)
+                .with_fallback_password(former)
+                .with_tls(tls),
             timeout: self.timeout,
-            reached,
+            connection_flags: reached,
             peer_port: None,
         })
     }

@@ -37,7 +37,7 @@ pub enum ConfigError {
     #[error(
         "{url} needs {trusted_ca}, the CA that signed its certificate; {skip_verify} believes anybody"
     )]
-    NobodyTrusted {
+    NoTrustedCa {
         url: String,
         trusted_ca: &'static str,
         skip_verify: &'static str,

@@ -17,7 +17,7 @@ use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visit
 use serde_saphyr::Spanned;
 
 use super::spelling::nearest;
-use super::values::is_left_out;
+use super::values::is_unset;
 use super::{ConfigError, Urls, encoding};
 use crate::tls::shown_path as shown;
 
@@ -227,7 +227,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
                     "{name} has curly quotes: use straight ones"
                 )));
             }
-            if values.iter().all(|value| is_left_out(option, value)) {
+            if values.iter().all(|value| is_unset(option, value)) {
                 values.clear();
             }
             entries.push(Entry { name, line, values });

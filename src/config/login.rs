@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{ConfigError, encoding};
 use crate::etcd::secret::Secret;
-use crate::pipeline::plan::auth::Access;
+use crate::pipeline::plan::auth::StandbyLogin;
 
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -52,18 +52,20 @@ pub(super) fn user(
     given: Option<String>,
     has_password: bool,
     certified: Option<String>,
-) -> Result<(String, Access), ConfigError> {
+) -> Result<(String, StandbyLogin), ConfigError> {
     let access = match (has_password, &certified) {
-        (true, _) => Access::Password,
-        (false, Some(_)) => Access::Certificate,
-        (false, None) => Access::NoPassword,
+        (true, _) => StandbyLogin::Password,
+        (false, Some(_)) => StandbyLogin::Certificate,
+        (false, None) => StandbyLogin::NoPassword,
     };
     match (given, certified) {
-        (Some(given), Some(certified)) if access == Access::Certificate && given != certified => {
+        (Some(given), Some(certified))
+            if access == StandbyLogin::Certificate && given != certified =>
+        {
             Err(ConfigError::OtherUser { given, certified })
         }
         (Some(given), _) => Ok((given, access)),
-        (None, Some(certified)) if access == Access::Certificate => Ok((certified, access)),
+        (None, Some(certified)) if access == StandbyLogin::Certificate => Ok((certified, access)),
         (None, _) => Ok((USER.to_owned(), access)),
     }
 }

@@ -25,19 +25,19 @@ mod url;
 mod values;
 mod zookeeper;
 
-pub use clients::{Client, PrimaryArgs, StandbyArgs, TlsArgs};
+pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use effective::{OptionOrigin, Setting, settings};
 pub use error::ConfigError;
 pub use file::File;
 pub use hook::{Hook, HookArgs};
-pub use primary_peers::{PeerArgs, Peers};
+pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
-pub use source::{SourceConfig, SourceKind, SourceName, Watching};
+pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
 pub use spelling::{check_variables, unknown_variables};
 pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
 pub use url::{ADVERTISED as advertised_url, REPLICAS as REPLICA_URLS, STATUS as STATUS_URL, Urls};
-pub use values::{is_left_out, lenient};
+pub use values::{is_unset, lenient};
 pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
 use std::net::SocketAddr;
@@ -49,9 +49,9 @@ use tracing::Level;
 use crate::client::Role;
 use crate::etcd::command_hints::Connections;
 use crate::replica;
-use crate::standby::{Etcd, PeerPort};
+use crate::standby::{EtcdStandby, PeerPort};
 use crate::tls::{Link, Tls};
-use tls_options::Protection;
+use tls_options::TlsOptions;
 use units::lock_ttl;
 use values::choice;
 
@@ -71,7 +71,7 @@ pub struct RunArgs {
     #[command(flatten)]
     source: SourceName,
     #[command(flatten)]
-    watching: Watching,
+    watching: WatchSettings,
     #[command(flatten)]
     process: ProcessArgs,
 }
@@ -225,9 +225,9 @@ const RECEIVE_BYTES_MIN: usize = 16 << 20;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub source: SourceConfig,
-    pub standby: Client,
+    pub standby: ClusterConfig,
     /// The primary's client API, if `--primary-endpoints` is set.
-    pub primary: Option<Client>,
+    pub primary: Option<ClusterConfig>,
     /// How the standby is written.
     pub replica: replica::ReplicaOptions,
     pub data_dir: PathBuf,
@@ -288,19 +288,19 @@ impl Config {
     /// Creates a client for the standby that tries the endpoint `first` first. Does not connect
     /// yet.
     #[must_use]
-    pub fn standby_client(&self, first: Option<&String>) -> Etcd {
+    pub fn standby_client(&self, first: Option<&String>) -> EtcdStandby {
         let mut standby = self.standby.clone();
         let endpoints = &mut standby.endpoints;
         let first = first.and_then(|first| endpoints.iter().position(|one| one == first));
         endpoints.rotate_left(first.unwrap_or_default());
         // No retries in the client: the stream's writer has its own retry policy.
         let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
-        Etcd::new(cluster).with_peer_port(standby.peer_port)
+        EtcdStandby::new(cluster).with_peer_port(standby.peer_port)
     }
 
     /// The TLS configuration of each connection that uses TLS.
     #[must_use]
-    pub fn protected(&self) -> Vec<Tls> {
+    pub fn tls_configs(&self) -> Vec<Tls> {
         let clients = [Some(&self.standby), self.primary.as_ref()];
         let clients = clients.into_iter().flatten();
         let links = clients.filter_map(|client| client.session.tls());
@@ -332,7 +332,7 @@ impl RunArgs {
         let data_dir = || format!("{}.etcd-syncer", replica.stream).into();
         let data_dir = process.data_dir.unwrap_or_else(data_dir);
         replica.stray_file = Some(replica::stray_file_in(&data_dir));
-        let status = Protection {
+        let status = TlsOptions {
             link: Link::Status,
             cert: process.status_cert_file,
             key: process.status_key_file,

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::ConfigError;
-use super::tls_options::Protection;
+use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
 use super::values::{Listen, REQUIRED, listed, required, required_list};
 use crate::tls::{Link, MinVersion, Target, Tls, TlsSettings};
@@ -94,7 +94,7 @@ pub struct PeerArgs {
 
 /// The validated settings of the raft source.
 #[derive(Clone, Debug)]
-pub struct Peers {
+pub struct RaftSettings {
     /// The peer URLs of the primary's members; never empty.
     pub urls: Vec<String>,
     pub listen: SocketAddr,
@@ -111,11 +111,11 @@ impl PeerArgs {
         !self.primary_peer_urls.is_empty()
     }
 
-    pub(super) fn check(self, min_version: MinVersion) -> Result<Peers, ConfigError> {
+    pub(super) fn check(self, min_version: MinVersion) -> Result<RaftSettings, ConfigError> {
         let urls = required_list("primary-peer-urls", self.primary_peer_urls)?;
         let listen = required("listen-peer-url", self.listen_peer_url)?;
         let advertise = required("advertise-peer-url", self.advertise_peer_url)?;
-        let protection = Protection {
+        let protection = TlsOptions {
             link: Link::Peer,
             cert: self.peer_cert_file,
             key: self.peer_key_file,
@@ -135,10 +135,10 @@ impl PeerArgs {
                 .flatten()
                 .collect(),
             verifies_client_address: self.peer_verify_client_san,
-            our_host: Target::parse(&advertise).ok().map(|ours| ours.host),
+            advertised_host: Target::parse(&advertise).ok().map(|ours| ours.host),
             ..settings
         })?;
-        Ok(Peers {
+        Ok(RaftSettings {
             urls,
             listen: listen.address,
             listens_with_tls: listen.is_tls,

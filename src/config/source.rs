@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
 use super::zookeeper::ZooKeeperSettings;
-use super::{Client, ConfigError, Peers};
+use super::{ClusterConfig, ConfigError, RaftSettings};
 use crate::tls::Tls;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -28,7 +28,7 @@ const KINDS: &[(&str, SourceKind)] = &[("raft", SourceKind::Raft), ("watch", Sou
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Limits")]
-pub struct Watching {
+pub struct WatchSettings {
     /// With --source watch: how often the primary is asked for leases without keys, users,
     /// compactions and its count of keys.
     #[arg(
@@ -53,10 +53,10 @@ pub struct Watching {
     pub catch_up_max: usize,
 }
 
-impl Watching {
+impl WatchSettings {
     pub(super) fn check(
         self,
-        primary: Option<Client>,
+        primary: Option<ClusterConfig>,
         captures: bool,
     ) -> Result<SourceConfig, ConfigError> {
         if captures {
@@ -76,10 +76,10 @@ impl Watching {
 #[derive(Clone, Debug)]
 pub enum SourceConfig {
     /// The primary's raft log, received as a learner.
-    Raft(Peers),
+    Raft(RaftSettings),
     ZooKeeper(ZooKeeperSettings),
     /// The primary's client API.
-    Watch(Box<Client>, Watching),
+    Watch(Box<ClusterConfig>, WatchSettings),
 }
 
 impl SourceConfig {
@@ -94,7 +94,7 @@ impl SourceConfig {
     }
 
     #[must_use]
-    pub fn peers(&self) -> Option<&Peers> {
+    pub fn peers(&self) -> Option<&RaftSettings> {
         match self {
             Self::Raft(peers) => Some(peers),
             Self::ZooKeeper(_) | Self::Watch(..) => None,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::ConfigError;
 use super::file::absolute;
-use super::tls_options::Protection;
+use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
 use crate::standby::PeerPort;
 use crate::tls::{Link, MinVersion, TlsSettings};
@@ -74,7 +74,7 @@ impl StandbyPeerArgs {
     /// Validates the options. Returns `None` if no peer URL is set.
     pub(super) fn check(self, min_version: MinVersion) -> Result<Option<PeerPort>, ConfigError> {
         let urls = self.standby_peer_urls.concat();
-        let protection = Protection {
+        let protection = TlsOptions {
             link: Link::StandbyPeer,
             cert: self.standby_peer_cert_file,
             key: self.standby_peer_key_file,

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::units::{at_least, period, size};
 use super::values::{choice, stream};
-use super::{Client, ConfigError};
+use super::{ClusterConfig, ConfigError};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
-use crate::replica::{self, ReplayLimit, Revisions};
+use crate::replica::{self, ReplayLimit, RevisionMode};
 
 /// Which replication is meant.
 #[derive(Clone, Debug, clap::Args)]
@@ -119,7 +119,7 @@ pub struct StreamArgs {
         default_value = "same",
         value_parser = choice(REVISIONS)
     )]
-    revisions: Revisions,
+    revisions: RevisionMode,
 
     /// How long a standby with the primary's revisions may need to catch up one revision at a time.
     /// A longer backlog is merged, which is many times as fast; clients that ask for merged
@@ -152,11 +152,12 @@ const COMPACTION: &[(&str, CompactionPolicy)] = &[
     ("follow", CompactionPolicy::Follow),
     ("none", CompactionPolicy::None),
 ];
-const REVISIONS: &[(&str, Revisions)] = &[("same", Revisions::Same), ("any", Revisions::Any)];
+const REVISIONS: &[(&str, RevisionMode)] =
+    &[("same", RevisionMode::Same), ("any", RevisionMode::Any)];
 
 impl StreamArgs {
     /// Validates the options, and builds the settings for writing to `standby`.
-    pub fn check(self, standby: &Client) -> Result<replica::ReplicaOptions, ConfigError> {
+    pub fn check(self, standby: &ClusterConfig) -> Result<replica::ReplicaOptions, ConfigError> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
             .map_err(|(option, value, why)| ConfigError::Value { option, value, why })?;

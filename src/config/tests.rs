@@ -8,7 +8,7 @@ use clap::{Args as _, Command, FromArgMatches as _};
 use super::*;
 use crate::etcd::secret::Credentials;
 use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::plan::auth::Access;
+use crate::pipeline::plan::auth::StandbyLogin;
 
 const NEEDED: [&str; 4] = [
     "--primary-peer-urls=http://10.0.0.1:2380",
@@ -42,7 +42,7 @@ fn file(text: &str, args: &[&str]) -> Result<Config, String> {
     parse(file.applied_to(command()), args)
 }
 
-fn login(client: &Client) -> Option<(String, bytes::Bytes)> {
+fn login(client: &ClusterConfig) -> Option<(String, bytes::Bytes)> {
     let credentials: Option<&Credentials> = client.session.credentials();
     credentials.map(|login| (login.name.clone(), login.password.expose().clone()))
 }
@@ -258,7 +258,7 @@ fn password_file(bytes: &[u8]) -> tempfile::NamedTempFile {
 fn a_password_comes_from_a_file_and_is_not_shown() {
     let plain = with(&[]).unwrap();
     assert_eq!(plain.standby.user, "etcd-syncer");
-    assert_eq!(plain.standby.access, Access::NoPassword);
+    assert_eq!(plain.standby.access, StandbyLogin::NoPassword);
     assert!(login(&plain.standby).is_none());
 
     let file = password_file(b"pass word\r\n");
@@ -274,7 +274,7 @@ fn a_password_comes_from_a_file_and_is_not_shown() {
     let password = bytes::Bytes::from("pass word");
     let ours = Some(("etcd-syncer".to_owned(), password.clone()));
     assert_eq!(login(&config.standby), ours);
-    assert_eq!(config.standby.access, Access::Password);
+    assert_eq!(config.standby.access, StandbyLogin::Password);
     let root = Some(("root".to_owned(), password));
     assert_eq!(login(&config.primary.unwrap()), root);
 }
@@ -307,10 +307,10 @@ fn user_is_the_certificate_common_name_without_a_password() {
         login::user(given, has_password, certified).map_err(|error| error.to_string())
     };
     let named = |name: &str, access| Ok((name.to_owned(), access));
-    let by_certificate = named("cn", Access::Certificate);
+    let by_certificate = named("cn", StandbyLogin::Certificate);
     assert_eq!(user(None, false, Some("cn")), by_certificate);
     assert_eq!(user(Some("cn"), false, Some("cn")), by_certificate);
-    let by_password = named("x", Access::Password);
+    let by_password = named("x", StandbyLogin::Password);
     assert_eq!(user(Some("x"), true, Some("cn")), by_password);
     let message = user(Some("x"), false, Some("cn")).unwrap_err();
     assert!(

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use super::ConfigError;
-use crate::tls::{Link, MinVersion, Pair, Tls, TlsSettings};
+use crate::tls::{KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
 
 /// The TLS options common to all connections.
-pub(super) struct Protection {
+pub(super) struct TlsOptions {
     pub(super) link: Link,
     pub(super) cert: Option<PathBuf>,
     pub(super) key: Option<PathBuf>,
@@ -16,7 +16,7 @@ pub(super) struct Protection {
     pub(super) min_version: MinVersion,
 }
 
-impl Protection {
+impl TlsOptions {
     /// Loads the TLS configuration. `url` is an `https://` URL of the connection. Without one, TLS
     /// options are an error, because the operator would wrongly rely on them; only the status
     /// address needs no such URL. `more` adds the settings specific to this connection.
@@ -35,7 +35,7 @@ impl Protection {
             (None, None) => return Ok(None),
         };
         let pair = match (self.cert, self.key) {
-            (Some(cert), Some(key)) => Some(Pair { cert, key }),
+            (Some(cert), Some(key)) => Some(KeyPairPaths { cert, key }),
             (None, None) => None,
             (Some(_), None) => {
                 return Err(ConfigError::TlsNeeds(options.cert.to_owned(), options.key));
@@ -45,7 +45,7 @@ impl Protection {
             }
         };
         if self.link != Link::Status && self.trusted_ca.is_none() && !self.skip_verify {
-            return Err(ConfigError::NobodyTrusted {
+            return Err(ConfigError::NoTrustedCa {
                 url: url.to_owned(),
                 trusted_ca: options.trusted_ca,
                 skip_verify: options.skip_verify,

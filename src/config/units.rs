@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 
 const TOO_LARGE: &str = "it is too large";
 const DAY: Duration = Duration::from_hours(24);
@@ -68,7 +68,7 @@ fn duration(text: &str, days_max: u32) -> Result<Duration, String> {
     let parsed = humantime::parse_duration(&text.trim().to_ascii_lowercase());
     let parsed = parsed.map_err(|_| "write a number and a unit, such as 500ms, 5s, 5m or 1h")?;
     if parsed > DAY * days_max {
-        return Err(format!("it must be at most {}", counted(days_max, "day")));
+        return Err(format!("it must be at most {}", pluralize(days_max, "day")));
     }
     Ok(parsed)
 }

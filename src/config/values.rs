@@ -53,7 +53,7 @@ pub(super) fn variable(option: &str) -> String {
 /// True if the value is empty, so that the option counts as not set. Prefix options are the
 /// exception: an empty prefix may come from an unset variable, and is rejected later.
 #[must_use]
-pub fn is_left_out(option: &Arg, value: &str) -> bool {
+pub fn is_unset(option: &Arg, value: &str) -> bool {
     value.trim().is_empty() && !option.get_id().as_str().ends_with("prefix")
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::ConfigError;
 use super::login::{self, ZOOKEEPER_PASSWORD};
-use super::tls_options::Protection;
+use super::tls_options::TlsOptions;
 use super::units::period;
 use crate::etcd::secret::Credentials;
 use crate::pipeline::scope::{Mode, Prefixes, Scope};
@@ -174,7 +174,7 @@ impl EnsembleArgs {
     }
 
     pub fn check(&self, min_version: MinVersion) -> Result<Ensemble, ConfigError> {
-        let protection = Protection {
+        let protection = TlsOptions {
             link: Link::ZooKeeper,
             cert: self.zookeeper_cert.clone(),
             key: self.zookeeper_key.clone(),

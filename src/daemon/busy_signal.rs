@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::instance::ActiveInstance;
 use crate::replica::Signal;
-use crate::standby::{Etcd, Failure, Standby as _};
+use crate::standby::{EtcdStandby, Failure, Standby as _};
 use crate::status::Unwritten;
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -34,7 +34,7 @@ impl ActiveInstance {
     /// Returns whether the signal is raised afterwards.
     async fn update_busy_signal(
         &self,
-        standby: &mut Etcd,
+        standby: &mut EtcdStandby,
         is_raised: bool,
     ) -> Result<bool, Failure> {
         let stream = &self.cx.config.replica.stream;

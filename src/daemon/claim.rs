@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use super::instance::ActiveInstance;
-use crate::client::Members;
+use crate::client::MemberClients;
 use crate::config::OnNewHistory;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
-use crate::replica::{Claimable, Replica, Revisions, resync};
+use crate::replica::{Claimable, Replica, RevisionMode, resync};
 use crate::source::{Primary, Session, Stop};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::standby::shared::Copies;
 
 /// How long the client URLs may take to report their cluster id when a stream first starts.
@@ -21,12 +21,12 @@ const RESUME_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl ActiveInstance {
     /// If a process without the lock writes during the claim, fences it and tries once more.
-    pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<Etcd>, Stop> {
+    pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         match Box::pin(self.try_claim(session)).await {
             Err(Stop::Fatal(fatal)) if fatal.exit == Exit::Fenced => {
                 tracing::warn!(reason = %fatal, "taking the stream from a process without the lock");
                 let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
-                let superseding = resync::supersede(&mut standby, stream, &self.holder);
+                let superseding = resync::fence_lockless_writer(&mut standby, stream, &self.holder);
                 // If that fails too, the first error is the more informative one.
                 superseding.await.map_err(|_| fatal)?;
                 Box::pin(self.try_claim(session)).await
@@ -35,7 +35,7 @@ impl ActiveInstance {
         }
     }
 
-    async fn try_claim(&self, session: &dyn Session) -> Result<Replica<Etcd>, Stop> {
+    async fn try_claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         let primary = session.primary();
         let mut found = loop {
             let found = Box::pin(self.read_stream(&primary)).await?;
@@ -58,23 +58,23 @@ impl ActiveInstance {
     }
 
     /// Reads the checkpoint and the ledger.
-    async fn read_stream(&self, primary: &Primary) -> Result<Claimable<Etcd>, Stop> {
+    async fn read_stream(&self, primary: &Primary) -> Result<Claimable<EtcdStandby>, Stop> {
         let (cx, mut options) = (&self.cx, self.cx.config.replica.clone());
         if !primary.sees_all_revisions {
-            options.revisions = Revisions::Any;
+            options.revisions = RevisionMode::Any;
         }
         let publish = |step: &str| cx.contacting(step);
         let expected = (primary.cluster, primary.rules);
-        let searching = Claimable::search(cx.standby(), options, expected, &cx.stop, publish);
+        let searching = Claimable::inspect(cx.standby(), options, expected, &cx.stop, publish);
         Box::pin(searching).await?.ok_or(Stop::Cancelled)
     }
 
     /// Writes a checkpoint in the name of this instance, and starts the tasks that serve a writer.
     async fn become_writer(
         &self,
-        found: Claimable<Etcd>,
+        found: Claimable<EtcdStandby>,
         primary: &Primary,
-    ) -> Result<Replica<Etcd>, Stop> {
+    ) -> Result<Replica<EtcdStandby>, Stop> {
         let (config, board, standby) = (&self.cx.config, &self.cx.board, found.cluster());
         board.standby.send_replace(Some(standby));
         let timeout = match found.is_first() {
@@ -99,7 +99,7 @@ impl ActiveInstance {
     /// Counts other writers' keys in a shared scope, for as long as this instance holds the lock.
     fn observe_other_writers(&self) {
         let (standby, options) = (self.cx.standby(), self.cx.config.replica.clone());
-        let neighbours = self.cx.board.replica.neighbours.clone();
+        let neighbours = self.cx.board.replica.other_writers.clone();
         tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(async move {
             let (copies, scope) = (Copies::of(&options.stream), options.scope.standby_ranges());
             neighbours.observe(standby.cluster(), &copies, scope).await
@@ -113,7 +113,7 @@ impl ActiveInstance {
         timeout: Duration,
     ) -> Result<(), Fatal> {
         let config = &self.cx.config.standby;
-        let members = Members::new(config.endpoints.clone(), &config.session);
+        let members = MemberClients::new(config.endpoints.clone(), &config.session);
         for (endpoint, cluster) in members.clusters(timeout).await {
             if cluster != standby {
                 let message = format!(

@@ -12,7 +12,7 @@ use crate::exit::{Exit, Fatal, Halt};
 use crate::ledger::checkpoint;
 use crate::replica::{ContactError, Replica, dump_state, resync};
 use crate::source::{Outcome, Stop};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::status::{Phase, Unwritten};
 use crate::text::Command;
 
@@ -24,9 +24,10 @@ impl ActiveInstance {
     pub(super) async fn handle_stop(
         &self,
         stop: Stop,
-        mut replica: Option<&mut Replica<Etcd>>,
+        mut replica: Option<&mut Replica<EtcdStandby>>,
     ) -> Result<Option<Outcome>, Fatal> {
-        let dump = |replica: Option<&Replica<Etcd>>| replica.map_or(Ok(()), |it| self.dump(it));
+        let dump =
+            |replica: Option<&Replica<EtcdStandby>>| replica.map_or(Ok(()), |it| self.dump(it));
         let (halt, new_history) = match stop {
             Stop::Cancelled => {
                 return dump(replica.as_deref()).map(|()| Some(Outcome::Exit(Exit::Ok)));
@@ -55,13 +56,13 @@ impl ActiveInstance {
                     "the next process makes the standby the copy of the new history: start it";
                 return Err(Fatal::new(Exit::Halted, message));
             }
-            if !(replica.as_deref()).is_some_and(|it| it.checkpoint().is_disowned()) {
+            if !(replica.as_deref()).is_some_and(|it| it.checkpoint().is_marked_diverged()) {
                 self.disown().await;
             }
         }
         let recording_backlog = async {
             match replica {
-                Some(replica) => replica.answer_while_halted().await,
+                Some(replica) => replica.record_backlog_while_halted().await,
                 None => std::future::pending().await,
             }
         };
@@ -72,7 +73,7 @@ impl ActiveInstance {
     }
 
     /// Writes `--dump-state`, unless an unfinished installation has left the state incomplete.
-    fn dump(&self, replica: &Replica<Etcd>) -> Result<(), Fatal> {
+    fn dump(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
         let is_complete = replica.checkpoint().phase == checkpoint::Phase::Streaming
             && self.cx.board.unwritten() != Some(Unwritten::Snapshot);
         match &self.cx.config.dump_state {
@@ -82,7 +83,11 @@ impl ActiveInstance {
     }
 
     /// The cause behind a halt, if another process has taken over or the standby was promoted.
-    async fn actual_cause(&self, replica: Option<&mut Replica<Etcd>>, halt: &Halt) -> Option<Halt> {
+    async fn actual_cause(
+        &self,
+        replica: Option<&mut Replica<EtcdStandby>>,
+        halt: &Halt,
+    ) -> Option<Halt> {
         match taken_over(replica?, halt).await {
             Some(taken_over) => Some(taken_over),
             None => Box::pin(self.promoted(halt)).await,
@@ -124,7 +129,7 @@ impl ActiveInstance {
     /// primary in a state that no longer reveals this.
     async fn disown(&self) {
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
-        if let Err(error) = resync::disown(&mut standby, stream, &self.holder).await {
+        if let Err(error) = resync::mark_diverged(&mut standby, stream, &self.holder).await {
             let connections = &self.cx.board.connections;
             let resync = connections.complete(&Command::syncer("resync"));
             tracing::error!(
@@ -142,14 +147,14 @@ impl ActiveInstance {
             "the standby becomes the copy of the primary's new history"
         );
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
-        let marked = resync::mark(&mut standby, stream, Some(&self.holder)).await;
+        let marked = resync::mark_for_resync(&mut standby, stream, Some(&self.holder)).await;
         marked.map_err(|error| Fatal::new(Exit::Failed, error))?;
         Ok(())
     }
 }
 
 /// If another process writes the stream, the halt only reflects an outdated view of the standby.
-async fn taken_over(replica: &mut Replica<Etcd>, halt: &Halt) -> Option<Halt> {
+async fn taken_over(replica: &mut Replica<EtcdStandby>, halt: &Halt) -> Option<Halt> {
     if halt.ends_process() {
         return None;
     }

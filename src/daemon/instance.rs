@@ -9,7 +9,7 @@ use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
 use crate::replica::lock::Lock;
 use crate::source::{Context, Environment};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 
 /// The state that lives as long as the process.
 pub(super) struct Instance {
@@ -29,7 +29,7 @@ pub(super) struct ActiveInstance {
 }
 
 impl Instance {
-    pub(super) fn activate(&self, lock: &Lock<Etcd>) -> ActiveInstance {
+    pub(super) fn activate(&self, lock: &Lock<EtcdStandby>) -> ActiveInstance {
         let quit = self.env.shutdown.child_token();
         ActiveInstance {
             cx: Context {

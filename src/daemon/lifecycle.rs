@@ -13,7 +13,7 @@ use crate::client::Role;
 use crate::exit::{Exit, Fatal};
 use crate::replica::Replica;
 use crate::source::{self, Outcome, Session, Source, Stop};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::status;
 
 /// How long an instance that has yielded leaves the lock to the others.
@@ -118,14 +118,18 @@ impl ActiveInstance {
     async fn start_session<'a>(
         &'a self,
         source: &'a dyn Source,
-    ) -> Result<(Box<dyn Session + 'a>, Replica<Etcd>), Stop> {
+    ) -> Result<(Box<dyn Session + 'a>, Replica<EtcdStandby>), Stop> {
         let session = source.connect(&self.cx).await?;
         let replica = Box::pin(self.claim(&*session)).await?;
         Ok((session, replica))
     }
 
     /// Replicates, and meanwhile keeps the signals that `promote` reads up to date.
-    async fn run_session(&self, session: &mut dyn Session, replica: &mut Replica<Etcd>) -> Stop {
+    async fn run_session(
+        &self,
+        session: &mut dyn Session,
+        replica: &mut Replica<EtcdStandby>,
+    ) -> Stop {
         let Some(silence_max) = session.primary().silence_max else {
             return session.replicate(replica).await;
         };

@@ -15,9 +15,9 @@ use super::presence::Presence;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 use crate::pipeline::reserved;
-use crate::replica::lock::{Lock, Lost, Shortcut, WaitsFor, Wanted};
+use crate::replica::lock::{EarlyTakeover, Lock, LockRequest, Lost, WaitsFor};
 use crate::source::{Identity, Outcome, Source};
-use crate::standby::{Etcd, Standby as _};
+use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::{Board, Phase};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -29,9 +29,9 @@ impl Instance {
         &self,
         source: &dyn Source,
         is_first: bool,
-    ) -> Result<Result<Box<Lock<Etcd>>, Outcome>, Fatal> {
+    ) -> Result<Result<Box<Lock<EtcdStandby>>, Outcome>, Fatal> {
         let (config, board) = (&self.env.config, &self.env.board);
-        let request = Wanted {
+        let request = LockRequest {
             stream: config.replica.stream.clone(),
             replica: self.data_dir.instance_id(),
             shortcut: self.early_takeover(source.identity()),
@@ -48,26 +48,26 @@ impl Instance {
         };
         let mut presence = Presence::new(config, source.identity());
         let acquired = tokio::select! {
-            lock = Box::pin(Lock::take(standby, &request, &self.env.shutdown, publish)) => {
+            lock = Box::pin(Lock::acquire(standby, &request, &self.env.shutdown, publish)) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::Exit(Exit::Ok)))
             }
             never = Box::pin(presence.announce(board)) => match never {},
             () = source.stand_by() => Ok(Err(Outcome::LockLost)),
         };
         Box::pin(presence.withdraw()).await;
-        board.barred.send_replace(None);
+        board.takeover_blocker.send_replace(None);
         acquired
     }
 
-    fn early_takeover(&self, identity: Identity) -> Shortcut {
+    fn early_takeover(&self, identity: Identity) -> EarlyTakeover {
         if identity != Identity::Client {
-            return Shortcut::PeerPorts;
+            return EarlyTakeover::PeerPorts;
         }
         // A lock is renewed after a third of its TTL, so it outlives its holder by more than half.
         let ago = self.data_dir.lock_held_ago();
         let left = ago.and_then(|ago| (self.env.config.lock_ttl / 2).checked_sub(ago));
-        left.map_or(Shortcut::None, |left| {
-            Shortcut::OursUntil(Instant::now() + left)
+        left.map_or(EarlyTakeover::None, |left| {
+            EarlyTakeover::OwnLockUntil(Instant::now() + left)
         })
     }
 
@@ -75,7 +75,7 @@ impl Instance {
     /// yielded. Releases the lock afterwards, unless another instance may hold it.
     pub(super) async fn supervise_lock(
         &self,
-        lock: &mut Lock<Etcd>,
+        lock: &mut Lock<EtcdStandby>,
         source: &dyn Source,
         stop: &CancellationToken,
         mut replicating: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
@@ -114,10 +114,10 @@ impl Instance {
 
     /// Renews the lock until replication must stop. An outage of the standby alone does not stop
     /// replication, because a lost primary could not send the buffered changes again.
-    async fn keep_lock(&self, lock: &mut Lock<Etcd>, source: &dyn Source) -> Lost {
+    async fn keep_lock(&self, lock: &mut Lock<EtcdStandby>, source: &dyn Source) -> Lost {
         loop {
             let lost = tokio::select! {
-                lost = lock.keep() => lost,
+                lost = lock.keep_alive() => lost,
                 never = self.record_lock_held() => match never {},
             };
             // Another instance may already be connected to the primary as the same member.
@@ -129,7 +129,7 @@ impl Instance {
             }
             tracing::warn!(reason = %lost, "the lock has expired, taking it again");
             loop {
-                let is_regained = lock.try_regain().await;
+                let is_regained = lock.try_reacquire().await;
                 if self.has_successor(lock).await {
                     return lost;
                 }
@@ -151,7 +151,7 @@ impl Instance {
 
     /// True if a later holder has written the checkpoint. False if the checkpoint cannot be read:
     /// the guard of the next write decides then.
-    async fn has_successor(&self, lock: &Lock<Etcd>) -> bool {
+    async fn has_successor(&self, lock: &Lock<EtcdStandby>) -> bool {
         let (config, endpoint) = (&self.env.config, lock.standby().endpoint().to_owned());
         let key = reserved::checkpoint_key(&config.replica.stream);
         let Ok(Some(stored)) = config.standby_client(Some(&endpoint)).read(&key).await else {

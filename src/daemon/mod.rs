@@ -73,7 +73,7 @@ pub async fn run(
         scope = %config.replica.scope.prefixes(),
         "started"
     );
-    for tls in config.protected() {
+    for tls in config.tls_configs() {
         tokio::spawn(tls.watch());
     }
     let env = Environment {

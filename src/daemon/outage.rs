@@ -123,7 +123,7 @@ fn is_working(board: &Board) -> bool {
         | Phase::Promoting
         | Phase::Promoted => false,
     };
-    has_changes && board.replica.trouble.borrow().is_none()
+    has_changes && board.replica.write_error.borrow().is_none()
 }
 
 #[cfg(test)]

@@ -45,15 +45,15 @@ impl Presence {
             let waits = matches!(*board.phase.borrow(), Phase::Waiting(_));
             if waits && let Err(failure) = self.renew().await {
                 tracing::debug!(error = %failure, "cannot show that this replica waits");
-                self.standby.leave_endpoint();
+                self.standby.switch_endpoint();
             }
         }
     }
 
     /// True if a waiting instance keeps this lease alive.
     pub(super) async fn is_announced(&self) -> bool {
-        let found = self.standby.look_at_leases(&[self.lease]).await;
-        let found = found.inspect_err(|_| self.standby.leave_endpoint());
+        let found = self.standby.describe_leases(&[self.lease]).await;
+        let found = found.inspect_err(|_| self.standby.switch_endpoint());
         found.is_ok_and(|found| found.iter().any(Option::is_some))
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::config::{Client, Config};
+use crate::config::{ClusterConfig, Config};
 use crate::exit::{Exit, Fatal};
 use crate::replica::{ContactError, check_not_promoted, promoted_user};
 use crate::standby::Standby as _;
@@ -49,7 +49,7 @@ pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
 /// A promotion removes the stream's user, and creates another one with the same password.
 pub(super) async fn check_as_promoted_user(config: &Config) -> Result<(), ContactError> {
     let standby = &config.standby;
-    let client = Client {
+    let client = ClusterConfig {
         session: standby.session.as_user(&promoted_user(&standby.user)),
         ..standby.clone()
     };

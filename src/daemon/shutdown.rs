@@ -23,14 +23,15 @@ pub async fn until_safe_to_stop(board: Arc<Board>) {
 async fn until_backlog_is_safe(board: &Board) {
     let signalled = Instant::now();
     while board.unwritten().is_some()
-        && board.replica.trouble.borrow().is_none()
+        && board.replica.write_error.borrow().is_none()
         && board.last_heard() < Some(signalled)
     {
         if signalled.elapsed() > WRITTEN_WITHIN {
             tracing::warn!("stopping with a backlog that only the primary has from now on");
             return;
         }
-        if signalled.elapsed() > HEARD_WITHIN && !board.replica.is_ending.send_replace(true) {
+        if signalled.elapsed() > HEARD_WITHIN && !board.replica.is_shutting_down.send_replace(true)
+        {
             tracing::warn!(
                 "the primary is silent: writing its backlog first, for {WRITTEN_WITHIN:?} at most"
             );

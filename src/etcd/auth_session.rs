@@ -29,7 +29,7 @@ use tonic::codegen::{Service, StdError};
 use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 
-use crate::etcd::grpc_channel::{ChannelTimeouts, ToEndpoint};
+use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel};
 use crate::etcd::grpc_codec::SmallBuffers;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
@@ -46,7 +46,7 @@ const TOKEN_SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
 /// costs the cluster a bcrypt hash.
 const SUSPECT_LOGIN_EVERY: Duration = Duration::from_secs(10);
 /// The largest accepted response. etcd accepts no request above 512 MiB, so no value is larger.
-pub const ANSWER_BYTES_MAX: usize = 512 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// The credentials and the token for one cluster. Clones share the token.
 #[derive(Clone, Debug)]
@@ -88,16 +88,16 @@ impl AuthSession {
     /// client with a certificate, so if there is a password too, a login is attempted before the
     /// first request.
     #[must_use]
-    pub fn over(self, tls: Option<Tls>) -> Self {
+    pub fn with_tls(self, tls: Option<Tls>) -> Self {
         let session = Self { tls, ..self };
-        let has_both = session.credentials.is_some() && session.certified().is_some();
-        session.token.held().is_login_advised = has_both;
+        let has_both = session.credentials.is_some() && session.certificate_user().is_some();
+        session.token.lock_state().is_login_advised = has_both;
         session
     }
 
     /// Sets a fallback password, which is tried if the cluster rejects the first one.
     #[must_use]
-    pub fn or_password(self, second_password: Option<Secret>) -> Self {
+    pub fn with_fallback_password(self, second_password: Option<Secret>) -> Self {
         Self {
             second_password,
             ..self
@@ -114,10 +114,10 @@ impl AuthSession {
             ..ours
         });
         let session = Self::new(credentials)
-            .or_password(self.second_password.clone())
-            .over(self.tls.clone());
+            .with_fallback_password(self.second_password.clone())
+            .with_tls(self.tls.clone());
         let is_other = self.credentials.as_ref().is_some_and(|it| it.name != name);
-        session.token.held().is_refused = is_other && self.certified().is_some();
+        session.token.lock_state().is_refused = is_other && self.certificate_user().is_some();
         session
     }
 
@@ -133,14 +133,14 @@ impl AuthSession {
 
     /// The client certificate's common name, which etcd uses as the user name.
     #[must_use]
-    pub fn certified(&self) -> Option<String> {
+    pub fn certificate_user(&self) -> Option<String> {
         self.tls.as_ref().and_then(Tls::common_name)
     }
 
     /// True after a login with a password.
     #[must_use]
     pub fn has_token(&self) -> bool {
-        self.token.held().text.is_some()
+        self.token.lock_state().text.is_some()
     }
 
     /// The user to whom the cluster attributes requests. A token takes precedence over a
@@ -149,7 +149,7 @@ impl AuthSession {
     pub fn user(&self) -> Option<String> {
         match &self.credentials {
             Some(credentials) if self.has_token() => Some(credentials.name.clone()),
-            Some(_) | None => self.certified(),
+            Some(_) | None => self.certificate_user(),
         }
     }
 
@@ -161,7 +161,7 @@ impl AuthSession {
         patience: ChannelTimeouts,
     ) -> Result<Connection, etcd_client::Error> {
         let channel = WithToken {
-            channel: ToEndpoint::new(endpoint, self.tls.clone(), patience)?,
+            channel: EndpointChannel::new(endpoint, self.tls.clone(), patience)?,
             token: self.token.clone(),
         };
         let boxed = BoxCloneSyncService::new(channel.clone());
@@ -176,56 +176,58 @@ impl AuthSession {
 
     /// Records that the cluster rejected the token, or required one.
     pub fn note_refused(&self) {
-        self.token.held().is_refused = true;
+        self.token.lock_state().is_refused = true;
     }
 
     /// True if the cluster has required a new token since the last login, and there is a user to
     /// log in as.
     #[must_use]
     pub fn is_refused(&self) -> bool {
-        self.token.held().is_refused && self.is_somebody()
+        self.token.lock_state().is_refused && self.has_user()
     }
 
     /// True if a user is configured, by password or by client certificate.
     #[must_use]
-    pub fn is_somebody(&self) -> bool {
-        self.credentials.is_some() || self.certified().is_some()
+    pub fn has_user(&self) -> bool {
+        self.credentials.is_some() || self.certificate_user().is_some()
     }
 
     /// True if the token was rejected or is about to expire.
     #[must_use]
     pub fn is_login_due(&self) -> bool {
-        let held = self.token.held();
+        let held = self.token.lock_state();
         let is_old = held.text.is_some()
             && held
                 .fresh_at
                 .is_none_or(|fresh_at| fresh_at.elapsed() > TOKEN_AGE_MAX);
-        (held.is_refused || is_old) && self.is_somebody()
+        (held.is_refused || is_old) && self.has_user()
     }
 
     /// True, once, if a login may help although the cluster has not required one. The caller should
     /// send its request even if that login fails, as it does without a quorum.
     #[must_use]
     pub fn take_login_advice(&self) -> bool {
-        std::mem::take(&mut self.token.held().is_login_advised)
+        std::mem::take(&mut self.token.lock_state().is_login_advised)
     }
 
     /// True if requests run as the client certificate's user although a password is configured.
     #[must_use]
     pub fn has_unused_password(&self) -> bool {
-        self.credentials.is_some() && self.token.held().text.is_none() && self.certified().is_some()
+        self.credentials.is_some()
+            && self.token.lock_state().text.is_none()
+            && self.certificate_user().is_some()
     }
 
-    pub fn forget(&self) {
-        *self.token.held() = TokenState::default();
+    pub fn clear_token(&self) {
+        *self.token.lock_state() = TokenState::default();
     }
 
     /// Obtains a new token, and keeps the old one on failure. With only a client certificate there
     /// is nothing to send: the certificate authenticates the next request.
     pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Status> {
         let Some(credentials) = &self.credentials else {
-            if self.is_somebody() {
-                self.forget();
+            if self.has_user() {
+                self.clear_token();
                 return Ok(LoginOutcome::Done);
             }
             return Err(Status::unauthenticated("no user is configured"));
@@ -246,19 +248,19 @@ impl AuthSession {
         let answer: etcdpb::AuthenticateResponse = match answer {
             Ok(answer) => answer,
             Err(status) if is_auth_off(&status) => {
-                self.forget();
+                self.clear_token();
                 return Ok(LoginOutcome::AuthIsOff);
             }
             Err(status) => return Err(status),
         };
-        *self.token.held() = TokenState::of(&answer.token)?;
+        *self.token.lock_state() = TokenState::of(&answer.token)?;
         Ok(LoginOutcome::Done)
     }
 }
 
 /// True if the request was not executed because it needs a new token.
 #[must_use]
-pub fn wants_login(status: &Status) -> bool {
+pub fn requires_login(status: &Status) -> bool {
     LOGIN_TEXTS
         .iter()
         .any(|text| status.message().contains(text))
@@ -266,8 +268,8 @@ pub fn wants_login(status: &Status) -> bool {
 
 /// True if users or roles changed while the request was queued, so a retry will succeed.
 #[must_use]
-pub fn is_overtaken(status: &Status) -> bool {
-    status.message().contains("revision") && wants_login(status)
+pub fn is_stale_auth_revision(status: &Status) -> bool {
+    status.message().contains("revision") && requires_login(status)
 }
 
 fn is_auth_off(status: &Status) -> bool {
@@ -296,7 +298,7 @@ impl Connection {
         A: prost::Message + Default + Send + Sync + 'static,
     {
         let mut grpc = tonic::client::Grpc::new(self.channel.clone())
-            .max_decoding_message_size(ANSWER_BYTES_MAX);
+            .max_decoding_message_size(RESPONSE_BYTES_MAX);
         grpc.ready()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
@@ -349,7 +351,7 @@ impl TokenState {
 }
 
 impl Token {
-    fn held(&self) -> MutexGuard<'_, TokenState> {
+    fn lock_state(&self) -> MutexGuard<'_, TokenState> {
         // Poisoning is harmless: lock holders only assign fields.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -357,7 +359,7 @@ impl Token {
     /// Returns the header for a request that is sent now, and records that this renews a simple
     /// token.
     fn header(&self) -> Option<HeaderValue> {
-        let mut held = self.held();
+        let mut held = self.lock_state();
         if held.is_renewed_by_use && held.text.is_some() {
             held.fresh_at = Some(Instant::now());
         }
@@ -374,14 +376,14 @@ impl std::fmt::Debug for Token {
 /// A channel that adds the token to every request except a login.
 #[derive(Clone)]
 struct WithToken {
-    channel: ToEndpoint,
+    channel: EndpointChannel,
     token: Token,
 }
 
 impl Service<Request<Body>> for WithToken {
     type Response = Response<Body>;
     type Error = StdError;
-    type Future = <ToEndpoint as Service<Request<Body>>>::Future;
+    type Future = <EndpointChannel as Service<Request<Body>>>::Future;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         Service::poll_ready(&mut self.channel, cx)
@@ -393,7 +395,7 @@ impl Service<Request<Body>> for WithToken {
             return self.channel.call(request);
         };
         request.headers_mut().insert("token", token);
-        let mut pending = Pending {
+        let mut pending = InFlightRequest {
             token: self.token.clone(),
             sent: Some(Instant::now()),
         };
@@ -408,18 +410,18 @@ impl Service<Request<Body>> for WithToken {
 
 /// Tracks a request that carries a token. If the request is cancelled after a long wait, the token
 /// may have blocked it, so a new login is advised.
-struct Pending {
+struct InFlightRequest {
     token: Token,
     sent: Option<Instant>,
 }
 
-impl Pending {
+impl InFlightRequest {
     fn settle(&mut self) {
         self.sent = None;
     }
 }
 
-impl Drop for Pending {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         if self
             .sent
@@ -427,7 +429,7 @@ impl Drop for Pending {
         {
             return;
         }
-        let mut held = self.token.held();
+        let mut held = self.token.lock_state();
         if held
             .trusted_since
             .is_some_and(|since| since.elapsed() > SUSPECT_LOGIN_EVERY)
@@ -447,7 +449,7 @@ mod tests {
             password: Secret::new("p"),
         };
         let session = AuthSession::new(Some(credentials));
-        *session.token.held() = TokenState::of(token).unwrap();
+        *session.token.lock_state() = TokenState::of(token).unwrap();
         session
     }
 
@@ -477,7 +479,7 @@ mod tests {
         assert!(session.is_login_due() && session.is_refused());
         let shown = format!("{session:?} {:?}", session.token.header());
         assert!(!shown.contains("abcdefgh"), "{shown}");
-        session.forget();
+        session.clear_token();
         assert!(!session.is_login_due() && session.token.header().is_none());
         let nobody = AuthSession::new(None);
         nobody.note_refused();

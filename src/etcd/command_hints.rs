@@ -10,7 +10,7 @@ use crate::text::{Command, Message, Side, Target, ToMessage, message};
 
 /// The configured connection options of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reached {
+pub struct ConnectionFlags {
     /// Client URLs.
     pub endpoints: Vec<String>,
     /// File options: each option's name in etcdctl, and its path.
@@ -19,15 +19,15 @@ pub struct Reached {
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
     /// Options that only etcd-syncer has, each complete with its name and value.
-    pub more: Vec<String>,
+    pub extra_options: Vec<String>,
 }
 
 /// The options that any [`Target`] of a command may need. A cluster without endpoints is not
 /// configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connections {
-    pub standby: Reached,
-    pub primary: Reached,
+    pub standby: ConnectionFlags,
+    pub primary: ConnectionFlags,
     pub stream: String,
     /// The learner's peer URLs, separated by commas.
     pub peer_urls: String,
@@ -35,7 +35,7 @@ pub struct Connections {
     pub config: Option<PathBuf>,
 }
 
-impl Reached {
+impl ConnectionFlags {
     /// The command that adds a stream's learner to the primary.
     #[must_use]
     pub fn add_learner(&self, stream: &str, urls: &str) -> Command {
@@ -62,7 +62,7 @@ impl Reached {
         stream: &str,
         urls: &str,
     ) -> Message {
-        if !release.is_some_and(updates_learners) {
+        if !release.is_some_and(update_keeps_learner) {
             return self.add_again(id, stream, urls);
         }
         let update = Command::etcdctl(Side::Primary, "member update").arg(id);
@@ -80,7 +80,7 @@ impl Reached {
     ) -> Message {
         let all = format!("{},{urls}", learner.peer_urls.join(","));
         let steps = self.set_urls(release, learner.id, stream, &all);
-        if release.is_some_and(updates_learners) {
+        if release.is_some_and(update_keeps_learner) {
             return steps;
         }
         message![steps, ", and start the replica again that the removal ends"]
@@ -108,7 +108,9 @@ impl Reached {
         let user = self.user.iter().map(|user| format!("--{side}user={user}"));
         let file = self.password_file.iter();
         let file = file.map(|file| format!("--{side}password-file={}", file.display()));
-        user.chain(file).chain(self.more.iter().cloned()).collect()
+        user.chain(file)
+            .chain(self.extra_options.iter().cloned())
+            .collect()
     }
 
     /// The options for endpoints and TLS. A placeholder stands in for unknown endpoints.
@@ -176,8 +178,8 @@ impl Connections {
 
 /// True if `member update` keeps a learner a learner. Other etcd versions turn it into a voter when
 /// its URLs change.
-fn updates_learners(release: Version) -> bool {
-    match release.line() {
+fn update_keeps_learner(release: Version) -> bool {
+    match release.major_minor() {
         (3, 5) => release.patch >= 31,
         (3, 6) => release.patch >= 12,
         line => line >= (3, 7),
@@ -190,17 +192,17 @@ mod tests {
 
     fn connections() -> Connections {
         Connections {
-            standby: Reached {
+            standby: ConnectionFlags {
                 endpoints: vec!["https://a:2379".to_owned(), "https://b:2379".to_owned()],
                 files: vec![("cacert", "/etc/my ca".into())],
                 skips_verify: false,
                 user: Some("us".to_owned()),
                 password_file: Some("/word".into()),
-                more: vec!["--standby-server-name=etcd".to_owned()],
+                extra_options: vec!["--standby-server-name=etcd".to_owned()],
             },
-            primary: Reached {
+            primary: ConnectionFlags {
                 endpoints: vec!["http://p:2379".to_owned()],
-                ..Reached::default()
+                ..ConnectionFlags::default()
             },
             stream: "s".to_owned(),
             peer_urls: "http://us:2390".to_owned(),
@@ -260,7 +262,7 @@ mod tests {
     #[test]
     fn etcdctl_never_defaults_to_the_local_member() {
         let connections = Connections {
-            primary: Reached::default(),
+            primary: ConnectionFlags::default(),
             ..connections()
         };
         let command = Command::etcdctl(Side::Primary, "alarm disarm");

@@ -26,16 +26,16 @@ pub struct ChannelTimeouts {
 
 /// A channel that connects with the first request, and reconnects as needed.
 #[derive(Clone)]
-pub(super) struct ToEndpoint {
+pub(super) struct EndpointChannel {
     channel: Channel,
-    latest: Latest,
+    latest: LastRejection,
 }
 
 /// Why the server rejected the most recent connection. tonic reports only that it was closed.
 #[derive(Clone, Default)]
-struct Latest(Arc<Mutex<Refusal>>);
+struct LastRejection(Arc<Mutex<Refusal>>);
 
-impl ToEndpoint {
+impl EndpointChannel {
     pub(super) fn new(
         endpoint: &str,
         tls: Option<Tls>,
@@ -51,7 +51,7 @@ impl ToEndpoint {
                 // etcd closes a connection that sends pings while it has no active request.
                 .keep_alive_while_idle(false);
         }
-        let latest = Latest::default();
+        let latest = LastRejection::default();
         let connections = latest.clone();
         let connect = service_fn(move |_| {
             let (target, tls, latest) = (target.clone(), tls.clone(), connections.clone());
@@ -60,7 +60,7 @@ impl ToEndpoint {
                 let connected = timeout(patience.connect, Box::pin(connecting)).await;
                 let stream = connected.unwrap_or_else(|_| {
                     let who = target.authority().to_owned();
-                    Err(ConnectionError::Silent(who, patience.connect))
+                    Err(ConnectionError::ConnectTimeout(who, patience.connect))
                 });
                 let stream = stream.map_err(|error| ConnectError(error.into()))?;
                 *latest.0.lock().unwrap_or_else(PoisonError::into_inner) = stream.refusal();
@@ -72,7 +72,7 @@ impl ToEndpoint {
     }
 }
 
-impl Latest {
+impl LastRejection {
     fn explain(&self, error: tonic::transport::Error) -> StdError {
         let refusal = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match refusal.get() {
@@ -82,7 +82,7 @@ impl Latest {
     }
 }
 
-impl Service<Request<Body>> for ToEndpoint {
+impl Service<Request<Body>> for EndpointChannel {
     type Response = Response<Body>;
     type Error = StdError;
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, StdError>> + Send>>;

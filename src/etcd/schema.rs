@@ -4,7 +4,7 @@
 //! effect of a message. Messages are therefore checked before decoding, against tables generated
 //! from `proto/`.
 
-use super::wire::{Wire, WireFields, WireFlaw};
+use super::wire::{Wire, WireError, WireFields};
 
 /// The fields of a message.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ enum Form {
 /// What was stripped from a request before decoding. Any client can send such parts, and members
 /// copy them into the raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeftOut {
+pub struct StrippedParts {
     /// Fields that no known etcd version defines, and that those versions ignore.
     pub fields: bool,
     /// Strings that are not UTF-8, such as a name that cannot exist in the standby.
@@ -45,7 +45,7 @@ pub enum SchemaError {
     #[error("field {number} in {path} has another type than it should")]
     WrongType { path: String, number: u64 },
     #[error("{path} cannot be read: {flaw}")]
-    Malformed { path: String, flaw: WireFlaw },
+    Malformed { path: String, flaw: WireError },
     #[error("messages are nested more than {DEPTH_MAX} deep")]
     TooDeep,
 }
@@ -68,13 +68,13 @@ impl Schema {
 
     /// Returns the request without the parts that members ignore, or None if it has none. Fails on
     /// malformed data, and on an unknown top-level field, which no client can cause.
-    pub(crate) fn sift(
+    pub(crate) fn strip_ignored(
         &self,
         name: &str,
         bytes: &[u8],
-    ) -> Result<(Option<Vec<u8>>, LeftOut), SchemaError> {
+    ) -> Result<(Option<Vec<u8>>, StrippedParts), SchemaError> {
         let mut walk = Walk::of(name);
-        let sifted = walk.sift(self, bytes)?;
+        let sifted = walk.strip_ignored(self, bytes)?;
         Ok((sifted, walk.left_out))
     }
 }
@@ -82,7 +82,7 @@ impl Schema {
 struct Walk<'a> {
     path: Vec<&'a str>,
     unknown: Option<SchemaError>,
-    left_out: LeftOut,
+    left_out: StrippedParts,
 }
 
 impl<'a> Walk<'a> {
@@ -90,7 +90,7 @@ impl<'a> Walk<'a> {
         Self {
             path: vec![name],
             unknown: None,
-            left_out: LeftOut::default(),
+            left_out: StrippedParts::default(),
         }
     }
 
@@ -115,7 +115,11 @@ impl<'a> Walk<'a> {
 
     /// Members encode unknown fields after all known ones, so everything from the first unknown
     /// field to the end of the message is stripped.
-    fn sift(&mut self, schema: &Schema, bytes: &[u8]) -> Result<Option<Vec<u8>>, SchemaError> {
+    fn strip_ignored(
+        &mut self,
+        schema: &Schema,
+        bytes: &[u8],
+    ) -> Result<Option<Vec<u8>>, SchemaError> {
         if self.path.len() > DEPTH_MAX {
             return Err(SchemaError::TooDeep);
         }
@@ -127,7 +131,7 @@ impl<'a> Walk<'a> {
                 Ok(None) => return Ok(sifted),
                 Ok(Some(((number, name, Form::Message(inner)), Wire::Delimited(bytes)))) => {
                     self.path.push(name);
-                    let inner = self.sift(inner, bytes)?;
+                    let inner = self.strip_ignored(inner, bytes)?;
                     self.path.pop();
                     inner.map(|inner| delimited(*number, &inner))
                 }
@@ -141,7 +145,7 @@ impl<'a> Walk<'a> {
                 // Members cannot decode a truncated message either.
                 Err(
                     damage @ SchemaError::Malformed {
-                        flaw: WireFlaw::Truncated,
+                        flaw: WireError::Truncated,
                         ..
                     },
                 ) => return Err(damage),

@@ -50,20 +50,20 @@ impl Version {
     }
 
     #[must_use]
-    pub fn is_preview(self) -> bool {
+    pub fn is_prerelease(self) -> bool {
         !self.is_final
     }
 
     /// True if a watch's progress response is sent after all earlier events. Older versions may
     /// send it ahead of them.
     #[must_use]
-    pub fn orders_progress(self) -> bool {
-        self >= Self::new(3, 5, 8) || (self.line() == (3, 4) && self.patch >= 25)
+    pub fn sends_progress_after_events(self) -> bool {
+        self >= Self::new(3, 5, 8) || (self.major_minor() == (3, 4) && self.patch >= 25)
     }
 
     /// Major and minor, which decide compatibility.
     #[must_use]
-    pub fn line(self) -> (u32, u32) {
+    pub fn major_minor(self) -> (u32, u32) {
         (self.major, self.minor)
     }
 }
@@ -107,13 +107,13 @@ mod tests {
     fn prereleases_sort_before_the_final_version() {
         for text in ["3.7.0-rc.1", "3.7.0-rc.1+g1", "3.7.0-alpha.0"] {
             let preview = Version::parse(text).expect("is a version");
-            assert!(preview.is_preview());
+            assert!(preview.is_prerelease());
             assert!(preview < Version::new(3, 7, 0) && preview > Version::new(3, 6, 99));
-            assert_eq!(preview.line(), (3, 7));
+            assert_eq!(preview.major_minor(), (3, 7));
             // Every member must be able to parse the version that the learner announces.
             assert_eq!(preview.to_string(), "3.7.0");
         }
-        assert!(!Version::new(3, 7, 0).is_preview());
+        assert!(!Version::new(3, 7, 0).is_prerelease());
     }
 
     proptest! {

@@ -14,7 +14,7 @@ pub(crate) enum Wire<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WireFlaw {
+pub enum WireError {
     #[error("the bytes end inside a field")]
     Truncated,
     #[error("a number has more than 64 bits")]
@@ -38,14 +38,14 @@ impl<'a> WireFields<'a> {
     }
 
     /// The next field's number and value; None at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, WireFlaw> {
+    pub(crate) fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, WireError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
         let tag = self.varint()?;
         let number = tag >> 3;
         if !(1..1 << 29).contains(&number) {
-            return Err(WireFlaw::Number(number));
+            return Err(WireError::Number(number));
         }
         let wire = match tag & 7 {
             0 => Wire::Varint(self.varint()?),
@@ -55,13 +55,13 @@ impl<'a> WireFields<'a> {
                 Wire::Delimited(self.take(length)?)
             }
             5 => self.take(4).map(|_| Wire::Fixed)?,
-            other => return Err(WireFlaw::WireType(number, other)),
+            other => return Err(WireError::WireType(number, other)),
         };
         Ok(Some((number, wire)))
     }
 
     /// Checks that `bytes` is a valid sequence of packed varints.
-    pub(crate) fn numbers(bytes: &'a [u8]) -> Result<(), WireFlaw> {
+    pub(crate) fn numbers(bytes: &'a [u8]) -> Result<(), WireError> {
         let mut numbers = Self { rest: bytes };
         while !numbers.rest.is_empty() {
             numbers.varint()?;
@@ -73,29 +73,29 @@ impl<'a> WireFields<'a> {
         self.rest.len()
     }
 
-    fn varint(&mut self) -> Result<u64, WireFlaw> {
+    fn varint(&mut self) -> Result<u64, WireError> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
-            let (&byte, rest) = self.rest.split_first().ok_or(WireFlaw::Truncated)?;
+            let (&byte, rest) = self.rest.split_first().ok_or(WireError::Truncated)?;
             self.rest = rest;
             let bits = u64::from(byte & 0x7f);
             if shift == 63 && bits > 1 {
-                return Err(WireFlaw::Overlong);
+                return Err(WireError::Overlong);
             }
             number |= bits << shift;
             if byte < 0x80 {
                 return Ok(number);
             }
         }
-        Err(WireFlaw::Overlong)
+        Err(WireError::Overlong)
     }
 
-    fn take(&mut self, length: u64) -> Result<&'a [u8], WireFlaw> {
-        let length = usize::try_from(length).map_err(|_| WireFlaw::Truncated)?;
+    fn take(&mut self, length: u64) -> Result<&'a [u8], WireError> {
+        let length = usize::try_from(length).map_err(|_| WireError::Truncated)?;
         let (taken, rest) = self
             .rest
             .split_at_checked(length)
-            .ok_or(WireFlaw::Truncated)?;
+            .ok_or(WireError::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
@@ -105,7 +105,7 @@ impl<'a> WireFields<'a> {
 mod tests {
     use super::*;
 
-    fn fields(bytes: &[u8]) -> Result<Vec<(u64, Wire<'_>)>, WireFlaw> {
+    fn fields(bytes: &[u8]) -> Result<Vec<(u64, Wire<'_>)>, WireError> {
         let mut all = Vec::new();
         let mut fields = WireFields::of(bytes);
         while let Some(field) = fields.next()? {
@@ -135,24 +135,24 @@ mod tests {
 
     #[test]
     fn malformed_fields_are_reported_with_their_cause() {
-        assert_eq!(fields(&[0x08]), Err(WireFlaw::Truncated));
-        assert_eq!(fields(&[0x08, 0x80]), Err(WireFlaw::Truncated));
-        assert_eq!(fields(&[0x12, 0x03, b'h', b'i']), Err(WireFlaw::Truncated));
-        assert_eq!(fields(&[0x0d, 1, 2, 3]), Err(WireFlaw::Truncated));
+        assert_eq!(fields(&[0x08]), Err(WireError::Truncated));
+        assert_eq!(fields(&[0x08, 0x80]), Err(WireError::Truncated));
+        assert_eq!(fields(&[0x12, 0x03, b'h', b'i']), Err(WireError::Truncated));
+        assert_eq!(fields(&[0x0d, 1, 2, 3]), Err(WireError::Truncated));
         assert_eq!(
             fields(&[0x09, 1, 2, 3, 4, 5, 6, 7]),
-            Err(WireFlaw::Truncated)
+            Err(WireError::Truncated)
         );
         for group in [3, 4, 6, 7] {
             assert_eq!(
                 fields(&[0x08 | group]),
-                Err(WireFlaw::WireType(1, group.into()))
+                Err(WireError::WireType(1, group.into()))
             );
         }
-        assert_eq!(fields(&[0x00, 0x00]), Err(WireFlaw::Number(0)));
+        assert_eq!(fields(&[0x00, 0x00]), Err(WireError::Number(0)));
         let endless = [&[0x08], [0xff; 10].as_slice()].concat();
-        assert_eq!(fields(&endless), Err(WireFlaw::Overlong));
+        assert_eq!(fields(&endless), Err(WireError::Overlong));
         let wide = [&[0x08], [0xff; 9].as_slice(), &[0x02]].concat();
-        assert_eq!(fields(&wide), Err(WireFlaw::Overlong));
+        assert_eq!(fields(&wide), Err(WireError::Overlong));
     }
 }

@@ -18,7 +18,7 @@ const ROW_BYTES: usize = 28;
 
 /// The progress of writing a new base.
 #[derive(Clone, Debug)]
-pub(super) struct Rebase {
+pub(super) struct BaseWriter {
     pub(super) generation: u64,
     /// The first journal to apply after the new base.
     pub(super) first_journal: u64,
@@ -47,7 +47,7 @@ enum Cursor {
     End,
 }
 
-impl Rebase {
+impl BaseWriter {
     pub(super) fn new(generation: u64, first_journal: u64, covered: u64) -> Self {
         Self {
             generation,

@@ -13,8 +13,8 @@ use crate::etcd::ids::{LeaseId, MemberId, Revision};
 use crate::etcd::pb::ledgerpb;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{
-    Alarms, AuthChange, Change, DigestKey, Former, FormerParts, Layers, Login, Password,
-    Permission, Role, User,
+    Alarms, AuthChange, Change, DigestKey, Layers, Login, Password, Permission, Role, StaleUser,
+    StaleUsers, User,
 };
 
 pub(super) fn encode(
@@ -116,12 +116,12 @@ fn auth_out(auth: &AuthChange, digest_key: &DigestKey) -> ledgerpb::Auth {
         roles: roles
             .map(|(name, role)| role_out(name, role.as_ref()))
             .collect(),
-        former: former_out(&auth.former),
-        first_written: auth.former.first.clone().unwrap_or_default(),
+        former: former_out(&auth.stale_users),
+        first_written: auth.stale_users.first.clone().unwrap_or_default(),
     }
 }
 
-fn former_out(former: &FormerParts) -> Vec<ledgerpb::Former> {
+fn former_out(former: &StaleUsers) -> Vec<ledgerpb::Former> {
     let users = former.users.iter();
     users
         .map(|(name, former)| ledgerpb::Former {
@@ -132,15 +132,15 @@ fn former_out(former: &FormerParts) -> Vec<ledgerpb::Former> {
         .collect()
 }
 
-fn former_in(former: Vec<ledgerpb::Former>, first: String) -> FormerParts {
+fn former_in(former: Vec<ledgerpb::Former>, first: String) -> StaleUsers {
     let users = former.into_iter().map(|one| {
-        let former = Former {
+        let former = StaleUser {
             is_behind: one.is_behind,
             is_visible: one.is_visible,
         };
         (one.name, former)
     });
-    FormerParts {
+    StaleUsers {
         users: users.collect(),
         // User names are never empty, so the empty string means none.
         first: Some(first).filter(|first| !first.is_empty()),
@@ -211,7 +211,7 @@ fn auth_in(auth: ledgerpb::Auth) -> Result<AuthChange, RecordError> {
                 (role.name, known)
             })
             .collect(),
-        former: former_in(auth.former, auth.first_written),
+        stale_users: former_in(auth.former, auth.first_written),
     })
 }
 

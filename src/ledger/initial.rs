@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::base_writer::Rebase;
-use super::manifest::Sizes;
+use super::base_writer::BaseWriter;
+use super::manifest::LedgerSizes;
 use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
@@ -14,11 +14,11 @@ use crate::pipeline::resolve::PrimaryState;
 /// Returns the keys and records of a ledger for `state`, and the extent to store in the checkpoint.
 /// Assumes that every user's password is replicated to the standby.
 #[must_use]
-pub fn whole(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, LedgerExtent) {
+pub fn initial_ledger(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, LedgerExtent) {
     let mut place = LedgerExtent::empty(*state.digest_key().random());
-    let mut base = Rebase::new(place.generation, place.first_journal, 0);
+    let mut base = BaseWriter::new(place.generation, place.first_journal, 0);
     let mut records = Vec::new();
-    let (not_carried, chunk_bytes) = (BTreeSet::new(), Sizes::default().chunk_bytes);
+    let (not_carried, chunk_bytes) = (BTreeSet::new(), LedgerSizes::default().chunk_bytes);
     while let Some((number, record)) = base.next_chunk(state, &not_carried, chunk_bytes) {
         let key = reserved::ledger_chunk(stream, place.generation, number);
         records.push((key, record));

@@ -14,7 +14,7 @@ use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings}
 
 /// Why a ledger cannot be used. The remedy is to install a snapshot of the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damaged {
+pub enum LedgerDamage {
     #[error("the ledger's record {} is missing", String::from_utf8_lossy(.0))]
     Missing(Bytes),
     #[error("the ledger's record {}: {}", String::from_utf8_lossy(.0), .1)]
@@ -29,10 +29,10 @@ pub struct Loaded {
 }
 
 /// Returns the key ranges that a journal deletes.
-pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRange>, Damaged> {
+pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRange>, LedgerDamage> {
     let body = envelope::open(Kind::Journal { number }, record);
     let part = body.and_then(|body| change_codec::decode(&body));
-    let (change, _) = part.map_err(|error| Damaged::Record(key.clone(), error))?;
+    let (change, _) = part.map_err(|error| LedgerDamage::Record(key.clone(), error))?;
     Ok(change.deletes.iter().cloned().collect())
 }
 
@@ -65,14 +65,14 @@ impl Loader {
             chunks: 0,
             journals: place.first_journal,
             needs_group: place.grouped > 0,
-            ledger: Ledger::found(stream, place),
+            ledger: Ledger::at_extent(stream, place),
             only_leased: false,
         }
     }
 
     /// Loads only keys with a lease, which are usually a small minority.
     #[must_use]
-    pub fn without_other_keys(self) -> Self {
+    pub fn leased_keys_only(self) -> Self {
         Self {
             only_leased: true,
             ..self
@@ -82,7 +82,7 @@ impl Loader {
     /// The key of the next record to read; None when all have been read.
     #[must_use]
     pub fn next_key(&self) -> Option<Bytes> {
-        let (stream, place) = (&self.ledger.stream, self.ledger.place());
+        let (stream, place) = (&self.ledger.stream, self.ledger.extent());
         if self.chunks < place.base_chunks {
             return Some(reserved::ledger_chunk(
                 stream,
@@ -98,13 +98,13 @@ impl Loader {
     }
 
     /// Applies the record stored under `key`, which must be the key that `next_key` returned.
-    pub fn read(&mut self, key: &Bytes, record: &[u8]) -> Result<(), Damaged> {
+    pub fn read(&mut self, key: &Bytes, record: &[u8]) -> Result<(), LedgerDamage> {
         let expected = self.next_key();
         if expected.as_ref() != Some(key) {
-            return Err(Damaged::Missing(expected.unwrap_or_default()));
+            return Err(LedgerDamage::Missing(expected.unwrap_or_default()));
         }
         let change = self.decode(record);
-        let mut change = change.map_err(|error| Damaged::Record(key.clone(), error))?;
+        let mut change = change.map_err(|error| LedgerDamage::Record(key.clone(), error))?;
         if self.only_leased {
             let others = change
                 .puts
@@ -119,7 +119,7 @@ impl Loader {
     }
 
     fn decode(&mut self, record: &[u8]) -> Result<Change, RecordError> {
-        let (place, bytes) = (self.ledger.place().clone(), record.len() as u64);
+        let (place, bytes) = (self.ledger.extent().clone(), record.len() as u64);
         let kind = if self.chunks < place.base_chunks {
             let (generation, number) = (place.generation, u64::from(self.chunks));
             self.chunks += 1;
@@ -139,17 +139,17 @@ impl Loader {
         };
         let (change, not_carried) = change_codec::decode(&envelope::open(kind, record)?)?;
         if let Some(users) = not_carried {
-            self.ledger.not_carried = users;
+            self.ledger.unreplicated_passwords = users;
         }
         Ok(change)
     }
 
     /// Returns the state, and the ledger to continue writing. Fails if a record is missing.
-    pub fn finish(mut self) -> Result<Loaded, Damaged> {
+    pub fn finish(mut self) -> Result<Loaded, LedgerDamage> {
         if let Some(key) = self.next_key() {
-            return Err(Damaged::Missing(key));
+            return Err(LedgerDamage::Missing(key));
         }
-        self.state.applied_all();
+        self.state.prune_reputs();
         Ok(Loaded {
             state: self.state,
             ledger: self.ledger,

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::base_writer::Rebase;
+use super::base_writer::BaseWriter;
 use super::change_codec;
 use super::envelope::{self, Kind};
 use super::group::Group;
@@ -32,7 +32,7 @@ const GROUP_NUMBERS_PER_JOURNAL: u64 = 8;
 
 /// Size thresholds for the ledger's records.
 #[derive(Clone, Copy, Debug)]
-pub struct Sizes {
+pub struct LedgerSizes {
     /// The total size of the journals triggers a new base only above this many bytes.
     pub journal_bytes_min: u64,
     /// The number of journals triggers a new base only above this count.
@@ -43,7 +43,7 @@ pub struct Sizes {
     pub journals_deleted: u64,
 }
 
-impl Default for Sizes {
+impl Default for LedgerSizes {
     fn default() -> Self {
         Self {
             journal_bytes_min: 8 << 20,
@@ -57,51 +57,51 @@ impl Default for Sizes {
 
 /// The ledger writes of one transaction. The checkpoint in that transaction must store `place`.
 #[derive(Clone, Debug)]
-pub struct Record {
+pub struct LedgerWrites {
     pub puts: Vec<(Bytes, Bytes)>,
     pub delete: Option<KeyRange>,
     /// The live records once the transaction has committed.
-    pub place: LedgerExtent,
+    pub extent: LedgerExtent,
     journal_bytes: u64,
     /// The group's change that this transaction makes live.
     grouped: Option<Change>,
-    step: Option<Step>,
+    step: Option<MaintenanceStep>,
 }
 
 /// One step of ledger maintenance, which is added to a batch.
 #[derive(Clone, Debug)]
-enum Step {
+enum MaintenanceStep {
     /// Writes one more chunk of the new base.
-    Chunk(Rebase),
+    Chunk(BaseWriter),
     /// Switches the checkpoint to the new base.
-    Switched(Rebase),
+    Switched(BaseWriter),
     /// Deletes a range of obsolete records.
     Cleared,
 }
 
-impl Record {
+impl LedgerWrites {
     /// True if the writes include a chunk of a new base, which is optional and can be omitted.
     #[must_use]
     pub fn has_chunk(&self) -> bool {
-        matches!(self.step, Some(Step::Chunk(_)))
+        matches!(self.step, Some(MaintenanceStep::Chunk(_)))
     }
 }
 
 #[derive(Clone, Debug)]
 pub struct Ledger {
     pub(super) stream: String,
-    place: LedgerExtent,
+    extent: LedgerExtent,
     pub(super) base_bytes: u64,
     pub(super) journal_bytes: u64,
     /// The live changes of the current group, which are not in a journal yet.
     pub(super) grouped: Change,
-    sizes: Sizes,
-    rebase: Option<Rebase>,
-    left_over: VecDeque<KeyRange>,
-    /// The users whose password is not replicated to the standby. `is_told` is true once a record
+    sizes: LedgerSizes,
+    rebase: Option<BaseWriter>,
+    obsolete_ranges: VecDeque<KeyRange>,
+    /// The users whose password is not replicated to the standby. `is_unreplicated_set_stored` is true once a record
     /// stores this set.
-    pub(super) not_carried: BTreeSet<String>,
-    is_told: bool,
+    pub(super) unreplicated_passwords: BTreeSet<String>,
+    is_unreplicated_set_stored: bool,
 }
 
 impl Ledger {
@@ -115,12 +115,12 @@ impl Ledger {
             place.first_journal = old.next_journal;
             place.next_journal = old.next_journal;
         }
-        Self::found(stream, place)
+        Self::at_extent(stream, place)
     }
 
     /// The ledger at `place`, before any record is loaded. Schedules the deletion of records that
     /// are not live.
-    pub(super) fn found(stream: &str, place: LedgerExtent) -> Self {
+    pub(super) fn at_extent(stream: &str, place: LedgerExtent) -> Self {
         let base = reserved::ledger_base(stream, place.generation);
         let mut left_over: VecDeque<_> = reserved::ledger_bases(stream).without(&base).into();
         let journals = reserved::ledger_journal(stream, 0);
@@ -129,21 +129,21 @@ impl Ledger {
         left_over.extend(groups(stream, 0, place.first_journal));
         Self {
             stream: stream.to_owned(),
-            place,
+            extent: place,
             base_bytes: 0,
             journal_bytes: 0,
             grouped: Change::default(),
-            sizes: Sizes::default(),
+            sizes: LedgerSizes::default(),
             rebase: None,
-            left_over,
-            not_carried: BTreeSet::new(),
-            is_told: true,
+            obsolete_ranges: left_over,
+            unreplicated_passwords: BTreeSet::new(),
+            is_unreplicated_set_stored: true,
         }
     }
 
     #[must_use]
-    pub fn place(&self) -> &LedgerExtent {
-        &self.place
+    pub fn extent(&self) -> &LedgerExtent {
+        &self.extent
     }
 
     /// The total size of the live base and journals.
@@ -154,35 +154,35 @@ impl Ledger {
 
     /// Sets the users whose password is not replicated to the standby. A change is stored with the
     /// next journal.
-    pub fn note_not_carried(&mut self, users: BTreeSet<String>) {
-        if self.not_carried != users {
-            self.not_carried = users;
-            self.is_told = false;
+    pub fn set_unreplicated_passwords(&mut self, users: BTreeSet<String>) {
+        if self.unreplicated_passwords != users {
+            self.unreplicated_passwords = users;
+            self.is_unreplicated_set_stored = false;
         }
     }
 
     /// The users whose password is not replicated to the standby.
     #[must_use]
-    pub fn not_carried(&self) -> &BTreeSet<String> {
-        &self.not_carried
+    pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
+        &self.unreplicated_passwords
     }
 
     /// True if a journal must be written even without any change, to store the users whose password
     /// is not replicated.
     #[must_use]
-    pub fn has_news(&self) -> bool {
-        !self.is_told
+    pub fn needs_journal(&self) -> bool {
+        !self.is_unreplicated_set_stored
     }
 
     /// Plans the ledger writes for a batch with this `change`. Ends the current group, if any.
     #[must_use]
-    pub fn record(&self, change: &Change, digest_key: &DigestKey) -> Record {
+    pub fn plan_writes(&self, change: &Change, digest_key: &DigestKey) -> LedgerWrites {
         let mut record = self.unchanged();
         if self.is_in_group() {
             let mut all = self.grouped.clone();
             all.merge(change);
             self.add_journal(&mut record, &all, digest_key);
-        } else if !change.is_empty() || !self.is_told {
+        } else if !change.is_empty() || !self.is_unreplicated_set_stored {
             self.add_journal(&mut record, change, digest_key);
         }
         record
@@ -191,7 +191,7 @@ impl Ledger {
     /// True if the checkpoint includes changes of a group that are not in a journal yet.
     #[must_use]
     pub fn is_in_group(&self) -> bool {
-        self.place.grouped > 0
+        self.extent.grouped > 0
     }
 
     /// Builds a group from the leading changes, if a group can start now and would save work.
@@ -200,22 +200,22 @@ impl Ledger {
         changes: impl Iterator<Item = &'a Change>,
         digest_key: &DigestKey,
     ) -> Option<Group> {
-        let can_start = self.is_told && !self.is_in_group();
+        let can_start = self.is_unreplicated_set_stored && !self.is_in_group();
         can_start.then(|| Group::of(changes, digest_key))?
     }
 
     /// Plans the ledger writes for the next change of `group`. After its last change,
-    /// [`Self::record`] ends the group.
+    /// [`Self::plan_writes`] ends the group.
     #[must_use]
-    pub fn record_in(&self, group: &Group, change: &Change) -> Record {
+    pub fn plan_group_writes(&self, group: &Group, change: &Change) -> LedgerWrites {
         let mut record = self.unchanged();
         if !self.is_in_group() {
-            let number = self.place.next_journal;
+            let number = self.extent.next_journal;
             let key = reserved::ledger_group(&self.stream, number);
             let sealed = envelope::seal(Kind::Group { number }, &group.body);
             record.puts.push((key, sealed));
         }
-        record.place.grouped += 1;
+        record.extent.grouped += 1;
         record.grouped = Some(change.clone());
         record
     }
@@ -224,7 +224,11 @@ impl Ledger {
     /// become live when a checkpoint stores the returned `place`. Must not be called while the
     /// ledger [is in a group](Self::is_in_group).
     #[must_use]
-    pub fn journals_ahead(&self, change: Change, digest_key: &DigestKey) -> Record {
+    pub fn plan_bulk_delete_journals(
+        &self,
+        change: Change,
+        digest_key: &DigestKey,
+    ) -> LedgerWrites {
         let mut record = self.unchanged();
         let bytes_max = CHUNKS_PER_JOURNAL * self.sizes.chunk_bytes;
         for part in change_codec::split(change, bytes_max, digest_key) {
@@ -234,25 +238,26 @@ impl Ledger {
     }
 
     /// A plan without any writes.
-    fn unchanged(&self) -> Record {
-        Record {
+    fn unchanged(&self) -> LedgerWrites {
+        LedgerWrites {
             puts: Vec::new(),
             delete: None,
-            place: self.place.clone(),
+            extent: self.extent.clone(),
             journal_bytes: 0,
             grouped: None,
             step: None,
         }
     }
 
-    fn add_journal(&self, record: &mut Record, change: &Change, digest_key: &DigestKey) {
-        let number = record.place.next_journal;
-        let not_carried = (!self.is_told).then_some(&self.not_carried);
+    fn add_journal(&self, record: &mut LedgerWrites, change: &Change, digest_key: &DigestKey) {
+        let number = record.extent.next_journal;
+        let not_carried =
+            (!self.is_unreplicated_set_stored).then_some(&self.unreplicated_passwords);
         let body = change_codec::encode(change, not_carried, digest_key);
         let journal = envelope::seal(Kind::Journal { number }, &body);
         record.journal_bytes += journal.len() as u64;
-        record.place.next_journal += 1;
-        record.place.grouped = 0;
+        record.extent.next_journal += 1;
+        record.extent.grouped = 0;
         let key = reserved::ledger_journal(&self.stream, number);
         record.puts.push((key, journal));
     }
@@ -260,53 +265,53 @@ impl Ledger {
     /// Adds the next maintenance step to `record`, if one is due. `state` is the state after the
     /// last resolved entry, which may be ahead of `index`, the index of this transaction's
     /// checkpoint.
-    pub fn add_step(&self, record: &mut Record, state: &PrimaryState, index: RaftIndex) {
-        if let Some(range) = self.left_over.front() {
+    pub fn add_step(&self, record: &mut LedgerWrites, state: &PrimaryState, index: RaftIndex) {
+        if let Some(range) = self.obsolete_ranges.front() {
             record.delete = Some(range.clone());
-            record.step = Some(Step::Cleared);
+            record.step = Some(MaintenanceStep::Cleared);
             return;
         }
         let mut rebase = match &self.rebase {
             Some(rebase) => rebase.clone(),
-            None if self.is_overgrown() => {
-                let generation = self.place.generation + 1;
-                Rebase::new(generation, self.place.next_journal, self.journal_bytes)
+            None if self.needs_new_base() => {
+                let generation = self.extent.generation + 1;
+                BaseWriter::new(generation, self.extent.next_journal, self.journal_bytes)
             }
             None => return,
         };
         if let Some((number, chunk)) =
-            rebase.next_chunk(state, &self.not_carried, self.sizes.chunk_bytes)
+            rebase.next_chunk(state, &self.unreplicated_passwords, self.sizes.chunk_bytes)
         {
             let key = reserved::ledger_chunk(&self.stream, rebase.generation, number);
             record.puts.push((key, chunk));
-            record.step = Some(Step::Chunk(rebase));
+            record.step = Some(MaintenanceStep::Chunk(rebase));
         } else if index >= rebase.reached {
-            record.place.generation = rebase.generation;
-            record.place.base_chunks = rebase.chunks;
-            record.place.first_journal = rebase.first_journal;
-            record.step = Some(Step::Switched(rebase));
+            record.extent.generation = rebase.generation;
+            record.extent.base_chunks = rebase.chunks;
+            record.extent.first_journal = rebase.first_journal;
+            record.step = Some(MaintenanceStep::Switched(rebase));
         }
     }
 
     /// Updates the bookkeeping after the transaction with these writes has committed.
-    pub fn recorded(&mut self, record: Record) {
-        self.is_told |= record.place.next_journal > self.place.next_journal;
+    pub fn mark_written(&mut self, record: LedgerWrites) {
+        self.is_unreplicated_set_stored |= record.extent.next_journal > self.extent.next_journal;
         self.journal_bytes += record.journal_bytes;
-        let old = std::mem::replace(&mut self.place, record.place);
+        let old = std::mem::replace(&mut self.extent, record.extent);
         match &record.grouped {
             Some(change) => self.grouped.merge(change),
             None => self.grouped = Change::default(),
         }
         match record.step {
             None => {}
-            Some(Step::Chunk(rebase)) => self.rebase = Some(rebase),
-            Some(Step::Cleared) => {
-                self.left_over.pop_front();
+            Some(MaintenanceStep::Chunk(rebase)) => self.rebase = Some(rebase),
+            Some(MaintenanceStep::Cleared) => {
+                self.obsolete_ranges.pop_front();
             }
-            Some(Step::Switched(rebase)) => {
+            Some(MaintenanceStep::Switched(rebase)) => {
                 let base = reserved::ledger_base(&self.stream, old.generation);
-                self.left_over.push_back(base);
-                self.discard_journals(old.first_journal, self.place.first_journal);
+                self.obsolete_ranges.push_back(base);
+                self.discard_journals(old.first_journal, self.extent.first_journal);
                 self.rebase = None;
                 self.journal_bytes -= rebase.covered;
                 self.base_bytes = rebase.bytes;
@@ -323,15 +328,15 @@ impl Ledger {
     }
 
     /// Sets the sizes for future records. Existing records are not rewritten.
-    pub fn set_sizes(&mut self, sizes: Sizes) {
+    pub fn set_sizes(&mut self, sizes: LedgerSizes) {
         self.sizes = sizes;
     }
 
     #[cfg(test)]
     pub(super) fn begin_rebase(&mut self) {
         if self.rebase.is_none() {
-            let generation = self.place.generation + 1;
-            let rebase = Rebase::new(generation, self.place.next_journal, self.journal_bytes);
+            let generation = self.extent.generation + 1;
+            let rebase = BaseWriter::new(generation, self.extent.next_journal, self.journal_bytes);
             self.rebase = Some(rebase);
         }
     }
@@ -339,12 +344,12 @@ impl Ledger {
     /// True if maintenance steps are pending.
     #[must_use]
     pub fn has_step(&self) -> bool {
-        self.rebase.is_some() || !self.left_over.is_empty()
+        self.rebase.is_some() || !self.obsolete_ranges.is_empty()
     }
 
     /// True if the journals have outgrown the base, so that a new base is due.
     #[must_use]
-    pub fn is_overgrown(&self) -> bool {
+    pub fn needs_new_base(&self) -> bool {
         self.exceeds(1)
     }
 
@@ -356,7 +361,7 @@ impl Ledger {
 
     /// True if the journals' size or number exceeds `times` the threshold for a new base.
     fn exceeds(&self, times: u64) -> bool {
-        let journals = self.place.next_journal - self.place.first_journal;
+        let journals = self.extent.next_journal - self.extent.first_journal;
         let bytes_max = self.base_bytes.max(self.sizes.journal_bytes_min);
         let journals_max = (self.base_bytes / BYTES_PER_JOURNAL).max(self.sizes.journals_min);
         self.journal_bytes / times > bytes_max || journals / times > journals_max
@@ -374,7 +379,7 @@ impl Ledger {
             at_once.saturating_mul(GROUP_NUMBERS_PER_JOURNAL),
         );
         let groups = numbers.filter_map(|(from, to)| groups(stream, from, to));
-        self.left_over.extend(journals.chain(groups));
+        self.obsolete_ranges.extend(journals.chain(groups));
     }
 }
 

@@ -40,6 +40,6 @@ use crate::pipeline::resolve::Change;
 
 pub use envelope::RecordError;
 pub use group::Group;
-pub use initial::whole;
-pub use load::{Damaged, Loaded, Loader, deletes_of};
-pub use manifest::{Ledger, Record, Sizes};
+pub use initial::initial_ledger;
+pub use load::{LedgerDamage, Loaded, Loader, deletes_of};
+pub use manifest::{Ledger, LedgerSizes, LedgerWrites};

@@ -11,8 +11,8 @@ use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
-    Alarms, AuthChange, Change, DigestKey, Former, FormerParts, KeyMeta, Layers, Login, Password,
-    Permission, Position, PrimaryState, ResolverSettings, Role, Rules, User, Version,
+    Alarms, AuthChange, Change, DigestKey, KeyMeta, Layers, Login, Password, Permission, Position,
+    PrimaryState, ResolverSettings, Role, Rules, StaleUser, StaleUsers, User, Version,
 };
 use crate::pipeline::scope::Scope;
 use bytes::Bytes;
@@ -120,7 +120,7 @@ impl World {
                     }],
                     BTreeSet::from([name(*user)]),
                 );
-                let former = Former {
+                let former = StaleUser {
                     is_behind: true,
                     is_visible: user % 2 == 0,
                 };
@@ -130,7 +130,7 @@ impl World {
                     revision: self.state.auth().revision() + 1,
                     users: BTreeMap::from([(format!("u{user}"), user_now)]),
                     roles: BTreeMap::from([(format!("r{user}"), password.map(|_| role))]),
-                    former: FormerParts {
+                    stale_users: StaleUsers {
                         users: BTreeMap::from([(format!("f{user}"), former)]),
                         first: (user % 3 > 0).then(|| format!("f{user}")),
                     },
@@ -172,7 +172,7 @@ impl World {
         }
         self.durable = index;
         let delta = journal;
-        let mut record = self.ledger.record(&delta, self.state.digest_key());
+        let mut record = self.ledger.plan_writes(&delta, self.state.digest_key());
         // A record may exceed the change's estimated size only by its header and column overhead.
         let is_weighed =
             delta.auth.is_none() && delta.alarms.is_none() && !self.ledger.is_in_group();
@@ -194,7 +194,7 @@ impl World {
         };
         let written: Vec<_> = self.queue.drain(..count.min(group.changes())).collect();
         for (index, change) in written {
-            let mut record = self.ledger.record_in(&group, &change);
+            let mut record = self.ledger.plan_group_writes(&group, &change);
             if with_step {
                 self.ledger.add_step(&mut record, &self.state, index);
             }
@@ -206,31 +206,31 @@ impl World {
         }
         if is_replaced {
             self.ledger = self.load().unwrap().ledger;
-            self.ledger.set_sizes(Sizes {
+            self.ledger.set_sizes(LedgerSizes {
                 chunk_bytes: 1,
-                ..Sizes::default()
+                ..LedgerSizes::default()
             });
         }
     }
 
-    fn store(&mut self, record: Record) {
+    fn store(&mut self, record: LedgerWrites) {
         self.records.extend(record.puts.iter().cloned());
         if let Some(range) = &record.delete {
             self.records.retain(|key, _| !range.contains(key));
         }
-        self.ledger.recorded(record);
+        self.ledger.mark_written(record);
     }
 
     fn write_all(&mut self) {
         self.write(usize::MAX, false);
     }
 
-    fn load(&self) -> Result<Loaded, Damaged> {
-        let place = self.ledger.place().clone();
+    fn load(&self) -> Result<Loaded, LedgerDamage> {
+        let place = self.ledger.extent().clone();
         let mut loader = Loader::new(STREAM, place, settings(), self.state.position());
         while let Some(key) = loader.next_key() {
             let record = self.records.get(&key).cloned();
-            loader.read(&key, &record.ok_or(Damaged::Missing(key.clone()))?)?;
+            loader.read(&key, &record.ok_or(LedgerDamage::Missing(key.clone()))?)?;
         }
         loader.finish()
     }
@@ -238,7 +238,7 @@ impl World {
     fn assert_loads(&self) {
         let loaded = self.load().unwrap();
         assert_same(&loaded.state, &self.state);
-        assert_eq!(loaded.ledger.place(), self.ledger.place());
+        assert_eq!(loaded.ledger.extent(), self.ledger.extent());
         assert_eq!(loaded.ledger.bytes(), self.ledger.bytes());
     }
 }
@@ -294,7 +294,7 @@ proptest! {
         1 => Just(Act::Rebase),
     ], 0..120)) {
         let mut world = World::new();
-        world.ledger.set_sizes(Sizes { chunk_bytes: 1, ..Sizes::default() });
+        world.ledger.set_sizes(LedgerSizes { chunk_bytes: 1, ..LedgerSizes::default() });
         for act in acts {
             match act {
                 Act::Resolve(change) => world.resolve(&change),
@@ -315,7 +315,7 @@ proptest! {
             world.assert_loads();
         }
         // Only the live records remain, and the groups that preceded the live journals.
-        let place = world.ledger.place();
+        let place = world.ledger.extent();
         for number in place.first_journal..place.next_journal {
             world.records.remove(&reserved::ledger_group(STREAM, number));
         }
@@ -345,7 +345,7 @@ proptest! {
             record[at] ^= 1 << bit;
         }
         world.records.insert(key, record.into());
-        prop_assert!(matches!(world.load(), Err(Damaged::Record(..))));
+        prop_assert!(matches!(world.load(), Err(LedgerDamage::Record(..))));
     }
 
     /// Records with a valid checksum and an arbitrary body.
@@ -394,7 +394,10 @@ fn missing_or_misplaced_record_is_reported_by_key() {
     }
     let middle = reserved::ledger_journal(STREAM, 1);
     let kept = world.records.remove(&middle).unwrap();
-    assert_eq!(world.load().unwrap_err(), Damaged::Missing(middle.clone()));
+    assert_eq!(
+        world.load().unwrap_err(),
+        LedgerDamage::Missing(middle.clone())
+    );
     let other = world
         .records
         .get(&reserved::ledger_journal(STREAM, 2))
@@ -403,7 +406,7 @@ fn missing_or_misplaced_record_is_reported_by_key() {
     world.records.insert(middle.clone(), other);
     assert_eq!(
         world.load().unwrap_err(),
-        Damaged::Record(middle.clone(), RecordError::Misplaced)
+        LedgerDamage::Record(middle.clone(), RecordError::Misplaced)
     );
     world.records.insert(middle, kept);
     world.assert_loads();
@@ -434,7 +437,7 @@ fn a_hash_or_password_is_not_in_the_ledger() {
             ),
         ]),
         roles: BTreeMap::new(),
-        former: FormerParts::default(),
+        stale_users: StaleUsers::default(),
     };
     let delta = Change {
         auth: Some(auth),
@@ -465,19 +468,19 @@ fn initial_ledger_of_a_seed_loads_as_the_state() {
     }
     world.resolve(&Step::User(1, Some(4)));
     world.resolve(&Step::Alarm(true));
-    let (records, place) = whole(STREAM, &world.state);
+    let (records, place) = initial_ledger(STREAM, &world.state);
     let mut loader = Loader::new(STREAM, place.clone(), settings(), world.state.position());
     for (key, record) in &records {
         loader.read(key, record).unwrap();
     }
     let loaded = loader.finish().unwrap();
     assert_same(&loaded.state, &world.state);
-    assert_eq!(*loaded.ledger.place(), place);
+    assert_eq!(*loaded.ledger.extent(), place);
 }
 
 #[test]
 fn new_ledger_has_an_empty_extent() {
     let world = World::new();
-    assert_eq!(*world.ledger.place(), LedgerExtent::empty([7; 32]));
+    assert_eq!(*world.ledger.extent(), LedgerExtent::empty([7; 32]));
     world.assert_loads();
 }

@@ -20,8 +20,8 @@ pub struct TransportConfig {
     /// without data.
     pub link_heartbeat: Duration,
     /// A dialled stream is considered dead after this long without data.
-    pub silence: Duration,
-    pub answer_timeout: Duration,
+    pub stream_idle_timeout: Duration,
+    pub response_timeout: Duration,
     /// Interval between polls of the member list and the members' versions.
     pub poll_interval: Duration,
     /// How long responses must have been withheld before a snapshot request is aborted. Must exceed
@@ -34,7 +34,7 @@ pub struct TransportConfig {
     pub spool_free_bytes_min: u64,
     pub snapshot_bytes_max: u64,
     /// A transfer fails if it stalls for this long. Allows for a leader with a slow disk.
-    pub snapshot_silence: Duration,
+    pub snapshot_idle_timeout: Duration,
     /// How long responses to a leader are withheld after its snapshot failed. Doubles with each
     /// failure, and must exceed `hold_after_mute`.
     pub snapshot_retry_min: Duration,
@@ -48,14 +48,14 @@ impl Default for TransportConfig {
             frame_bytes_max: MESSAGE_BYTES_MAX,
             bodies_bytes_max: MESSAGE_BYTES_MAX,
             link_heartbeat: Duration::from_millis(1600),
-            silence: Duration::from_secs(10),
-            answer_timeout: Duration::from_secs(5),
+            stream_idle_timeout: Duration::from_secs(10),
+            response_timeout: Duration::from_secs(5),
             poll_interval: Duration::from_secs(2),
             hold_after_mute: Duration::from_secs(3),
             spool: None,
             spool_free_bytes_min: 256 << 20,
             snapshot_bytes_max: 64 << 30,
-            snapshot_silence: Duration::from_secs(30),
+            snapshot_idle_timeout: Duration::from_secs(30),
             snapshot_retry_min: Duration::from_secs(5),
             snapshot_retry_max: Duration::from_secs(60),
         }

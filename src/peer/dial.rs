@@ -22,10 +22,10 @@ use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::codec::{self, Frame, StreamDecoder};
-use super::handshake::{self, DialAnswer, Identity};
+use super::handshake::{self, DialResponse, Identity};
 use super::inbound::Inbound;
 use super::member_link::{MemberLink, StreamKind};
-use super::state::Shared;
+use super::state::TransportState;
 use super::stats::Channel;
 use super::version::Version;
 use crate::exit::with_causes;
@@ -43,7 +43,7 @@ const STREAM_TIME_MIN: Duration = Duration::from_secs(1);
 const REMOVED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads one stream of one member until the member is removed or the transport stops.
-pub(super) async fn run(shared: Arc<Shared>, link: Arc<MemberLink>, kind: StreamKind) {
+pub(super) async fn run(shared: Arc<TransportState>, link: Arc<MemberLink>, kind: StreamKind) {
     let ended = link.ended.clone();
     let mut dialer = Dialer {
         shared,
@@ -57,13 +57,13 @@ pub(super) async fn run(shared: Arc<Shared>, link: Arc<MemberLink>, kind: Stream
 }
 
 struct Dialer {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
     link: Arc<MemberLink>,
     kind: StreamKind,
     /// Consecutive dials that failed or whose stream closed early.
     failures: u32,
     /// The last refusal that was reported, to suppress repeats.
-    reported: Option<DialAnswer>,
+    reported: Option<DialResponse>,
 }
 
 enum DialOutcome {
@@ -110,7 +110,7 @@ impl Dialer {
         let call = handshake::dial(identity, version, self.kind, self.link.id);
         let config = &self.shared.config;
         let opened = call
-            .open(config.tls.as_ref(), &url, config.answer_timeout)
+            .open(config.tls.as_ref(), &url, config.response_timeout)
             .await;
         let exchange = match opened {
             Ok(exchange) => exchange,
@@ -121,18 +121,20 @@ impl Dialer {
         };
         let status = exchange.response.status();
         let headers = exchange.response.headers().clone();
-        if handshake::read_dial_answer(status, &headers, b"", identity) == DialAnswer::Streaming {
+        if handshake::classify_dial_response(status, &headers, b"", identity)
+            == DialResponse::Streaming
+        {
             return self.stream(exchange, identity).await;
         }
         let read = timeout(
-            config.answer_timeout,
+            config.response_timeout,
             exchange.read(handshake::REFUSAL_BYTES_MAX),
         )
         .await;
         let body = read.ok().and_then(Result::ok).map(|reply| reply.body);
         let body = body.unwrap_or_default();
-        let answer = handshake::read_dial_answer(status, &headers, &body, identity);
-        self.take_refusal(answer).await
+        let answer = handshake::classify_dial_response(status, &headers, &body, identity);
+        self.handle_refusal(answer).await
     }
 
     async fn stream(&mut self, mut exchange: Exchange, identity: Identity) -> DialOutcome {
@@ -176,7 +178,7 @@ impl Dialer {
         };
         loop {
             let asked = Instant::now();
-            let frame = match timeout(self.shared.config.silence, body.frame()).await {
+            let frame = match timeout(self.shared.config.stream_idle_timeout, body.frame()).await {
                 Err(_) => return Ok("it was silent for too long"),
                 Ok(None) => return Ok("the member closed it"),
                 Ok(Some(Err(_))) => return Ok("the connection broke"),
@@ -192,46 +194,48 @@ impl Dialer {
             decoder.push(&chunk);
             while let Some(frame) = decoder.next_frame()? {
                 if let Frame::Message(message) = frame {
-                    self.shared.take_message(identity.us, member, message).await;
+                    self.shared
+                        .handle_message(identity.us, member, message)
+                        .await;
                 }
             }
         }
     }
 
-    async fn take_refusal(&mut self, answer: DialAnswer) -> DialOutcome {
+    async fn handle_refusal(&mut self, answer: DialResponse) -> DialOutcome {
         let (member, kind) = (self.link.id, self.kind.name());
         let is_news = self.reported.replace(answer) != Some(answer);
-        if is_news && answer != DialAnswer::NotKnownYet {
+        if is_news && answer != DialResponse::NotKnownYet {
             tracing::warn!(%member, kind, ?answer, "member refuses a stream");
         }
         match answer {
-            DialAnswer::Removed => {
+            DialResponse::Removed => {
                 if is_news {
                     self.shared.note_removed(member).await;
                 }
                 DialOutcome::Removed
             }
-            DialAnswer::ClusterMismatch { theirs } => {
+            DialResponse::ClusterMismatch { theirs } => {
                 if is_news {
                     let report = Inbound::ClusterMismatch { at: member, theirs };
-                    self.shared.pass(report).await;
+                    self.shared.notify_learner(report).await;
                 }
-                self.link.turn_url();
+                self.link.next_url();
                 DialOutcome::Failed
             }
-            DialAnswer::ToMismatch => {
-                self.link.turn_url();
+            DialResponse::ToMismatch => {
+                self.link.next_url();
                 DialOutcome::Failed
             }
-            DialAnswer::Streaming
-            | DialAnswer::NotKnownYet
-            | DialAnswer::IncompatibleVersion
-            | DialAnswer::Unexpected(_) => DialOutcome::Failed,
+            DialResponse::Streaming
+            | DialResponse::NotKnownYet
+            | DialResponse::IncompatibleVersion
+            | DialResponse::Unexpected(_) => DialOutcome::Failed,
         }
     }
 
     fn note_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
-        self.link.turn_url();
+        self.link.next_url();
         self.reported = None;
         let (member, kind) = (self.link.id, self.kind.name());
         let error = with_causes(error);

@@ -18,7 +18,7 @@
 //! | H10 | send a term above the leader's | the leader steps down | `Filter` |
 //! | H11 | advertise a version below the voters' | 3.5 lowers the cluster version | member poll |
 //! | H12 | leave a `/version` request hanging | the leader hangs (to 3.5) | routes |
-//! | H13 | fail a snapshot but respond to heartbeats | ten snapshots per second | `Pauses` |
+//! | H13 | fail a snapshot but respond to heartbeats | ten snapshots per second | `SnapshotBackoff` |
 //! | H14 | serve an empty or outdated `/members` | a new member fails to start | routes |
 //! | H15 | guess `/downgrade/enabled` or `etcdcluster` | a new member fails to start | routes |
 //! | H16 | acknowledge entries that it can lose | endless appends (3.6+) | `AckGate`, `Filter` |
@@ -80,7 +80,7 @@ pub enum Refused {
         durable: RaftIndex,
     },
     #[error("index {index} exceeds the last one that the receiver has shown, {shown}")]
-    NotShown { index: RaftIndex, shown: RaftIndex },
+    BeyondLeaderLog { index: RaftIndex, shown: RaftIndex },
     #[error("the heartbeat context is not one of the receiver's")]
     Context,
     #[error("the same rejection of index {index} was sent a moment ago")]
@@ -115,17 +115,17 @@ pub struct Filter {
     highest_term: Term,
     durable: RaftIndex,
     is_voter: bool,
-    members: BTreeMap<MemberId, Heard>,
+    members: BTreeMap<MemberId, MemberState>,
 }
 
 /// What one member's messages have shown about its state.
 #[derive(Debug, Default)]
-struct Heard {
+struct MemberState {
     term: u64,
     /// The highest index that the member has shown to have in this term.
     last_index: u64,
     /// An acknowledgement that was refused because it exceeded `last_index`, kept for a retry.
-    early: Option<Message>,
+    deferred_ack: Option<Message>,
     contexts: VecDeque<Bytes>,
     rejected: Option<(Rejection, Instant)>,
 }
@@ -165,15 +165,15 @@ impl Filter {
     pub fn forget_log(&mut self, member: MemberId) {
         if let Some(heard) = self.members.get_mut(&member) {
             heard.last_index = 0;
-            heard.early = None;
+            heard.deferred_ack = None;
         }
     }
 
     /// Returns the deferred acknowledgement once `member` has shown that it has the entry.
-    pub fn take_early(&mut self, member: MemberId) -> Option<Message> {
+    pub fn take_deferred_ack(&mut self, member: MemberId) -> Option<Message> {
         let heard = self.members.get_mut(&member)?;
         let shown = heard.last_index;
-        heard.early.take_if(|early| early.index <= shown)
+        heard.deferred_ack.take_if(|early| early.index <= shown)
     }
 
     /// Records an append, heartbeat or snapshot message from `peer`.
@@ -197,13 +197,13 @@ impl Filter {
         }
         let number = message.r#type;
         match MessageKind::from_number(number) {
-            Some(MessageKind::AppResp) => self.check_append_answer(now, to, message),
-            Some(MessageKind::HeartbeatResp) => self.check_heartbeat_answer(to, message),
+            Some(MessageKind::AppResp) => self.check_append_response(now, to, message),
+            Some(MessageKind::HeartbeatResp) => self.check_heartbeat_response(to, message),
             _ => Err(Refused::Kind { number }),
         }
     }
 
-    fn check_append_answer(
+    fn check_append_response(
         &mut self,
         now: Instant,
         to: MemberId,
@@ -224,19 +224,20 @@ impl Filter {
         }
         if message.index > heard.last_index {
             let shown = RaftIndex(heard.last_index);
-            heard.early = Some(message.clone());
-            return Err(Refused::NotShown { index, shown });
+            heard.deferred_ack = Some(message.clone());
+            return Err(Refused::BeyondLeaderLog { index, shown });
         }
-        heard.early = None;
+        heard.deferred_ack = None;
         Ok(())
     }
 
-    fn check_heartbeat_answer(&self, to: MemberId, message: &Message) -> Result<(), Refused> {
+    fn check_heartbeat_response(&self, to: MemberId, message: &Message) -> Result<(), Refused> {
         if !message.entries.is_empty() || message.reject {
             return Err(Refused::Shape);
         }
         self.check_term(message.term)?;
-        let was_sent = |heard: &Heard| heard.contexts.iter().rev().any(|c| *c == message.context);
+        let was_sent =
+            |heard: &MemberState| heard.contexts.iter().rev().any(|c| *c == message.context);
         let is_echo = message.context.is_empty() || self.members.get(&to).is_some_and(was_sent);
         is_echo.then_some(()).ok_or(Refused::Context)
     }
@@ -253,12 +254,12 @@ impl Filter {
     }
 }
 
-impl Heard {
+impl MemberState {
     fn note(&mut self, kind: MessageKind, message: &Message) {
         if message.term > self.term {
             self.term = message.term;
             self.last_index = 0;
-            self.early = None;
+            self.deferred_ack = None;
         }
         if message.term == self.term {
             // A heartbeat does not use `index`. The sender's log contains at least its commit

@@ -73,7 +73,7 @@ fn ack_is_limited_by_durable_index_and_leader_log() {
     let shown = RaftIndex(100);
     assert_eq!(
         check(&mut filter, &ack(101)),
-        Err(Refused::NotShown { index, shown })
+        Err(Refused::BeyondLeaderLog { index, shown })
     );
     // The same member can have a shorter log when it leads a later term.
     let again = received(MessageKind::App, 4, 60);
@@ -82,7 +82,7 @@ fn ack_is_limited_by_durable_index_and_leader_log() {
     let shown = RaftIndex(60);
     assert_eq!(
         check(&mut filter, &ack(100)),
-        Err(Refused::NotShown { index, shown })
+        Err(Refused::BeyondLeaderLog { index, shown })
     );
 }
 
@@ -93,16 +93,16 @@ fn deferred_ack_is_kept_until_it_is_outdated() {
         let mut filter = filter();
         filter.forget_log(PEER);
         assert!(check(&mut filter, &early).is_err());
-        assert_eq!(filter.take_early(PEER), None);
+        assert_eq!(filter.take_deferred_ack(PEER), None);
         filter
     };
     let shows = |term, index| received(MessageKind::App, term, index);
     let mut filter = refused();
     filter.note_received(PEER, MessageKind::App, &shows(3, 39));
-    assert_eq!(filter.take_early(PEER), None);
+    assert_eq!(filter.take_deferred_ack(PEER), None);
     filter.note_received(PEER, MessageKind::App, &shows(3, 40));
-    assert_eq!(filter.take_early(PEER), Some(early.clone()));
-    assert_eq!(filter.take_early(PEER), None);
+    assert_eq!(filter.take_deferred_ack(PEER), Some(early.clone()));
+    assert_eq!(filter.take_deferred_ack(PEER), None);
     let forgets: [fn(&mut Filter); 3] = [
         |filter| filter.forget_log(PEER),
         |filter| filter.note_received(PEER, MessageKind::App, &received(MessageKind::App, 4, 1)),
@@ -116,7 +116,7 @@ fn deferred_ack_is_kept_until_it_is_outdated() {
         let mut filter = refused();
         forget(&mut filter);
         filter.note_received(PEER, MessageKind::App, &shows(4, 40));
-        assert_eq!(filter.take_early(PEER), None);
+        assert_eq!(filter.take_deferred_ack(PEER), None);
     }
 }
 

@@ -145,8 +145,8 @@ pub fn check_request(
 ) -> Result<(), HeaderRefusal> {
     let server = version_header(headers, &SERVER_VERSION)?;
     let min_cluster = version_header(headers, &MIN_CLUSTER_VERSION)?;
-    let reaches_us = server.line() >= version::OLDEST_CLUSTER.line();
-    let takes_us = min_cluster.line() <= version.line();
+    let reaches_us = server.major_minor() >= version::OLDEST_CLUSTER.major_minor();
+    let takes_us = min_cluster.major_minor() <= version.major_minor();
     if !(reaches_us && takes_us) {
         return Err(HeaderRefusal::IncompatibleVersion);
     }
@@ -182,7 +182,7 @@ pub fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
 
 /// A member's response to a stream dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DialAnswer {
+pub enum DialResponse {
     /// 200: the body is the stream.
     Streaming,
     /// 404: the member has not applied the learner's addition yet. Normal while joining.
@@ -205,27 +205,27 @@ pub enum DialAnswer {
 
 /// Classifies the response to a stream dial. `body` is ignored for status 200.
 #[must_use]
-pub fn read_dial_answer(
+pub fn classify_dial_response(
     status: StatusCode,
     headers: &HeaderMap,
     body: &[u8],
     identity: Identity,
-) -> DialAnswer {
+) -> DialResponse {
     let theirs = cluster(headers);
     let says = |wanted: &str| body.trim_ascii() == wanted.as_bytes();
     match status {
-        StatusCode::OK => DialAnswer::Streaming,
-        StatusCode::GONE if theirs == Some(identity.cluster) => DialAnswer::Removed,
-        StatusCode::GONE if theirs.is_some() => DialAnswer::ClusterMismatch { theirs },
-        StatusCode::NOT_FOUND if says(texts::SENDER_NOT_FOUND) => DialAnswer::NotKnownYet,
+        StatusCode::OK => DialResponse::Streaming,
+        StatusCode::GONE if theirs == Some(identity.cluster) => DialResponse::Removed,
+        StatusCode::GONE if theirs.is_some() => DialResponse::ClusterMismatch { theirs },
+        StatusCode::NOT_FOUND if says(texts::SENDER_NOT_FOUND) => DialResponse::NotKnownYet,
         StatusCode::PRECONDITION_FAILED if says(texts::CLUSTER_MISMATCH) => {
-            DialAnswer::ClusterMismatch { theirs }
+            DialResponse::ClusterMismatch { theirs }
         }
-        StatusCode::PRECONDITION_FAILED if says(texts::TO_MISMATCH) => DialAnswer::ToMismatch,
+        StatusCode::PRECONDITION_FAILED if says(texts::TO_MISMATCH) => DialResponse::ToMismatch,
         StatusCode::PRECONDITION_FAILED if says(texts::INCOMPATIBLE_VERSION) => {
-            DialAnswer::IncompatibleVersion
+            DialResponse::IncompatibleVersion
         }
-        other => DialAnswer::Unexpected(other),
+        other => DialResponse::Unexpected(other),
     }
 }
 
@@ -336,49 +336,49 @@ mod tests {
         let ours = response_headers(IDENTITY, OURS);
         let mut strange = HeaderMap::new();
         strange.insert(CLUSTER_ID, HeaderValue::from_static("2"));
-        let stranger = DialAnswer::ClusterMismatch {
+        let stranger = DialResponse::ClusterMismatch {
             theirs: Some(ClusterId(2)),
         };
         let cases = [
-            (200, &ours, "", DialAnswer::Streaming),
+            (200, &ours, "", DialResponse::Streaming),
             (
                 404,
                 &ours,
                 "error sender not found\n",
-                DialAnswer::NotKnownYet,
+                DialResponse::NotKnownYet,
             ),
             (
                 404,
                 &ours,
                 "404 page not found\n",
-                DialAnswer::Unexpected(StatusCode::NOT_FOUND),
+                DialResponse::Unexpected(StatusCode::NOT_FOUND),
             ),
-            (410, &ours, "removed member\n", DialAnswer::Removed),
+            (410, &ours, "removed member\n", DialResponse::Removed),
             (410, &strange, "removed member\n", stranger),
             (
                 410,
                 &HeaderMap::new(),
                 "",
-                DialAnswer::Unexpected(StatusCode::GONE),
+                DialResponse::Unexpected(StatusCode::GONE),
             ),
             (412, &strange, "cluster ID mismatch\n", stranger),
-            (412, &ours, "to field mismatch\n", DialAnswer::ToMismatch),
+            (412, &ours, "to field mismatch\n", DialResponse::ToMismatch),
             (
                 412,
                 &ours,
                 "incompatible version\n",
-                DialAnswer::IncompatibleVersion,
+                DialResponse::IncompatibleVersion,
             ),
             (
                 405,
                 &ours,
                 "",
-                DialAnswer::Unexpected(StatusCode::METHOD_NOT_ALLOWED),
+                DialResponse::Unexpected(StatusCode::METHOD_NOT_ALLOWED),
             ),
         ];
         for (status, headers, body, wanted) in cases {
             let status = StatusCode::from_u16(status).unwrap();
-            let got = read_dial_answer(status, headers, body.as_bytes(), IDENTITY);
+            let got = classify_dial_response(status, headers, body.as_bytes(), IDENTITY);
             assert_eq!(got, wanted, "{status} {body}");
         }
     }

@@ -1,6 +1,6 @@
 //! Events that the transport passes to the learner.
 
-use super::snapshot::Received;
+use super::snapshot::ReceivedSnapshot;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pb::raftpb::Message;
 
@@ -10,7 +10,7 @@ pub enum Inbound {
     /// A `MsgApp` or `MsgHeartbeat`. Only its type, sender and recipient have been validated.
     Message(Message),
     /// A leader has sent a snapshot and is waiting for the HTTP response.
-    Snapshot(Received),
+    Snapshot(ReceivedSnapshot),
     /// A member of the primary reports that the learner was removed. Removal is permanent.
     Removed { by: MemberId },
     /// A different cluster responds at a member's URL.

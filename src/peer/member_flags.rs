@@ -48,7 +48,7 @@ impl Flags {
     /// How many entries the member retains when it compacts its raft log, regardless of any
     /// follower's progress. The default is etcd's `DefaultSnapshotCatchUpEntries`.
     #[must_use]
-    pub fn log_kept(&self) -> u64 {
+    pub fn catch_up_entries(&self) -> u64 {
         self.number("snapshot-catchup-entries").unwrap_or(5_000)
     }
 

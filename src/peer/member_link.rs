@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::codec;
-use super::snapshot_backoff::Pauses;
+use super::snapshot_backoff::SnapshotBackoff;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::Message;
 
@@ -53,7 +53,7 @@ pub(crate) struct MemberLink {
     /// One permit per snapshot request in progress. A leader has one such request, and possibly an
     /// older one: etcd does not cancel the request when it loses leadership.
     pub(super) snapshots: Semaphore,
-    pauses: Mutex<Pauses>,
+    pauses: Mutex<SnapshotBackoff>,
     /// Whether each stream dialled by the learner is connected, indexed by [`StreamKind`].
     dialled: [AtomicBool; 2],
     /// The send queues of the streams dialled by the member, indexed by [`StreamKind`].
@@ -96,11 +96,11 @@ impl MemberLink {
     }
 
     /// Closes a stream that the member dialled.
-    pub(super) fn hang_up(&self, kind: StreamKind) {
+    pub(super) fn close_served(&self, kind: StreamKind) {
         lock(&self.served)[kind as usize] = None;
     }
 
-    pub(super) fn pauses(&self) -> MutexGuard<'_, Pauses> {
+    pub(super) fn pauses(&self) -> MutexGuard<'_, SnapshotBackoff> {
         lock(&self.pauses)
     }
 
@@ -121,7 +121,7 @@ impl MemberLink {
         lock(&self.post_queue).take()
     }
 
-    /// The peer URL to try now. [`MemberLink::turn_url`] selects the next one.
+    /// The peer URL to try now. [`MemberLink::next_url`] selects the next one.
     pub(super) fn url(&self) -> Option<String> {
         let urls = lock(&self.urls);
         let position = self.position.load(Ordering::Relaxed);
@@ -129,7 +129,7 @@ impl MemberLink {
     }
 
     /// Switches to the member's next peer URL after a failure.
-    pub(super) fn turn_url(&self) {
+    pub(super) fn next_url(&self) {
         self.position.fetch_add(1, Ordering::Relaxed);
     }
 

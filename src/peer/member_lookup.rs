@@ -13,7 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
 use super::handshake::Identity;
-use super::member_queries::{self, Listing, fetch_members, fetch_version};
+use super::member_queries::{self, MemberListing, fetch_members, fetch_version};
 use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
@@ -118,13 +118,14 @@ pub async fn find_self(
     let mut asked: FuturesUnordered<_> = asked.collect();
     let (mut answers, mut deadline) = (Vec::new(), Instant::now() + limit * 2);
     while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
-        let lists_us = |listing: &Listing| matches!(find_in(listing, advertised_url), Ok(Some(_)));
+        let lists_us =
+            |listing: &MemberListing| matches!(find_in(listing, advertised_url), Ok(Some(_)));
         if answer.1.as_ref().is_ok_and(lists_us) {
             deadline = deadline.min(Instant::now() + GRACE);
         }
         answers.push(answer);
     }
-    let (mut lookup, url) = read_answers(answers, advertised_url)?;
+    let (mut lookup, url) = evaluate_responses(answers, advertised_url)?;
     if let Lookup::Found(found) = &mut lookup {
         found.versions = fetch_version(tls, &url, limit).await.ok();
     }
@@ -135,10 +136,13 @@ pub async fn find_self(
 /// otherwise delay the lookup until the timeout.
 const GRACE: Duration = Duration::from_secs(1);
 
-type Answers = Vec<(String, Result<Listing, member_queries::FetchError>)>;
+type Responses = Vec<(String, Result<MemberListing, member_queries::FetchError>)>;
 
 /// Also returns the URL whose response was used.
-fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, String), JoinError> {
+fn evaluate_responses(
+    answers: Responses,
+    advertised_url: &str,
+) -> Result<(Lookup, String), JoinError> {
     let mut listings = Vec::new();
     let mut causes = Vec::new();
     for (url, answer) in answers {
@@ -178,7 +182,7 @@ fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, Strin
 }
 
 fn find_in<'a>(
-    listing: &'a Listing,
+    listing: &'a MemberListing,
     advertised_url: &str,
 ) -> Result<Option<&'a Member>, JoinError> {
     let url = trimmed(advertised_url);
@@ -226,13 +230,13 @@ mod tests {
         url: &str,
         cluster: u64,
         members: &[Member],
-    ) -> (String, Result<Listing, member_queries::FetchError>) {
+    ) -> (String, Result<MemberListing, member_queries::FetchError>) {
         let cluster = ClusterId(cluster);
         let members = members.to_vec();
-        (url.into(), Ok(Listing { cluster, members }))
+        (url.into(), Ok(MemberListing { cluster, members }))
     }
 
-    fn silent(url: &str) -> (String, Result<Listing, member_queries::FetchError>) {
+    fn silent(url: &str) -> (String, Result<MemberListing, member_queries::FetchError>) {
         (url.into(), Err(member_queries::FetchError::NoCluster))
     }
 
@@ -244,7 +248,7 @@ mod tests {
             answer("y", 5, &listed[..1]),
             answer("z", 5, &listed),
         ];
-        let (lookup, url) = read_answers(answers, "http://us/").unwrap();
+        let (lookup, url) = evaluate_responses(answers, "http://us/").unwrap();
         assert_eq!(url, "z");
         let Lookup::Found(found) = lookup else {
             panic!("{lookup:?}");
@@ -260,7 +264,7 @@ mod tests {
     #[test]
     fn missing_learner_is_reported_as_not_listed() {
         let listed = [member(1, "http://a", false)];
-        let (lookup, _) = read_answers(vec![answer("y", 5, &listed)], "http://us").unwrap();
+        let (lookup, _) = evaluate_responses(vec![answer("y", 5, &listed)], "http://us").unwrap();
         let members = listed.to_vec();
         assert_eq!(
             lookup,
@@ -309,7 +313,7 @@ mod tests {
             ),
         ];
         for (answers, wanted) in cases {
-            let error = read_answers(answers, "http://us").unwrap_err();
+            let error = evaluate_responses(answers, "http://us").unwrap_err();
             assert_eq!(error.to_string(), wanted);
         }
     }

@@ -23,14 +23,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::handshake::Identity;
 use super::inbound::Inbound;
 use super::member_link::MemberLink;
-use super::member_queries::{Listing, fetch_members, fetch_version};
-use super::state::Shared;
+use super::member_queries::{MemberListing, fetch_members, fetch_version};
+use super::state::TransportState;
 use super::version::Versions;
 use super::voter_acks::is_voter;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<TransportState>) {
     let mut joined = shared.identity.subscribe();
     loop {
         let identity = joined.wait_for(Option::is_some).await.map(|i| *i);
@@ -42,8 +42,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
             shared: Arc::clone(&shared),
             identity,
             versions: BTreeMap::new(),
-            stranger: None,
-            listed: ListedBy::default(),
+            foreign_cluster: None,
+            listed: RemovalDetector::default(),
         };
         tokio::select! {
             never = Box::pin(poll.run()) => match never {},
@@ -56,18 +56,18 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 struct Poll {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
     identity: Identity,
     /// The last `/version` response of each member.
     versions: BTreeMap<MemberId, Versions>,
     /// The last foreign cluster id that was reported, to suppress repeats.
-    stranger: Option<ClusterId>,
-    listed: ListedBy,
+    foreign_cluster: Option<ClusterId>,
+    listed: RemovalDetector,
 }
 
 /// Detects that the primary no longer lists the learner. Pure; the time is an argument.
 #[derive(Debug, Default)]
-struct ListedBy {
+struct RemovalDetector {
     /// Members that have listed the learner at some point.
     by: BTreeSet<MemberId>,
     /// Since when no responding member has listed the learner.
@@ -77,7 +77,7 @@ struct ListedBy {
 /// Long enough for a restarted member to replay its log.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
-impl ListedBy {
+impl RemovalDetector {
     /// Records one poll: the members in `by` list the learner, those in `not_by` responded without
     /// it. Once the learner counts as removed, returns a member that stopped listing it. A primary
     /// restored from a backup gives no other signal: it does not know the id, so it never responds
@@ -109,7 +109,7 @@ impl Poll {
 
     async fn once(&mut self) {
         let links = self.shared.links();
-        let answers = join_all(links.iter().map(|link| ask(&self.shared, link))).await;
+        let answers = join_all(links.iter().map(|link| poll_member(&self.shared, link))).await;
         let (mut listings, mut by, mut not_by) = (Vec::new(), Vec::new(), Vec::new());
         for (member, listing, versions) in answers {
             if let Some(versions) = versions {
@@ -117,7 +117,7 @@ impl Poll {
             }
             match listing {
                 Some(listing) if listing.cluster != self.identity.cluster => {
-                    self.report_stranger(member, listing.cluster).await;
+                    self.report_foreign_cluster(member, listing.cluster).await;
                 }
                 // Every cluster has members, so an empty list is meaningless.
                 Some(listing) if listing.members.is_empty() => {}
@@ -133,7 +133,7 @@ impl Poll {
             }
         }
         let answering = by.iter().chain(&not_by).copied().collect();
-        self.shared.answering.send_replace(answering);
+        self.shared.reachable_members.send_replace(answering);
         let gone = self.listed.note(Instant::now(), &by, &not_by);
         // Before joining, there is no learner to notify.
         if let Some(by) = gone.filter(|_| *self.shared.is_active.borrow()) {
@@ -142,16 +142,16 @@ impl Poll {
         if let Some(roster) = merge(listings) {
             self.shared.set_roster(self.identity.us, roster);
         }
-        self.mirror();
+        self.update_versions();
     }
 
-    async fn report_stranger(&mut self, at: MemberId, theirs: ClusterId) {
+    async fn report_foreign_cluster(&mut self, at: MemberId, theirs: ClusterId) {
         self.versions.remove(&at);
-        let is_news = self.stranger.replace(theirs) != Some(theirs);
+        let is_news = self.foreign_cluster.replace(theirs) != Some(theirs);
         if is_news && *self.shared.is_active.borrow() {
             let theirs = Some(theirs);
             let report = Inbound::ClusterMismatch { at, theirs };
-            self.shared.pass(report).await;
+            self.shared.notify_learner(report).await;
         }
     }
 
@@ -160,7 +160,7 @@ impl Poll {
     }
 
     /// Records the voters' versions, and advertises the lowest as the learner's own (rule H11).
-    fn mirror(&mut self) {
+    fn update_versions(&mut self) {
         let smallest = {
             let roster = self.shared.roster.borrow();
             let is_voter = |id: &MemberId| {
@@ -172,27 +172,27 @@ impl Poll {
             self.versions.values().min_by_key(|v| v.server).copied()
         };
         let releases: BTreeSet<_> = self.versions.values().map(|v| v.server).collect();
-        self.shared.releases.send_replace(releases);
+        self.shared.voter_versions.send_replace(releases);
         if smallest.is_some() {
             self.shared.versions.send_replace(smallest);
         }
     }
 }
 
-async fn ask(
-    shared: &Shared,
+async fn poll_member(
+    shared: &TransportState,
     link: &Arc<MemberLink>,
-) -> (MemberId, Option<Listing>, Option<Versions>) {
+) -> (MemberId, Option<MemberListing>, Option<Versions>) {
     let Some(url) = link.url() else {
         return (link.id, None, None);
     };
-    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.answer_timeout);
+    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.response_timeout);
     let (listing, versions) = tokio::join!(
         fetch_members(tls, &url, limit),
         fetch_version(tls, &url, limit),
     );
     if listing.is_err() && versions.is_err() {
-        link.turn_url();
+        link.next_url();
     }
     (link.id, listing.ok(), versions.ok())
 }
@@ -224,7 +224,7 @@ mod tests {
     fn learner_counts_as_removed_after_being_unlisted_for_10_s() {
         let (a, b, c) = (MemberId(1), MemberId(2), MemberId(3));
         let start = Instant::now();
-        let mut listed = ListedBy::default();
+        let mut listed = RemovalDetector::default();
         let mut note = |second, by: &[_], not_by: &[_]| {
             listed.note(start + Duration::from_secs(second), by, not_by)
         };

@@ -18,7 +18,7 @@ use crate::tls::http_client::{HttpCall, HttpError, Reply};
 
 /// The response to `GET /members`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listing {
+pub struct MemberListing {
     pub cluster: ClusterId,
     /// Sorted by id.
     pub members: Vec<Member>,
@@ -52,13 +52,13 @@ pub enum FetchError {
 }
 
 /// Generous: each member takes a few hundred bytes.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 pub async fn fetch_members(
     tls: Option<&Tls>,
     url: &str,
     limit: Duration,
-) -> Result<Listing, FetchError> {
+) -> Result<MemberListing, FetchError> {
     let reply = fetch(tls, url, "/members", limit).await?;
     let cluster = handshake::cluster(&reply.headers).ok_or(FetchError::NoCluster)?;
     let mut members: Vec<Member> =
@@ -70,7 +70,7 @@ pub async fn fetch_members(
     if is_from_flags(&members, url) {
         return Err(FetchError::Starting);
     }
-    Ok(Listing { cluster, members })
+    Ok(MemberListing { cluster, members })
 }
 
 /// Detects a list that comes from `--initial-cluster`, in which every learner looks like a voter. A
@@ -112,11 +112,11 @@ pub async fn fetch_clock(
 ) -> Result<SystemTime, FetchError> {
     let reply = fetch(tls, url, "/raft/probing", limit).await?;
     let json: ClockJson = serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
-    clock(&json.now).ok_or(FetchError::NoTime { text: json.now })
+    parse_time(&json.now).ok_or(FetchError::NoTime { text: json.now })
 }
 
 /// Parses an RFC 3339 time. Members include their UTC offset, which `humantime` does not accept.
-fn clock(text: &str) -> Option<SystemTime> {
+fn parse_time(text: &str) -> Option<SystemTime> {
     if text.ends_with('Z') {
         return humantime::parse_rfc3339(text).ok();
     }
@@ -138,7 +138,7 @@ pub(super) async fn fetch(
     limit: Duration,
 ) -> Result<Reply, FetchError> {
     let call = HttpCall::get(path);
-    let reply = call.send(tls, url, limit, ANSWER_BYTES_MAX).await?;
+    let reply = call.send(tls, url, limit, RESPONSE_BYTES_MAX).await?;
     if reply.status == StatusCode::NOT_FOUND {
         return Err(FetchError::NoPeerPort);
     }
@@ -190,9 +190,9 @@ mod tests {
 
     #[test]
     fn times_with_any_utc_offset_are_parsed() {
-        let utc = clock("2026-01-31T03:12:09.5Z").unwrap();
+        let utc = parse_time("2026-01-31T03:12:09.5Z").unwrap();
         for text in ["2026-01-31T04:12:09.5+01:00", "2026-01-30T21:42:09.5-05:30"] {
-            assert_eq!(clock(text), Some(utc), "{text}");
+            assert_eq!(parse_time(text), Some(utc), "{text}");
         }
         for bad in [
             "",
@@ -201,7 +201,7 @@ mod tests {
             "2026-01-31T04:12:09+x:00",
             "Zürich",
         ] {
-            assert_eq!(clock(bad), None, "{bad}");
+            assert_eq!(parse_time(bad), None, "{bad}");
         }
     }
 }

@@ -81,7 +81,7 @@ impl MessageKind {
 
     /// Builds a response of this kind to `message`, with only the addresses and the term set.
     #[must_use]
-    pub fn answer(self, us: MemberId, message: &Message) -> Message {
+    pub fn response_to(self, us: MemberId, message: &Message) -> Message {
         Message {
             r#type: self.number(),
             to: message.from,

@@ -56,6 +56,6 @@ pub use config::TransportConfig;
 pub use filter::Refused;
 pub use handshake::Identity;
 pub use inbound::Inbound;
-pub use snapshot::Received;
+pub use snapshot::ReceivedSnapshot;
 pub use stats::Stats;
 pub use transport::{MemberStreams, Transport};

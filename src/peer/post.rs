@@ -12,28 +12,28 @@ use tokio::sync::mpsc;
 
 use super::handshake::{self, REFUSAL_BYTES_MAX};
 use super::member_link::MemberLink;
-use super::state::Shared;
+use super::state::TransportState;
 use crate::exit::with_causes;
 
 pub(super) async fn run(
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
     link: Arc<MemberLink>,
     mut queue: mpsc::Receiver<Bytes>,
 ) {
     while let Some(message) = queue.recv().await {
         if !post(&shared, &link, message).await {
             shared.stats.send_failures.increment();
-            link.turn_url();
+            link.next_url();
         }
     }
 }
 
 /// Returns whether the member accepted the message. Only 204 means success.
-async fn post(shared: &Shared, link: &MemberLink, message: Bytes) -> bool {
+async fn post(shared: &TransportState, link: &MemberLink, message: Bytes) -> bool {
     let (Some((identity, version)), Some(url)) = (shared.joined(), link.url()) else {
         return false;
     };
-    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.answer_timeout);
+    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.response_timeout);
     let call = handshake::post(identity, version, message);
     match call.send(tls, &url, limit, REFUSAL_BYTES_MAX).await {
         Ok(reply) if reply.status == StatusCode::NO_CONTENT => true,

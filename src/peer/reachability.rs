@@ -38,7 +38,7 @@ const FIRST_TERM: u64 = 1;
 
 /// Makes the members of a cluster connect to a given URL.
 #[derive(Debug)]
-pub struct Knock<'a> {
+pub struct ReachabilityProbe<'a> {
     pub tls: Option<&'a Tls>,
     pub cluster: ClusterId,
     /// The learner's peer URL. Members can parse it only if it has a port and no path.
@@ -47,9 +47,9 @@ pub struct Knock<'a> {
     pub limit: Duration,
 }
 
-impl Knock<'_> {
+impl ReachabilityProbe<'_> {
     /// A synthetic member id, derived from the cluster id and the URL.
-    fn caller(&self) -> Identity {
+    fn sender(&self) -> Identity {
         let text = format!("{}{}", self.cluster, self.url);
         Identity {
             cluster: self.cluster,
@@ -59,13 +59,13 @@ impl Knock<'_> {
 
     /// Asks `member` to connect back. Success means only that it accepted the request, not that it
     /// can reach the URL.
-    pub async fn ask(
+    pub async fn request_callback(
         &self,
         member: MemberId,
         at: &str,
         release: Version,
     ) -> Result<(), FetchError> {
-        let caller = self.caller();
+        let caller = self.sender();
         let question = Message {
             r#type: MessageKind::PreVote.number(),
             to: member.0,
@@ -86,10 +86,10 @@ impl Knock<'_> {
     }
 
     /// Connects to the URL from this host, with `visitor` as the sender id.
-    pub async fn visit(&self, visitor: MemberId) -> Result<(), FetchError> {
+    pub async fn connect_to_self(&self, visitor: MemberId) -> Result<(), FetchError> {
         let caller = Identity {
             us: visitor,
-            ..self.caller()
+            ..self.sender()
         };
         let mut call = HttpCall::get("/version");
         call.headers = handshake::request_headers(caller, Version::new(3, 4, 0), None);

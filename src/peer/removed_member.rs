@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use super::handshake::{self, DialAnswer, Identity};
+use super::handshake::{self, DialResponse, Identity};
 use super::member_link::StreamKind;
 use super::member_lookup::Enrollment;
 use super::member_queries::{self, fetch_members};
@@ -25,7 +25,7 @@ pub enum MemberHistory {
 }
 
 /// Asks the voters about `former`. `None` if no voter gives a conclusive response.
-pub async fn ask(
+pub async fn query_member_history(
     tls: Option<&Tls>,
     joined: &Enrollment,
     former: MemberId,
@@ -34,7 +34,7 @@ pub async fn ask(
     let others = joined.members.iter().filter(|member| !member.is_learner);
     for member in others {
         for url in &member.peer_urls {
-            match ask_one(tls, joined, (member.id, url), former, limit).await {
+            match query_one_member(tls, joined, (member.id, url), former, limit).await {
                 Ok(Some(known)) => return Some(known),
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%url, %error, "cannot ask about a former member"),
@@ -44,7 +44,7 @@ pub async fn ask(
     None
 }
 
-async fn ask_one(
+async fn query_one_member(
     tls: Option<&Tls>,
     joined: &Enrollment,
     (member, url): (MemberId, &str),
@@ -75,9 +75,10 @@ async fn ask_one(
         return Ok(Some(MemberHistory::Present));
     }
     let reply = exchange.read(handshake::REFUSAL_BYTES_MAX).await?;
-    let answer = handshake::read_dial_answer(reply.status, &reply.headers, &reply.body, asking);
-    if answer == DialAnswer::Removed {
+    let answer =
+        handshake::classify_dial_response(reply.status, &reply.headers, &reply.body, asking);
+    if answer == DialResponse::Removed {
         return Ok(Some(MemberHistory::Removed));
     }
-    Ok((answer == DialAnswer::NotKnownYet).then_some(MemberHistory::Never))
+    Ok((answer == DialResponse::NotKnownYet).then_some(MemberHistory::Never))
 }

@@ -11,24 +11,24 @@
 use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Pause {
+pub(super) struct BackoffPeriod {
     pub(super) since: Instant,
     pub(super) until: Instant,
 }
 
 /// The backoff state of one member.
 #[derive(Debug, Default)]
-pub(super) struct Pauses {
+pub(super) struct SnapshotBackoff {
     failures: u32,
-    last: Option<Pause>,
+    last: Option<BackoffPeriod>,
 }
 
-impl Pauses {
+impl SnapshotBackoff {
     /// Starts a backoff period: `min` after the first failure, doubling up to `max`.
-    pub(super) fn begin(&mut self, now: Instant, min: Duration, max: Duration) -> Pause {
+    pub(super) fn begin(&mut self, now: Instant, min: Duration, max: Duration) -> BackoffPeriod {
         let doublings = self.failures.min(20);
         self.failures = self.failures.saturating_add(1);
-        let pause = Pause {
+        let pause = BackoffPeriod {
             since: now,
             until: now + min.saturating_mul(1 << doublings).min(max),
         };
@@ -41,7 +41,7 @@ impl Pauses {
         *self = Self::default();
     }
 
-    pub(super) fn current(&self, now: Instant) -> Option<Pause> {
+    pub(super) fn current(&self, now: Instant) -> Option<BackoffPeriod> {
         self.last.filter(|pause| now < pause.until)
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn backoff_doubles_up_to_the_limit_and_resets_on_success() {
         let start = Instant::now();
-        let mut pauses = Pauses::default();
+        let mut pauses = SnapshotBackoff::default();
         let mut waits = |count: usize| -> Vec<u64> {
             (0..count)
                 .map(|_| (pauses.begin(start, MIN, MAX).until - start).as_secs())

@@ -25,11 +25,11 @@ use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 
 /// Bounds memory: a cluster has few members, but a client can send any id.
-const VISITORS_MAX: usize = 256;
-const CALLERS_MAX: usize = 32;
+const SENDER_IDS_MAX: usize = 256;
+const PRE_JOIN_SENDERS_MAX: usize = 32;
 
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct TransportState {
     pub(super) config: Arc<TransportConfig>,
     pub(super) stats: Arc<Stats>,
     /// Queue to the learner, which drains it promptly.
@@ -40,7 +40,7 @@ pub(super) struct Shared {
     pub(super) roster: watch::Sender<Vec<Member>>,
     pub(super) versions: watch::Sender<Option<Versions>>,
     /// The etcd versions that the voters run.
-    pub(super) releases: watch::Sender<BTreeSet<Version>>,
+    pub(super) voter_versions: watch::Sender<BTreeSet<Version>>,
     /// False until `Transport::join`, while only probes and version requests are served.
     pub(super) is_active: watch::Sender<bool>,
     pub(super) muted_since: watch::Sender<Option<Instant>>,
@@ -49,9 +49,9 @@ pub(super) struct Shared {
     /// The member that reported the learner's removal.
     pub(super) removed_by: watch::Sender<Option<MemberId>>,
     /// The members that responded to the last poll.
-    pub(super) answering: watch::Sender<BTreeSet<MemberId>>,
+    pub(super) reachable_members: watch::Sender<BTreeSet<MemberId>>,
     /// Whether any member has contacted this instance under its member id.
-    pub(super) is_met: AtomicBool,
+    pub(super) was_contacted: AtomicBool,
     /// Triggers an immediate poll of the members.
     pub(super) refresh: Notify,
     /// One permit per byte of the request bodies being read.
@@ -63,7 +63,7 @@ pub(super) struct Shared {
     filter: Mutex<Filter>,
 }
 
-impl Shared {
+impl TransportState {
     pub(super) fn new(config: TransportConfig, inbound: mpsc::Sender<Inbound>) -> Self {
         Self {
             body_memory: Semaphore::new(config.bodies_bytes_max),
@@ -74,13 +74,13 @@ impl Shared {
             identity: watch::Sender::new(None),
             roster: watch::Sender::default(),
             versions: watch::Sender::new(None),
-            releases: watch::Sender::default(),
+            voter_versions: watch::Sender::default(),
             is_active: watch::Sender::new(false),
             muted_since: watch::Sender::new(None),
             is_voter: watch::Sender::new(false),
             removed_by: watch::Sender::default(),
-            answering: watch::Sender::default(),
-            is_met: AtomicBool::new(false),
+            reachable_members: watch::Sender::default(),
+            was_contacted: AtomicBool::new(false),
             refresh: Notify::new(),
             visitors: Mutex::default(),
             callers: Mutex::default(),
@@ -103,9 +103,9 @@ impl Shared {
     }
 
     /// `from` comes from a request header and is not verified.
-    pub(super) fn note_visitor(&self, from: MemberId) {
+    pub(super) fn record_request(&self, from: MemberId) {
         let mut visitors = self.visitors();
-        if visitors.len() >= VISITORS_MAX {
+        if visitors.len() >= SENDER_IDS_MAX {
             visitors.clear();
         }
         visitors.insert(from, std::time::Instant::now());
@@ -116,9 +116,9 @@ impl Shared {
     }
 
     /// Both values come from request headers and are not verified.
-    pub(super) fn note_caller(&self, cluster: ClusterId, url: &str) {
+    pub(super) fn record_pre_join_sender(&self, cluster: ClusterId, url: &str) {
         let mut callers = self.callers();
-        if callers.len() >= CALLERS_MAX {
+        if callers.len() >= PRE_JOIN_SENDERS_MAX {
             callers.clear();
         }
         callers.insert((cluster, url.to_owned()));
@@ -164,31 +164,31 @@ impl Shared {
     }
 
     /// Queues an event for the learner. No-op once the learner has stopped.
-    pub(super) async fn pass(&self, inbound: Inbound) {
+    pub(super) async fn notify_learner(&self, inbound: Inbound) {
         let _stopped = self.inbound.send(inbound).await;
     }
 
     /// Records that a member reported the learner's removal, and notifies the learner.
     pub(super) async fn note_removed(&self, by: MemberId) {
         self.removed_by.send_replace(Some(by));
-        self.pass(Inbound::Removed { by }).await;
+        self.notify_learner(Inbound::Removed { by }).await;
     }
 
     /// Passes a message from `peer` to the learner, unless the filter drops it or the transport
     /// acknowledges it on the learner's behalf.
-    pub(super) async fn take_message(&self, us: MemberId, peer: MemberId, message: Message) {
+    pub(super) async fn handle_message(&self, us: MemberId, peer: MemberId, message: Message) {
         let Some(kind) = filter::for_learner(&message, peer, us) else {
             self.stats.messages_dropped.increment();
             tracing::debug!(member = %peer, kind = message.r#type, "dropped a message");
             return;
         };
         self.note_received(peer, kind, &message);
-        if self.acknowledges() {
+        if self.acks_for_learner() {
             self.acknowledge(us, kind, &message);
             return;
         }
         self.stats.messages_delivered.increment();
-        self.pass(Inbound::Message(message)).await;
+        self.notify_learner(Inbound::Message(message)).await;
     }
 
     /// Records that the primary counts this member as a voter, which lasts until it is removed.
@@ -203,17 +203,17 @@ impl Shared {
     pub(super) fn set_voter(&self) {
         if !self.is_voter.send_replace(true) {
             self.filter().set_voter();
-            self.release_leader();
+            self.cancel_snapshot_if_voter();
             for link in self.links() {
-                link.hang_up(StreamKind::MsgApp);
+                link.close_served(StreamKind::MsgApp);
             }
         }
     }
 
     /// Cancels the open snapshot transfer if the transport acknowledges everything, so that the
     /// leader does not wait for the installation.
-    pub(super) fn release_leader(&self) {
-        if self.acknowledges()
+    pub(super) fn cancel_snapshot_if_voter(&self) {
+        if self.acks_for_learner()
             && let Some(transfer) = self.transfers.latest()
         {
             transfer.cancel(Cancelled::Voter);
@@ -221,15 +221,15 @@ impl Shared {
     }
 
     /// Resets the state that belongs to a member id.
-    pub(super) fn begin_as(&self, us: MemberId) {
+    pub(super) fn reset_for_member(&self, us: MemberId) {
         *self.filter() = Filter::new(us);
         self.is_voter.send_replace(false);
-        self.is_met.store(false, Ordering::Relaxed);
+        self.was_contacted.store(false, Ordering::Relaxed);
     }
 
     /// Whether the transport acknowledges on the learner's behalf: this member is a voter, so the
     /// primary needs its responses, but the learner is muted or not running.
-    pub(super) fn acknowledges(&self) -> bool {
+    pub(super) fn acks_for_learner(&self) -> bool {
         let is_silent = self.muted_since.borrow().is_some() || !*self.is_active.borrow();
         is_silent && *self.is_voter.borrow()
     }
@@ -246,8 +246,8 @@ impl Shared {
         }
     }
 
-    pub(super) fn note_met(&self) {
-        self.is_met.store(true, Ordering::Relaxed);
+    pub(super) fn mark_contacted(&self) {
+        self.was_contacted.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn note_received(&self, peer: MemberId, kind: MessageKind, message: &Message) {
@@ -266,7 +266,7 @@ impl Shared {
         }
         let what = error.to_string();
         tracing::error!(member = %from, %what, "stopped reading from a member");
-        self.pass(Inbound::Unknown { from, what }).await;
+        self.notify_learner(Inbound::Unknown { from, what }).await;
         true
     }
 
@@ -283,8 +283,8 @@ impl Shared {
 
     /// Sends the acknowledgement that the filter deferred, if the member has since shown that it
     /// has the entry. Returns whether one was sent.
-    pub(super) fn send_early(&self, to: MemberId) -> bool {
-        let early = self.filter().take_early(to);
+    pub(super) fn send_deferred_ack(&self, to: MemberId) -> bool {
+        let early = self.filter().take_deferred_ack(to);
         early.is_some_and(|early| self.send(to, &early).is_ok())
     }
 

@@ -18,14 +18,14 @@ use super::inbound::Inbound;
 use super::member_link::{MemberLink, StreamKind};
 use super::member_queries::fetch_version;
 use super::snapshot::{TransferProgress, spool};
-use super::state::Shared;
+use super::state::TransportState;
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{dial, member_poll, post, server};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
-use crate::tls::Port;
+use crate::tls::HttpServer;
 
 /// A short queue is enough because the learner never blocks for long. Each append is at most 1 MiB,
 /// unless a single entry is larger.
@@ -46,7 +46,7 @@ pub struct MemberStreams {
 /// Handle to the peer transport; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Transport {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
 }
 
 impl Transport {
@@ -54,7 +54,7 @@ impl Transport {
     #[must_use]
     pub fn new(config: TransportConfig) -> (Self, mpsc::Receiver<Inbound>) {
         let (inbound, inbox) = mpsc::channel(INBOX_MAX);
-        let shared = Arc::new(Shared::new(config, inbound));
+        let shared = Arc::new(TransportState::new(config, inbound));
         (Self { shared }, inbox)
     }
 
@@ -63,7 +63,7 @@ impl Transport {
     ///
     /// # Cancel safety
     /// Cancel `ended` and await this future. If it is dropped, its tasks keep running briefly.
-    pub async fn run(&self, port: Arc<Port>, ended: CancellationToken) {
+    pub async fn run(&self, port: Arc<HttpServer>, ended: CancellationToken) {
         self.clear_spool().await;
         let tasks = TaskTracker::new();
         let shared = Arc::clone(&self.shared);
@@ -121,14 +121,19 @@ impl Transport {
     /// Sets the identity without becoming active: probes and version requests are served, but
     /// streams are refused, because another instance may be acting as this member. No-op after
     /// `join`.
-    pub fn introduce(&self, identity: Identity, members: Vec<Member>, versions: Option<Versions>) {
+    pub fn set_identity(
+        &self,
+        identity: Identity,
+        members: Vec<Member>,
+        versions: Option<Versions>,
+    ) {
         if *self.shared.is_active.borrow() {
             return;
         }
         let replace = |known: &mut Option<_>| known.replace(identity) != Some(identity);
         let is_news = self.shared.identity.send_if_modified(replace);
         if is_news {
-            self.shared.begin_as(identity.us);
+            self.shared.reset_for_member(identity.us);
         }
         if versions.is_some() {
             self.shared.versions.send_replace(versions);
@@ -141,7 +146,7 @@ impl Transport {
     /// # Panics
     /// If called twice: the identity never changes after joining.
     pub fn join(&self, identity: Identity, members: Vec<Member>, versions: Option<Versions>) {
-        self.introduce(identity, members, versions);
+        self.set_identity(identity, members, versions);
         let before = self.shared.is_active.send_replace(true);
         assert!(!before, "joined before");
     }
@@ -161,8 +166,8 @@ impl Transport {
 
     /// Whether any member has contacted this instance under its member id.
     #[must_use]
-    pub fn is_met(&self) -> bool {
-        self.shared.is_met.load(Ordering::Relaxed)
+    pub fn was_contacted(&self) -> bool {
+        self.shared.was_contacted.load(Ordering::Relaxed)
     }
 
     /// The member that reported the learner's removal, if any. Removal is permanent.
@@ -173,8 +178,8 @@ impl Transport {
 
     /// The members that responded to the last poll.
     #[must_use]
-    pub fn answering(&self) -> BTreeSet<MemberId> {
-        self.shared.answering.borrow().clone()
+    pub fn reachable_members(&self) -> BTreeSet<MemberId> {
+        self.shared.reachable_members.borrow().clone()
     }
 
     #[must_use]
@@ -215,15 +220,15 @@ impl Transport {
 
     /// The etcd versions that the voters have reported; more than one during a rolling upgrade.
     #[must_use]
-    pub fn releases(&self) -> BTreeSet<Version> {
-        self.shared.releases.borrow().clone()
+    pub fn voter_versions(&self) -> BTreeSet<Version> {
+        self.shared.voter_versions.borrow().clone()
     }
 
     /// Queries a member's etcd version. `None` if the member does not respond.
-    pub async fn release_of(&self, member: MemberId) -> Option<Version> {
+    pub async fn version_of(&self, member: MemberId) -> Option<Version> {
         let url = self.shared.link(member)?.url()?;
         let config = &self.shared.config;
-        let (tls, limit) = (config.tls.as_ref(), config.answer_timeout);
+        let (tls, limit) = (config.tls.as_ref(), config.response_timeout);
         let versions = fetch_version(tls, &url, limit).await.ok()?;
         Some(versions.server)
     }
@@ -239,7 +244,7 @@ impl Transport {
             }
             changes
         });
-        self.shared.release_leader();
+        self.shared.cancel_snapshot_if_voter();
     }
 
     /// Records that entries up to `index` are durable in the standby. Acknowledgements above it are
@@ -255,9 +260,9 @@ impl Transport {
 
     /// Closes the stream that carries the learner's messages to a member. Until the member redials,
     /// each message is POSTed on a new connection.
-    pub fn change_connection(&self, to: MemberId) {
+    pub fn close_message_stream(&self, to: MemberId) {
         if let Some(link) = self.shared.link(to) {
-            link.hang_up(StreamKind::Message);
+            link.close_served(StreamKind::Message);
         }
     }
 
@@ -284,13 +289,13 @@ impl Transport {
     /// The cluster id and peer URL of each member that connected before `join`, taken from request
     /// headers and not verified.
     #[must_use]
-    pub fn callers(&self) -> Vec<(ClusterId, String)> {
+    pub fn pre_join_senders(&self) -> Vec<(ClusterId, String)> {
         self.shared.callers().iter().cloned().collect()
     }
 
     /// The time of the last request per sender id. The ids are not verified.
     #[must_use]
-    pub fn visitors(&self) -> BTreeMap<MemberId, std::time::Instant> {
+    pub fn last_request_times(&self) -> BTreeMap<MemberId, std::time::Instant> {
         self.shared.visitors().clone()
     }
 

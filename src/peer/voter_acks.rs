@@ -36,15 +36,15 @@ pub(super) fn acknowledge(us: MemberId, kind: MessageKind, message: &Message) ->
     match (kind, message.snapshot_metadata()) {
         (MessageKind::Heartbeat, _) => Some(Message {
             context: message.context.clone(),
-            ..MessageKind::HeartbeatResp.answer(us, message)
+            ..MessageKind::HeartbeatResp.response_to(us, message)
         }),
         (MessageKind::App, _) => Some(Message {
             index: message.last_index(),
-            ..MessageKind::AppResp.answer(us, message)
+            ..MessageKind::AppResp.response_to(us, message)
         }),
         (MessageKind::Snap, Some(snapshot)) => Some(Message {
             index: snapshot.index,
-            ..MessageKind::AppResp.answer(us, message)
+            ..MessageKind::AppResp.response_to(us, message)
         }),
         _ => None,
     }

@@ -14,55 +14,56 @@ pub enum Alignment {
     Next(Revision),
     /// Revisions are merged, because the standby's revision is already behind or the lag is too
     /// large.
-    Owing,
+    Behind,
     /// The standby's revision is so far behind that keys with a lease are merged too, instead of
     /// being padded to their create revision.
-    OwingMany,
+    FarBehind,
     /// Merged batches are still too slow, so a key that is deleted and recreated no longer ends a
     /// batch.
-    Late,
+    MergeAll,
 }
 
 /// The maximum number of entries without a revision that wait for an entry with one. A leader stops
 /// sending after 512 unacknowledged messages.
-pub(super) const RIDING_MAX: usize = 256;
+pub(super) const BUFFERED_ENTRIES_MAX: usize = 256;
 /// The same limit in bytes, because a leader may resend unacknowledged entries repeatedly.
-pub(super) const RIDING_BYTES_MAX: usize = 64 << 10;
+pub(super) const BUFFERED_BYTES_MAX: usize = 64 << 10;
 /// The maximum delay of an auth change, which the standby needs if it is promoted.
-pub(super) const RIDING_USERS_TIME: Duration = Duration::from_secs(1);
+pub(super) const AUTH_CHANGE_DELAY_MAX: Duration = Duration::from_secs(1);
 /// How long a revision waits to be merged with the next one while the standby is ahead.
-pub(super) const MERGING_TIME: Duration = Duration::from_millis(200);
+pub(super) const MERGE_DELAY: Duration = Duration::from_millis(200);
 /// How long the checkpoint is left unchanged while the primary is frozen, although rejected writes
 /// keep adding entries. A switchover fails if the checkpoint moves while it fences the stream. A
 /// leader that has reached its limit of unacknowledged messages is stalled for this long, which
 /// also delays the entry that ends the freeze.
-pub(super) const FROZEN_TIME: Duration = Duration::from_secs(60);
+pub(super) const FROZEN_CHECKPOINT_DELAY: Duration = Duration::from_secs(60);
 
 impl Pipeline {
     /// Returns `Some` if the open batch should wait for more entries, with an optional timeout. A
     /// batch waits if the primary is frozen, as it then changes no key, or if it would give an
     /// aligned standby a revision that the primary does not have.
-    pub(super) fn holds(&self) -> Option<Option<Duration>> {
+    pub(super) fn batch_delay(&self) -> Option<Option<Duration>> {
         let open = self.planner.open();
         let (first, last) = open.first().zip(open.last())?;
         // `switch` waits for the start and the end of a freeze, so neither may be delayed.
-        if self.writes_all || self.held().is_some() || last.frozen != self.frozen {
+        if self.flush_requested || self.deferred_update().is_some() || last.frozen != self.frozen {
             return None;
         }
         if last.frozen.is_some() {
-            return Some(Some(FROZEN_TIME));
+            return Some(Some(FROZEN_CHECKPOINT_DELAY));
         }
         let Some(Alignment::Next(next)) = self.alignment else {
             return None;
         };
-        let is_small = open.len() < RIDING_MAX && self.resolver.open_bytes < RIDING_BYTES_MAX;
+        let is_small =
+            open.len() < BUFFERED_ENTRIES_MAX && self.resolver.open_bytes < BUFFERED_BYTES_MAX;
         let has_keys = first.position.revision < last.position.revision
             || first.change.has_writes(&self.scope);
         let time = if has_keys {
-            Some(MERGING_TIME)
+            Some(MERGE_DELAY)
         } else {
-            let changes_users = open.iter().any(|update| update.change.has_users());
-            changes_users.then_some(RIDING_USERS_TIME)
+            let changes_users = open.iter().any(|update| update.change.has_auth_changes());
+            changes_users.then_some(AUTH_CHANGE_DELAY_MAX)
         };
         (last.position.revision < next && is_small).then_some(time)
     }
@@ -85,7 +86,7 @@ impl Pipeline {
         // The next `poll` returns the same error.
         self.fill().ok()?;
         let open = self.planner.open();
-        let is_plain = open.iter().all(|update| !update.change.has_users());
+        let is_plain = open.iter().all(|update| !update.change.has_auth_changes());
         if !is_plain || open.last()?.position.revision != revision {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use super::entry;
 use super::plan::TooLarge;
-use super::resolve::{self, ShownKey, UnknownVersion};
+use super::resolve::{self, DisplayKey, UnknownVersion};
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::text::{Message, ToMessage, message};
 
@@ -24,18 +24,18 @@ pub enum PipelineError {
     OutOfScope {
         index: RaftIndex,
         kind: &'static str,
-        key: ShownKey,
+        key: DisplayKey,
     },
     #[error("entry {index} makes revision {revision}, beyond the last one that is wanted")]
-    Beyond {
+    BeyondLastRevision {
         index: RaftIndex,
         revision: Revision,
     },
     #[error("{}", self.to_message())]
-    Unsettled(resolve::ResolveError, String),
+    Ambiguous(resolve::ResolveError, String),
     /// A source of updates, such as a watch, has lost an earlier update.
     #[error("revision {revision} changes {key} in a way that does not follow from its last state")]
-    Gap { revision: Revision, key: ShownKey },
+    Gap { revision: Revision, key: DisplayKey },
 }
 
 impl ToMessage for PipelineError {
@@ -43,7 +43,7 @@ impl ToMessage for PipelineError {
         match self {
             Self::Decode(error) => message!["decode the log: ", error],
             Self::Resolve(error) => message!["resolve the log: ", error],
-            Self::Unsettled(error, why) => message![
+            Self::Ambiguous(error, why) => message![
                 "resolve the log: ",
                 error,
                 ". The primary could not settle it: {why}"
@@ -51,7 +51,7 @@ impl ToMessage for PipelineError {
             Self::Plan(_)
             | Self::Version(_)
             | Self::OutOfScope { .. }
-            | Self::Beyond { .. }
+            | Self::BeyondLastRevision { .. }
             | Self::Gap { .. } => Message::plain(self),
         }
     }

@@ -13,7 +13,7 @@
 use crate::etcd::ids::{ClusterId, MemberId};
 
 /// The upper 32 bits of a freeze's member id.
-const MARK: u64 = 0x5357_4348;
+const FREEZE_ID_PREFIX: u64 = 0x5357_4348;
 
 /// The action that `run` takes when the old primary accepts writes after a promotion. Stored in
 /// [`super::reserved::guard_key`].
@@ -49,13 +49,13 @@ impl GuardPolicy {
 pub fn member(standby: ClusterId, stream: &str, random: u16) -> MemberId {
     let name = [&standby.0.to_be_bytes(), stream.as_bytes()].concat();
     let owner = u64::from(crc32c::crc32c(&name) & 0xffff);
-    MemberId(MARK << 32 | owner << 16 | u64::from(random))
+    MemberId(FREEZE_ID_PREFIX << 32 | owner << 16 | u64::from(random))
 }
 
 /// True if `member` is the member id of a freeze.
 #[must_use]
 pub fn is_member(member: MemberId) -> bool {
-    member.0 >> 32 == MARK
+    member.0 >> 32 == FREEZE_ID_PREFIX
 }
 
 /// True if the freeze `id` belongs to this standby and stream.

@@ -2,7 +2,7 @@
 //! that already knows their effects, such as a watch. Pure.
 
 use super::plan::Update;
-use super::resolve::{PrimaryState, ShownKey};
+use super::resolve::{DisplayKey, PrimaryState};
 use super::{CommittedEntry, Pipeline, PipelineError};
 use crate::etcd::range::KeyRange;
 
@@ -25,7 +25,7 @@ impl Feed for Update {
 
 /// Applies the events of one etcd revision to `state`, or fails if they reveal that an earlier
 /// event was lost. Deletes of adjacent keys are combined into one range.
-pub(super) fn accept(
+pub(super) fn apply_update(
     state: &mut PrimaryState,
     mut update: Update,
 ) -> Result<Update, PipelineError> {
@@ -36,7 +36,7 @@ pub(super) fn accept(
             last.created == row.meta.created && last.version < row.meta.version
         });
         if !follows && row.meta.created <= state.position().revision {
-            let key = ShownKey(key.clone());
+            let key = DisplayKey(key.clone());
             return Err(PipelineError::Gap { revision, key });
         }
     }

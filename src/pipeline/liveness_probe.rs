@@ -9,7 +9,7 @@ use crate::etcd::ids::{LeaseId, MemberId};
 use crate::pipeline::entry::Op;
 
 /// The upper 32 bits of a probe's member id.
-const MARK: u64 = 0x4153_4b45;
+const PROBE_ID_PREFIX: u64 = 0x4153_4b45;
 
 /// `AlarmRequest.action` of a query.
 const GET: i32 = 0;
@@ -17,20 +17,20 @@ const GET: i32 = 0;
 /// The member id for a new probe.
 #[must_use]
 pub fn member(random: u32) -> MemberId {
-    MemberId(MARK << 32 | u64::from(random))
+    MemberId(PROBE_ID_PREFIX << 32 | u64::from(random))
 }
 
 /// The probe's member id, if `op` is a probe.
-pub(super) fn of(op: &Op) -> Option<MemberId> {
+pub(super) fn probe_in(op: &Op) -> Option<MemberId> {
     let Op::Alarm(request) = op else {
         return None;
     };
-    let is_question = request.action == GET && request.member_id >> 32 == MARK;
+    let is_question = request.action == GET && request.member_id >> 32 == PROBE_ID_PREFIX;
     is_question.then_some(MemberId(request.member_id))
 }
 
 /// The id of the lease that acknowledges a probe.
 #[must_use]
-pub fn answer(question: MemberId) -> LeaseId {
+pub fn ack_lease(question: MemberId) -> LeaseId {
     LeaseId(question.0.cast_signed())
 }

@@ -37,7 +37,9 @@ pub use alignment::Alignment;
 pub use error::PipelineError;
 pub use input::Feed;
 pub use resolver::{CommittedEntry, Resolver, Tally};
-pub use version_tracking::{Judge, ReleaseAnswer, Seen, Span, Started};
+pub use version_tracking::{
+    ApplyRules, MemberVersions, PendingVersion, VersionRange, VersionResponse,
+};
 
 /// Whether a batch may skip the intermediate states of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,20 +57,20 @@ pub enum HistoryPolicy {
 pub enum Polled {
     Batch(Box<Batch>),
     /// Wait for more entries: the buffered ones are not worth a transaction, or would create a
-    /// revision that the primary does not have. If a timeout is given, call [`Pipeline::write_all`]
+    /// revision that the primary does not have. If a timeout is given, call [`Pipeline::request_flush`]
     /// when it expires.
     Hold(Option<Duration>),
-    /// Read these keys from the standby and call [`Resolver::provide`]. The keys have their standby
+    /// Read these keys from the standby and call [`Resolver::provide_values`]. The keys have their standby
     /// names, and the standby contains every write before the entry that needs them.
     Read(Vec<Bytes>),
     /// Check whether the primary contains this write at the state's next revision, and call
-    /// [`Resolver::answer`].
-    Ask(Box<Change>),
+    /// [`Resolver::provide_evidence`].
+    LookUp(Box<Change>),
     Idle,
 }
 
 /// With more queued entries than this, the stream is considered to be catching up.
-const CLOSE_BEHIND_ENTRIES: usize = 2_000;
+const CATCH_UP_THRESHOLD_ENTRIES: usize = 2_000;
 
 #[derive(Debug)]
 pub struct Pipeline {
@@ -84,7 +86,7 @@ pub struct Pipeline {
     until: Option<Revision>,
     alignment: Option<Alignment>,
     /// Flush the open batch even if its entries create no revision.
-    writes_all: bool,
+    flush_requested: bool,
     /// The freeze (by member id) that was in effect on the primary at the end of the last batch.
     frozen: Option<MemberId>,
 }
@@ -95,7 +97,7 @@ enum Next {
     #[default]
     Queued,
     /// Already applied to the state, but must wait until the open batch is taken.
-    Held(Box<Update>),
+    Deferred(Box<Update>),
     /// Cannot be written. The state may already include the update, and must not be used any more.
     Refused(PipelineError),
 }
@@ -119,7 +121,7 @@ impl Pipeline {
             policy,
             until: None,
             alignment: None,
-            writes_all: false,
+            flush_requested: false,
         }
     }
 
@@ -128,7 +130,7 @@ impl Pipeline {
         &self.state
     }
 
-    /// For changes that bypass the pipeline. The pipeline must be [settled](Self::is_settled).
+    /// For changes that bypass the pipeline. The pipeline must be [settled](Self::is_fully_batched).
     pub fn state_mut(&mut self) -> &mut PrimaryState {
         &mut self.state
     }
@@ -147,11 +149,11 @@ impl Pipeline {
     /// The number of entries and updates that are not yet part of a returned batch.
     #[must_use]
     pub fn unwritten(&self) -> usize {
-        self.queued() + self.open().len() + usize::from(self.held().is_some())
+        self.queued() + self.open_updates().len() + usize::from(self.deferred_update().is_some())
     }
 
     /// Makes `poll` fail at the first entry that creates a revision above `revision`.
-    pub fn set_until(&mut self, revision: Option<Revision>) {
+    pub fn set_last_revision(&mut self, revision: Option<Revision>) {
         self.until = revision;
     }
 
@@ -161,18 +163,18 @@ impl Pipeline {
     }
 
     /// Makes the next `poll` flush the open batch instead of waiting for an entry with a revision.
-    pub fn write_all(&mut self) {
-        self.writes_all = true;
+    pub fn request_flush(&mut self) {
+        self.flush_requested = true;
     }
 
     #[must_use]
-    pub fn open(&self) -> &[Update] {
+    pub fn open_updates(&self) -> &[Update] {
         self.planner.open()
     }
 
-    fn held(&self) -> Option<&Update> {
+    fn deferred_update(&self) -> Option<&Update> {
         match &self.next {
-            Next::Held(update) => Some(update),
+            Next::Deferred(update) => Some(update),
             Next::Queued | Next::Refused(_) => None,
         }
     }
@@ -180,15 +182,15 @@ impl Pipeline {
     /// True if the state includes writes to keys in scope that are not yet part of a returned
     /// batch.
     #[must_use]
-    pub fn is_ahead(&self) -> bool {
-        let mut all = self.open().iter().chain(self.held());
+    pub fn has_unbatched_writes(&self) -> bool {
+        let mut all = self.open_updates().iter().chain(self.deferred_update());
         all.any(|update| update.change.has_writes(&self.scope))
     }
 
-    /// Like `is_ahead`, for one key. `key` is the name on the primary.
+    /// Like `has_unbatched_writes`, for one key. `key` is the name on the primary.
     #[must_use]
-    pub fn is_ahead_for(&self, key: &[u8]) -> bool {
-        let mut all = self.open().iter().chain(self.held());
+    pub fn has_unbatched_write_to(&self, key: &[u8]) -> bool {
+        let mut all = self.open_updates().iter().chain(self.deferred_update());
         all.any(|Update { change, .. }| {
             change.puts.contains_key(key) || change.deletes.contains(key)
         })
@@ -196,8 +198,8 @@ impl Pipeline {
 
     /// True if every update that was applied to the state is part of a returned batch.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
-        self.open().is_empty() && self.held().is_none()
+    pub fn is_fully_batched(&self) -> bool {
+        self.open_updates().is_empty() && self.deferred_update().is_none()
     }
 
     pub fn push(&mut self, items: impl IntoIterator<Item: Feed>) {
@@ -213,21 +215,21 @@ impl Pipeline {
         match self.fill() {
             Ok(()) => {}
             // Flush the earlier entries first. The next call returns the error.
-            Err(_) if !self.open().is_empty() => self.writes_all = true,
+            Err(_) if !self.open_updates().is_empty() => self.flush_requested = true,
             Err(error) => return Err(error),
         }
-        if let Some(write) = self.resolver.inquiry.open.clone()
-            && !self.is_ahead()
+        if let Some(write) = self.resolver.lookup.pending_write.clone()
+            && !self.has_unbatched_writes()
         {
-            return Ok(Polled::Ask(write));
+            return Ok(Polled::LookUp(write));
         }
-        let wanted = &self.resolver.wanted;
-        if !wanted.is_empty() && !self.is_ahead() {
+        let wanted = &self.resolver.needed_keys;
+        if !wanted.is_empty() && !self.has_unbatched_writes() {
             return Ok(Polled::Read(wanted.clone()));
         }
         if wanted.is_empty()
-            && self.resolver.inquiry.open.is_none()
-            && let Some(time) = self.holds()
+            && self.resolver.lookup.pending_write.is_none()
+            && let Some(time) = self.batch_delay()
         {
             return Ok(Polled::Hold(time));
         }
@@ -236,60 +238,60 @@ impl Pipeline {
     }
 
     fn take_batch(&mut self) -> Option<Batch> {
-        self.writes_all = false;
+        self.flush_requested = false;
         self.resolver.open_bytes = 0;
         let mut batch = self.planner.take()?;
         self.frozen = batch.updates().last().and_then(|last| last.frozen);
-        batch.releases = self.resolver.releases();
+        batch.versions = self.resolver.version_range();
         Some(batch)
     }
 
     /// Fills the open batch until it is full, an entry must wait, or the queue is empty.
     fn fill(&mut self) -> Result<(), PipelineError> {
-        let is_behind = self.queued() > CLOSE_BEHIND_ENTRIES;
+        let is_behind = self.queued() > CATCH_UP_THRESHOLD_ENTRIES;
         let (end, merges_leased) = match self.alignment {
             None => (None, is_behind),
             Some(Alignment::Next(next)) => (Some(next), is_behind),
-            Some(Alignment::Owing) => (Some(Revision(i64::MAX)), is_behind),
-            Some(Alignment::OwingMany) => (Some(Revision(i64::MAX)), true),
-            Some(Alignment::Late) => (None, true),
+            Some(Alignment::Behind) => (Some(Revision(i64::MAX)), is_behind),
+            Some(Alignment::FarBehind) => (Some(Revision(i64::MAX)), true),
+            Some(Alignment::MergeAll) => (None, true),
         };
         self.planner.align(end, merges_leased);
         while let Some(update) = self.next_update()? {
             let (index, revision) = (update.position.index, update.position.revision);
             if self.until.is_some_and(|until| until < revision) {
-                return Err(self.refuse(PipelineError::Beyond { index, revision }));
+                return Err(self.refuse(PipelineError::BeyondLastRevision { index, revision }));
             }
             let history = match self.policy {
                 // Clients never see the intermediate states of merged revisions.
-                _ if self.alignment == Some(Alignment::Late) => HistoryMode::Last,
+                _ if self.alignment == Some(Alignment::MergeAll) => HistoryMode::Last,
                 HistoryPolicy::Auto if is_behind || self.must_merge() => HistoryMode::Last,
                 HistoryPolicy::Keep | HistoryPolicy::Auto => HistoryMode::Keep,
                 HistoryPolicy::Last => HistoryMode::Last,
             };
             let pushed = self.planner.push(update, history);
             if let Some(held) = pushed.map_err(|error| self.refuse(error.into()))? {
-                self.next = Next::Held(Box::new(held));
+                self.next = Next::Deferred(Box::new(held));
                 break;
             }
         }
         if self.alignment.is_none() {
             // On an unaligned standby, the next checkpoint serves as the reply to liveness probes.
-            self.resolver.questions.clear();
+            self.resolver.liveness_probes.clear();
         }
         Ok(())
     }
 
     fn next_update(&mut self) -> Result<Option<Update>, PipelineError> {
         match std::mem::take(&mut self.next) {
-            Next::Held(update) => return Ok(Some(*update)),
+            Next::Deferred(update) => return Ok(Some(*update)),
             Next::Refused(error) => return Err(self.refuse(error)),
             Next::Queued => {}
         }
         let Some(update) = self.updates.pop_front() else {
             return self.resolver.next(&mut self.state, self.frozen);
         };
-        let accepted = input::accept(&mut self.state, update);
+        let accepted = input::apply_update(&mut self.state, update);
         accepted.map(Some).map_err(|error| self.refuse(error))
     }
 

@@ -1,41 +1,41 @@
 //! Queries the primary about an entry that the possible etcd versions would apply differently. The
-//! resolver makes the request through `Polled::Ask`, and the replica performs the lookup. Pure.
+//! resolver makes the request through `Polled::LookUp`, and the replica performs the lookup. Pure.
 
 use super::entry::{self, Entry};
-use super::resolve::{self, Change, Evidence, PrimaryState, Resolution, Settled};
-use super::version_tracking::AHEAD_BYTES_MAX;
+use super::resolve::{self, Change, Evidence, LookupVerdict, PrimaryState, Resolution};
+use super::version_tracking::LOOK_AHEAD_BYTES_MAX;
 use super::{PipelineError, Resolver};
 
 #[derive(Debug, Default)]
-pub(super) struct Inquiry {
+pub(super) struct PrimaryLookup {
     /// Why the primary cannot be queried.
     failure: Option<String>,
     /// The write to look up at the primary's next revision.
-    pub(super) open: Option<Box<Change>>,
+    pub(super) pending_write: Option<Box<Change>>,
     /// The results of the lookups for the next entry.
     pub(super) evidence: Vec<Evidence>,
 }
 
 impl Resolver {
-    /// Provides the result of [`Polled::Ask`](super::Polled::Ask). After an error, the entry halts
+    /// Provides the result of [`Polled::LookUp`](super::Polled::LookUp). After an error, the entry halts
     /// the stream.
-    pub fn answer(&mut self, evidence: Result<Evidence, String>) {
-        self.inquiry.open = None;
+    pub fn provide_evidence(&mut self, evidence: Result<Evidence, String>) {
+        self.lookup.pending_write = None;
         match evidence {
-            Ok(evidence) => self.inquiry.evidence.push(evidence),
-            Err(why) => self.inquiry.failure = Some(why),
+            Ok(evidence) => self.lookup.evidence.push(evidence),
+            Err(why) => self.lookup.failure = Some(why),
         }
     }
 
     /// Returns `None` while waiting for a lookup or for later entries.
-    pub(super) fn ask_primary(
+    pub(super) fn resolve_by_lookup(
         &mut self,
         state: &mut PrimaryState,
         entry: &Entry,
         halt: resolve::ResolveError,
     ) -> Result<Option<Resolution>, PipelineError> {
-        let halt = |why: &str| Err(PipelineError::Unsettled(halt, why.to_owned()));
-        if let Some(why) = &self.inquiry.failure {
+        let halt = |why: &str| Err(PipelineError::Ambiguous(halt, why.to_owned()));
+        if let Some(why) = &self.lookup.failure {
             return halt(why);
         }
         let mut bytes = 0;
@@ -43,18 +43,18 @@ impl Resolver {
             bytes += next.entry.data.len();
             let decoded = entry::decode(&next.entry).ok()?;
             let keeps_rules = next.members.is_none() && decoded.op.started_member().is_none();
-            (keeps_rules && bytes <= AHEAD_BYTES_MAX).then_some(decoded)
+            (keeps_rules && bytes <= LOOK_AHEAD_BYTES_MAX).then_some(decoded)
         });
         Ok(
-            match state.settle(entry, later, &self.values, &self.inquiry.evidence) {
-                Settled::By(rules) => Some(state.resolve_by(rules, entry, &self.values)?),
-                Settled::NeedsValues(keys) => Some(Resolution::NeedsValues(keys)),
-                Settled::NeedsEvidence(write) => {
-                    self.inquiry.open = Some(write);
+            match state.infer_rules(entry, later, &self.values, &self.lookup.evidence) {
+                LookupVerdict::By(rules) => Some(state.resolve_by(rules, entry, &self.values)?),
+                LookupVerdict::NeedsValues(keys) => Some(Resolution::NeedsValues(keys)),
+                LookupVerdict::NeedsEvidence(write) => {
+                    self.lookup.pending_write = Some(write);
                     None
                 }
-                Settled::NeedsEntries => None,
-                Settled::Never => {
+                LookupVerdict::NeedsEntries => None,
+                LookupVerdict::Inconclusive => {
                     return halt("its history does not show this entry apart from others");
                 }
             },

@@ -9,12 +9,12 @@ use raft::eraftpb::ConfState;
 
 use super::entry::{self, Committed, Entry, Op};
 use super::plan::{Update, UpdateOrigin};
-use super::primary_lookup::Inquiry;
+use super::primary_lookup::PrimaryLookup;
 use super::resolve::{
-    self, Disagreement, EntryOutcome, PrimaryState, Resolution, Resolved, ShownKey, Values,
+    self, Disagreement, DisplayKey, EntryOutcome, PrimaryState, Resolution, Resolved, Values,
 };
 use super::scope::Scope;
-use super::version_tracking::Releases;
+use super::version_tracking::VersionTracker;
 use super::{PipelineError, liveness_probe};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex};
@@ -40,17 +40,17 @@ pub struct Resolver {
     pub(super) queue: VecDeque<CommittedEntry>,
     scope: Arc<Scope>,
     /// The standby names of the keys whose values the next entry needs.
-    pub(super) wanted: Vec<Bytes>,
+    pub(super) needed_keys: Vec<Bytes>,
     pub(super) values: Values,
-    pub(super) inquiry: Inquiry,
+    pub(super) lookup: PrimaryLookup,
     /// `None` if the apply rules are fixed instead of derived from the members' versions.
-    pub(super) releases: Option<Releases>,
+    pub(super) versions: Option<VersionTracker>,
     /// A freeze, and the index up to which the queue has been searched for its end.
-    pub(super) thaw: (MemberId, RaftIndex),
+    pub(super) thaw_search: (MemberId, RaftIndex),
     /// The total size of the entries resolved since the last batch.
     pub(super) open_bytes: usize,
     /// The liveness probes of a switchover that must be acknowledged on an aligned standby.
-    pub questions: Vec<MemberId>,
+    pub liveness_probes: Vec<MemberId>,
     pub tallies: BTreeMap<&'static str, Tally>,
     /// Disagreements between members that have not been reported yet.
     pub disagreements: Vec<(RaftIndex, Disagreement)>,
@@ -65,8 +65,8 @@ impl Resolver {
     }
 
     /// Provides the requested values; `None` for a key that does not exist in the standby.
-    pub fn provide(&mut self, values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
-        self.wanted.clear();
+    pub fn provide_values(&mut self, values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
+        self.needed_keys.clear();
         for (name, value) in values {
             if let Some(key) = self.scope.to_primary(&name) {
                 self.values.insert(key, value);
@@ -81,24 +81,27 @@ impl Resolver {
         state: &mut PrimaryState,
         frozen: Option<MemberId>,
     ) -> Result<Option<Update>, PipelineError> {
-        let Some(committed) = self.queue.front().filter(|_| self.wanted.is_empty()) else {
+        let Some(committed) = self.queue.front().filter(|_| self.needed_keys.is_empty()) else {
             return Ok(None);
         };
         let entry = entry::decode(&committed.entry)?;
         // A frozen primary up to 3.5 accepts auth changes from any client. Replicate such a change
         // only if the freeze is lifted, so that clients stay on the primary.
         if let Some(member) = frozen_by(state, frozen)
-            && state.is_unchecked(&entry)
-            && !self.thaws(member)
+            && state.is_unchecked_auth_change(&entry)
+            && !self.has_queued_thaw(member)
         {
             return Ok(None);
         }
         match self.resolve(state, &entry)? {
             Some(Resolution::Done(resolved)) => {
-                self.questions.extend(liveness_probe::of(&entry.op));
+                self.liveness_probes
+                    .extend(liveness_probe::probe_in(&entry.op));
                 return Ok(self.finish(state, resolved, frozen));
             }
-            Some(Resolution::NeedsValues(wanted)) => self.wanted = self.names(&entry, &wanted)?,
+            Some(Resolution::NeedsValues(wanted)) => {
+                self.needed_keys = self.keys_to_read(&entry, &wanted)?
+            }
             None => {}
         }
         Ok(None)
@@ -112,8 +115,8 @@ impl Resolver {
     ) -> Option<Update> {
         let CommittedEntry { entry, members } = self.queue.pop_front()?;
         self.values = Values::default();
-        self.inquiry.evidence.clear();
-        self.inquiry.open = None;
+        self.lookup.evidence.clear();
+        self.lookup.pending_write = None;
         self.open_bytes += entry.data.len();
         let tally = self.tallies.entry(resolved.kind).or_default();
         match resolved.outcome {
@@ -122,7 +125,7 @@ impl Resolver {
         }
         if let Some(members) = &members {
             state.set_voters(members.voters.len());
-            if let Some(releases) = &mut self.releases {
+            if let Some(releases) = &mut self.versions {
                 releases.set_voters(&members.voters);
             }
         }
@@ -139,7 +142,7 @@ impl Resolver {
 
     /// The standby names of some of the keys whose values are still unknown. A subset may be
     /// enough, because one failed compare decides the whole list.
-    fn names(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, PipelineError> {
+    fn keys_to_read(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, PipelineError> {
         let keys = wanted.iter();
         let (known, unknown): (Vec<_>, Vec<_>) = keys.partition(|key| self.values.knows(key));
         let names = unknown.iter().filter_map(|key| self.scope.to_standby(key));
@@ -152,16 +155,16 @@ impl Resolver {
         Err(PipelineError::OutOfScope {
             index: entry.index,
             kind: entry.op.kind(),
-            key: ShownKey(unknown.into_iter().next().cloned().unwrap_or_default()),
+            key: DisplayKey(unknown.into_iter().next().cloned().unwrap_or_default()),
         })
     }
 
     /// True if a queued entry clears an alarm of `member`.
-    fn thaws(&mut self, member: MemberId) -> bool {
-        if self.thaw.0 != member {
-            self.thaw = (member, RaftIndex(0));
+    fn has_queued_thaw(&mut self, member: MemberId) -> bool {
+        if self.thaw_search.0 != member {
+            self.thaw_search = (member, RaftIndex(0));
         }
-        let (_, next) = self.thaw;
+        let (_, next) = self.thaw_search;
         let searched = self
             .queue
             .partition_point(|waiting| waiting.entry.index < next);
@@ -171,7 +174,7 @@ impl Resolver {
                 if alarm.member_id == member.0 && alarm.action == resolve::CLEAR_ALARM)
         });
         if let Some(reached) = thaw.or(self.queue.back()) {
-            self.thaw.1 = reached.entry.index;
+            self.thaw_search.1 = reached.entry.index;
         }
         thaw.is_some()
     }

@@ -2,7 +2,9 @@
 
 use prost::Message as _;
 
-use super::alignment::{FROZEN_TIME, MERGING_TIME, RIDING_MAX, RIDING_USERS_TIME};
+use super::alignment::{
+    AUTH_CHANGE_DELAY_MAX, BUFFERED_ENTRIES_MAX, FROZEN_CHECKPOINT_DELAY, MERGE_DELAY,
+};
 use super::*;
 use crate::etcd::ids::{ClusterId, RaftIndex, Term};
 use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
@@ -179,7 +181,7 @@ fn history_is_kept_at_low_lag_and_skipped_while_catching_up() {
     assert_eq!(batch(&mut close), (vec![1], vec![written("a", "1")]));
     assert_eq!(batch(&mut close), (vec![2], vec![written("a", "2")]));
     let mut behind = pipeline(HistoryPolicy::Auto);
-    let many = CLOSE_BEHIND_ENTRIES as u64 + 1;
+    let many = CATCH_UP_THRESHOLD_ENTRIES as u64 + 1;
     behind.push((1..=many).map(|index| committed(index, put("a", &index.to_string()))));
     let (indexes, writes) = batch(&mut behind);
     assert_eq!(
@@ -205,7 +207,7 @@ fn ordering_compare_reads_the_standby_after_earlier_writes() {
         );
         pipeline
             .resolver
-            .provide([("a".into(), Some(Bytes::from(value)))]);
+            .provide_values([("a".into(), Some(Bytes::from(value)))]);
         let mut expected = vec![written("c", "3")];
         if outcome {
             expected.insert(0, written("b", "v"));
@@ -233,14 +235,14 @@ fn values_are_read_in_growing_chunks() {
         let mut read = Vec::new();
         while pipeline.queued() > 0 {
             match pipeline.poll().unwrap() {
-                Polled::Ask(write) => panic!("{write:?}"),
+                Polled::LookUp(write) => panic!("{write:?}"),
                 Polled::Read(asked) => {
                     read.push(asked.len());
                     let found = asked.into_iter().map(|name| {
                         let value = value(&name);
                         (name, Some(value.into()))
                     });
-                    pipeline.resolver.provide(found);
+                    pipeline.resolver.provide_values(found);
                 }
                 Polled::Batch(batch) if pipeline.queued() == 0 => return (read, batch.size().ops),
                 Polled::Batch(_) => {}
@@ -264,7 +266,7 @@ fn wrong_value_in_the_standby_is_detected() {
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
     pipeline
         .resolver
-        .provide([("a".into(), Some(Bytes::from("x")))]);
+        .provide_values([("a".into(), Some(Bytes::from("x")))]);
     let error = pipeline.poll().unwrap_err();
     assert!(matches!(error, PipelineError::Resolve(_)), "{error}");
 }
@@ -331,8 +333,8 @@ fn auth_changes_get_their_own_batches_with_the_matching_state() {
             .keys()
             .cloned()
             .collect::<String>();
-        assert!(!batch.change().has_users() || batch.size().ops == 0);
-        seen.push((indexes, batch.change().has_users().then_some(users)));
+        assert!(!batch.change().has_auth_changes() || batch.size().ops == 0);
+        seen.push((indexes, batch.change().has_auth_changes().then_some(users)));
     }
     let users = |names: &str| Some(names.to_owned());
     let expected = [
@@ -409,7 +411,7 @@ fn value_is_read_under_its_standby_key() {
         "{asked:?}"
     );
     let found = [("copy/1".into(), Some(Bytes::from("m")))];
-    pipeline.resolver.provide(found);
+    pipeline.resolver.provide_values(found);
     let expected = (vec![2], vec![written("copy/2", "v")]);
     assert_eq!(batch(&mut pipeline), expected);
 }
@@ -453,7 +455,7 @@ fn failed_compare_in_scope_decides_the_txn() {
         );
         pipeline
             .resolver
-            .provide([("copy/1".into(), Some(Bytes::from(value)))]);
+            .provide_values([("copy/1".into(), Some(Bytes::from(value)))]);
         if decides {
             assert_eq!(batch(&mut pipeline), (vec![3], vec![]));
         } else {
@@ -503,23 +505,23 @@ fn aligned_standby_gets_no_extra_revision() {
     );
     // The standby is one revision ahead.
     pipeline.align(Some(Alignment::Next(Revision(4))));
-    assert_eq!(holds(&mut pipeline), Some(MERGING_TIME));
+    assert_eq!(holds(&mut pipeline), Some(MERGE_DELAY));
     pipeline.push([committed(4, put("b", "2"))]);
     assert_eq!(batch(&mut pipeline).0, [3, 4]);
     pipeline.align(Some(Alignment::Next(Revision(5))));
     pipeline.push([committed(5, authenticate())]);
     assert_eq!(holds(&mut pipeline), None);
-    pipeline.write_all();
+    pipeline.request_flush();
     assert_eq!(batch(&mut pipeline).0, [5], "somebody needs it there");
 
     pipeline.align(Some(Alignment::Next(Revision(6))));
     pipeline.push([committed(6, add_user("u"))]);
-    assert_eq!(holds(&mut pipeline), Some(RIDING_USERS_TIME));
-    let many = 7..5 + RIDING_MAX as u64;
+    assert_eq!(holds(&mut pipeline), Some(AUTH_CHANGE_DELAY_MAX));
+    let many = 7..5 + BUFFERED_ENTRIES_MAX as u64;
     pipeline.push(many.clone().map(|index| committed(index, authenticate())));
     assert!(holds(&mut pipeline).is_some());
     pipeline.push([committed(many.end, authenticate())]);
-    assert_eq!(batch(&mut pipeline).0.len(), RIDING_MAX);
+    assert_eq!(batch(&mut pipeline).0.len(), BUFFERED_ENTRIES_MAX);
 }
 
 /// Entries that wait for a revision change no key, so a value can be read before they are written.
@@ -535,7 +537,9 @@ fn a_value_is_read_while_entries_wait_for_a_revision() {
         committed(3, put_if_greater("a", "k", "b")),
     ]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
-    pipeline.resolver.provide([("a".into(), Some("m".into()))]);
+    pipeline
+        .resolver
+        .provide_values([("a".into(), Some("m".into()))]);
     assert_eq!(batch(&mut pipeline).0, [2, 3]);
 }
 
@@ -574,18 +578,24 @@ fn liveness_probe_is_recognized_by_its_member_id() {
     let get = |member| alarm(0, member, 0);
     pipeline.push([committed(1, get(question)), committed(2, get(MemberId(7)))]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Hold(None))));
-    assert_eq!(std::mem::take(&mut pipeline.resolver.questions), [question]);
-    assert_eq!(std::mem::take(&mut pipeline.resolver.questions), []);
+    assert_eq!(
+        std::mem::take(&mut pipeline.resolver.liveness_probes),
+        [question]
+    );
+    assert_eq!(std::mem::take(&mut pipeline.resolver.liveness_probes), []);
 }
 
 /// The state already includes the entry, which the standby will never receive.
 #[test]
 fn entry_beyond_the_last_revision_fails_after_the_last_batch() {
     let mut pipeline = pipeline(HistoryPolicy::Keep);
-    pipeline.set_until(Some(Revision(2)));
+    pipeline.set_last_revision(Some(Revision(2)));
     pipeline.push([committed(1, put("a", "1")), committed(2, put("a", "2"))]);
     assert_eq!(batch(&mut pipeline).0, [1]);
-    assert!(matches!(pipeline.poll(), Err(PipelineError::Beyond { .. })));
+    assert!(matches!(
+        pipeline.poll(),
+        Err(PipelineError::BeyondLastRevision { .. })
+    ));
 }
 
 fn alarm(action: i32, member: MemberId, kind: i32) -> InternalRaftRequest {
@@ -607,7 +617,7 @@ fn next(pipeline: &mut Pipeline) -> Option<(u64, Option<MemberId>)> {
             .updates()
             .last()
             .map(|update| (update.position.index.0, update.frozen)),
-        Polled::Read(_) | Polled::Ask(_) | Polled::Idle | Polled::Hold(_) => None,
+        Polled::Read(_) | Polled::LookUp(_) | Polled::Idle | Polled::Hold(_) => None,
     }
 }
 
@@ -648,8 +658,11 @@ fn writes_rejected_during_a_freeze_rarely_move_the_checkpoint() {
     for (last, count) in [(6, 1), (8, 2)] {
         push(&mut pipeline, count);
         let held = pipeline.poll().unwrap();
-        assert!(matches!(held, Polled::Hold(Some(FROZEN_TIME))), "{held:?}");
-        pipeline.write_all();
+        assert!(
+            matches!(held, Polled::Hold(Some(FROZEN_CHECKPOINT_DELAY))),
+            "{held:?}"
+        );
+        pipeline.request_flush();
         assert_eq!(next(&mut pipeline), Some((last, Some(ours))));
     }
     push(&mut pipeline, 1);
@@ -680,7 +693,10 @@ fn second_freeze_does_not_replace_the_first() {
         committed(4, alarm(RAISE, second, 2)),
     ]);
     let held = pipeline.poll().unwrap();
-    assert!(matches!(held, Polled::Hold(Some(FROZEN_TIME))), "{held:?}");
+    assert!(
+        matches!(held, Polled::Hold(Some(FROZEN_CHECKPOINT_DELAY))),
+        "{held:?}"
+    );
     pipeline.push([committed(5, alarm(CLEAR, first, 2))]);
     assert_eq!(next(&mut pipeline), Some((5, Some(second))));
 }
@@ -739,7 +755,7 @@ fn auth_changes_on_a_frozen_primary_wait_for_the_freeze_to_end() {
     assert_eq!(next(&mut pipeline), Some((7, Some(ours))));
     assert!(is_idle(&mut pipeline));
     assert_eq!(
-        pipeline.resolver.thaw,
+        pipeline.resolver.thaw_search,
         (ours, RaftIndex(9)),
         "not looked at again"
     );
@@ -759,16 +775,20 @@ fn entry_is_resolved_by_the_version_that_applied_it() {
     let upgraded = |log: [InternalRaftRequest; 4]| {
         let mut pipeline = pipeline(HistoryPolicy::Keep);
         let (before, now) = (Version::new(3, 4, 23), Version::new(3, 5, 33));
-        let answer = ReleaseAnswer {
+        let answer = VersionResponse {
             member: MemberId(0),
             runs: Some(now),
-            asked_at: RaftIndex(4),
+            queried_at: RaftIndex(4),
         };
-        let seen = Seen {
-            running: Span::one(now),
-            answers: vec![answer],
+        let seen = MemberVersions {
+            running: VersionRange::exactly(now),
+            responses: vec![answer],
         };
-        pipeline.set_judge(Judge::Seen(seen), Some(Span::one(before)), &[MemberId(0)]);
+        pipeline.set_apply_rules(
+            ApplyRules::ByMemberVersions(seen),
+            Some(VersionRange::exactly(before)),
+            &[MemberId(0)],
+        );
         pipeline.push(
             (1..)
                 .zip(log)
@@ -809,24 +829,27 @@ fn unknown_field_is_ignored_only_for_known_versions() {
         ..Default::default()
     };
     let seen = |runs, answers| {
-        let running = Span::one(runs);
-        Judge::Seen(Seen { running, answers })
+        let running = VersionRange::exactly(runs);
+        ApplyRules::ByMemberVersions(MemberVersions {
+            running,
+            responses: answers,
+        })
     };
     let started = |before| {
         let mut pipeline = pipeline(HistoryPolicy::Keep);
-        pipeline.set_judge(seen(before, vec![]), None, &[MemberId(0)]);
+        pipeline.set_apply_rules(seen(before, vec![]), None, &[MemberId(0)]);
         pipeline.push([committed(1, start()), put()]);
         assert_eq!(next(&mut pipeline), Some((1, None)));
         assert_eq!(next(&mut pipeline), None, "it may run anything");
         pipeline
     };
     let answer = |pipeline: &mut Pipeline, runs| {
-        let answer = ReleaseAnswer {
+        let answer = VersionResponse {
             member: MemberId(0),
             runs: Some(runs),
-            asked_at: RaftIndex(1),
+            queried_at: RaftIndex(1),
         };
-        pipeline.set_judge(seen(runs, vec![answer]), None, &[MemberId(0)]);
+        pipeline.set_apply_rules(seen(runs, vec![answer]), None, &[MemberId(0)]);
     };
     let known = Version::new(3, 7, 4);
     let mut same = started(known);

@@ -3,8 +3,8 @@
 
 use std::time::Instant;
 
-use super::install::content_of;
-use super::{BatchView, CommitError, Replica, WriteError};
+use super::install::state_from_keys;
+use super::{BatchStats, CommitError, Replica, WriteError};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::standby::{Auth, Leases, Standby};
@@ -25,7 +25,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let mut state = self.take_state();
         if self.checkpoint.is_by_content() {
             let settings = state.settings().clone();
-            state = content_of(&mut self.writer, &self.options.scope, settings).await?;
+            state = state_from_keys(&mut self.writer, &self.options.scope, settings).await?;
         }
         self.set_state(state);
         Ok(())
@@ -35,9 +35,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// [too large](CommitError::TooLarge) leaves the replica unchanged. Not cancel safe.
     pub async fn apply(&mut self, update: Update) -> Result<(), CommitError> {
         let (origin, position, change) = (update.origin, update.position, update.change.clone());
-        if change.has_users() {
+        if change.has_auth_changes() {
             self.pipeline.state_mut().apply(&change);
-            self.reconcile().await?;
+            self.reconcile_auth().await?;
         }
         let (batch, started) = (self.batch([update]), Instant::now());
         let size = batch.size();
@@ -51,17 +51,17 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
             UpdateOrigin::Installed(_) => {
                 state.restore_position(position);
-                self.begin_milestones();
+                self.reset_revision_map();
             }
             UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Correction => {}
         }
-        let view = BatchView {
+        let view = BatchStats {
             entries: 1,
             ops: size.ops,
             bytes: size.bytes,
             took: started.elapsed(),
         };
-        self.show_written(&[view], written);
+        self.publish_written(&[view], written);
         Ok(())
     }
 }

@@ -24,27 +24,28 @@ use tokio::time::Instant;
 use super::writer::WriteError;
 use crate::etcd::backoff::Backoff;
 use crate::pipeline::plan::auth::{
-    Access, AuthCall, Given, ROOT, Shortfall, Store, Terms, reconcile,
+    AuthCall, AuthNotReplicated, KnownPasswords, ROOT, ReconcileOptions, StandbyLogin, Store,
+    reconcile,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey};
 use crate::standby::{Auth, Failure, read_store};
 use crate::text::{Escape as _, Message, ToMessage as _};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AuthView {
+pub struct AuthSyncStatus {
     pub enabled: bool,
     pub users: usize,
     pub roles: usize,
     /// The parts of the primary's auth store that cannot be replicated.
-    pub shortfall: Shortfall,
+    pub shortfall: AuthNotReplicated,
 }
 
 /// Makes the standby's auth store follow the primary's successive auth states.
 #[derive(Debug)]
-pub struct Reconciler {
-    ours: String,
-    access: Access,
-    given: Given,
+pub struct AuthReconciler {
+    own_user: String,
+    access: StandbyLogin,
+    given: KnownPasswords,
     store: Option<Store>,
     recheck_at: Option<Instant>,
     not_carried: BTreeSet<String>,
@@ -52,10 +53,10 @@ pub struct Reconciler {
     is_lost: bool,
     /// Until this time, a lost change that was sent to a previous endpoint may still be applied.
     late_until: Option<Instant>,
-    /// See [`Terms::is_outdated`].
+    /// See [`ReconcileOptions::is_outdated`].
     is_outdated: bool,
     backoff: Backoff,
-    view: watch::Sender<Option<AuthView>>,
+    view: watch::Sender<Option<AuthSyncStatus>>,
     trouble: watch::Sender<Option<Message>>,
 }
 
@@ -70,7 +71,7 @@ const LATE_AFTER: Duration = Duration::from_secs(15);
 const REREAD_PERIOD: Duration = Duration::from_secs(300);
 
 /// How often to check whether a standby that does not accept password hashes has been upgraded.
-const RELEASE_PERIOD: Duration = Duration::from_secs(60);
+const VERSION_CHECK_PERIOD: Duration = Duration::from_secs(60);
 
 /// How often to check whether replication has caught up, so that auth may be disabled.
 const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
@@ -81,19 +82,19 @@ struct Failed {
     is_read: bool,
 }
 
-impl Reconciler {
+impl AuthReconciler {
     /// `ours` is etcd-syncer's own user in the standby, and `given` describes the passwords that
     /// are already set there.
     #[must_use]
     pub fn new(
         ours: &str,
-        access: Access,
-        given: Given,
-        view: watch::Sender<Option<AuthView>>,
+        access: StandbyLogin,
+        given: KnownPasswords,
+        view: watch::Sender<Option<AuthSyncStatus>>,
         trouble: watch::Sender<Option<Message>>,
     ) -> Self {
         Self {
-            ours: ours.to_owned(),
+            own_user: ours.to_owned(),
             access,
             given,
             store: None,
@@ -112,7 +113,7 @@ impl Reconciler {
     ///
     /// # Cancel safety
     /// If the future is dropped, some changes may have been applied. The next call finds out which.
-    pub async fn bring<S: Auth>(
+    pub async fn reconcile_to<S: Auth>(
         &mut self,
         standby: &mut S,
         wanted: &AuthState,
@@ -140,7 +141,7 @@ impl Reconciler {
                 | Failure::TooManyOps(_)
                 | Failure::Diverged(_)
                 | Failure::LeaseNotFound(_)
-                | Failure::Already(_)
+                | Failure::AlreadyDone(_)
                 | Failure::Refused(_)) => return Err(WriteError::Refused(failure)),
             }
         }
@@ -152,14 +153,14 @@ impl Reconciler {
         self.is_outdated = is_outdated;
     }
 
-    /// When to call [`Reconciler::bring`] again even if nothing has changed.
+    /// When to call [`AuthReconciler::reconcile_to`] again even if nothing has changed.
     #[must_use]
     pub fn recheck_at(&self) -> Option<Instant> {
         self.recheck_at
     }
 
     /// Schedules an immediate reread, because another client may have changed users or roles.
-    pub(super) fn read_again(&mut self) {
+    pub(super) fn schedule_reread(&mut self) {
         self.recheck_at = self.recheck_at.map(|_| Instant::now());
     }
 
@@ -175,8 +176,8 @@ impl Reconciler {
         wanted: &AuthState,
         digest_key: &DigestKey,
     ) -> Result<(), Failed> {
-        let terms = Terms {
-            ours: &self.ours,
+        let terms = ReconcileOptions {
+            own_user: &self.own_user,
             access: self.access,
             digest_key,
             is_outdated: self.is_outdated,
@@ -184,8 +185,11 @@ impl Reconciler {
         let mut is_fresh = self.store.is_none();
         let mut store = match self.store.take() {
             Some(mut store) => {
-                if !store.takes_hashes {
-                    store.takes_hashes = standby.takes_hashes().await.map_err(unread)?;
+                if !store.accepts_hashes {
+                    store.accepts_hashes = standby
+                        .supports_password_hashes()
+                        .await
+                        .map_err(read_failed)?;
                 }
                 store
             }
@@ -195,7 +199,7 @@ impl Reconciler {
         // would require disabling auth, so it is probed instead.
         let stays_enabled = store.enabled && (wanted.is_enabled() || self.is_outdated);
         if stays_enabled && !self.given.knows(ROOT) {
-            let may_log_in = standby.root_takes_password().await.map_err(unread)?;
+            let may_log_in = standby.root_has_password().await.map_err(read_failed)?;
             self.given.adopt(ROOT, may_log_in);
         }
         let mut plan = reconcile(wanted, &self.given, &store, &terms);
@@ -207,23 +211,23 @@ impl Reconciler {
         if is_fresh {
             self.is_lost = false;
         }
-        for calls in plan.calls.chunk_by(AuthCall::goes_with) {
+        for calls in plan.calls.chunk_by(AuthCall::can_run_with) {
             self.change(standby, &mut store, calls).await?;
         }
-        let is_release_short = !store.takes_hashes && !plan.shortfall.passwords.is_empty();
+        let is_release_short = !store.accepts_hashes && !plan.shortfall.passwords.is_empty();
         let period = if plan.keeps_auth {
             CATCH_UP_PERIOD
         } else if !plan.calls.is_empty() {
             LATE_AFTER
         } else if is_release_short {
-            RELEASE_PERIOD
+            VERSION_CHECK_PERIOD
         } else {
             REREAD_PERIOD
         };
         self.recheck_at = self.late_until.or(Some(Instant::now() + period));
         let short = plan.shortfall.passwords.iter();
         self.not_carried = short.map(|(user, _)| user.clone()).collect();
-        self.show(&store, plan.shortfall);
+        self.publish(&store, plan.shortfall);
         self.store = Some(store);
         Ok(())
     }
@@ -238,13 +242,13 @@ impl Reconciler {
         for call in calls {
             tracing::debug!(call = call.kind(), "change the standby's users");
             // From here on the call may have been applied, even if it fails or is cancelled.
-            self.given.doubt(call);
+            self.given.note_uncertain(call);
         }
         let mut worst = None;
         for (call, answer) in calls.iter().zip(standby.change_auth(calls).await) {
             match answer {
                 Ok(()) => {
-                    self.tell(call);
+                    self.log_access_change(call);
                     self.given.note(call);
                     store.apply(call);
                 }
@@ -266,19 +270,19 @@ impl Reconciler {
     }
 
     /// Logs the calls that change who can access the standby at all.
-    fn tell(&self, call: &AuthCall) {
+    fn log_access_change(&self, call: &AuthCall) {
         if *call == AuthCall::Enable {
             tracing::info!("enabled auth on the standby");
         } else if *call == AuthCall::Disable {
             tracing::info!("disabled auth on the standby");
         } else if let AuthCall::AddUser { name, .. } = call
-            && *name == self.ours
+            && *name == self.own_user
         {
             tracing::info!(user = name, "created our own user on the standby");
         }
     }
 
-    fn show(&self, store: &Store, shortfall: Shortfall) {
+    fn publish(&self, store: &Store, shortfall: AuthNotReplicated) {
         let old = self.view.borrow().clone();
         let old = old.map(|view| view.shortfall).unwrap_or_default();
         for (user, why) in &shortfall.passwords {
@@ -293,9 +297,9 @@ impl Reconciler {
                 tracing::warn!(role = %role.escaped(), %key, %range_end, "the standby would refuse this permission");
             }
         }
-        if shortfall.is_ours_taken && !old.is_ours_taken {
+        if shortfall.is_own_user_taken && !old.is_own_user_taken {
             tracing::warn!(
-                user = self.ours,
+                user = self.own_user,
                 "the primary has a user with the name of our own in the standby, and that one is not \
                  replicated; choose another --standby-user if it matters"
             );
@@ -303,7 +307,7 @@ impl Reconciler {
         if let Some(why) = shortfall.enable.filter(|why| Some(*why) != old.enable) {
             tracing::warn!(reason = %why, "auth is enabled on the primary and not yet on the standby");
         }
-        self.view.send_replace(Some(AuthView {
+        self.view.send_replace(Some(AuthSyncStatus {
             enabled: store.enabled,
             users: store.users.len(),
             roles: store.roles.len(),
@@ -320,7 +324,7 @@ impl Reconciler {
         self.trouble.send_replace(Some(failure.to_message()));
         // A change whose response was lost may still be pending at this endpoint, where the next
         // request is ordered after it. So switch endpoints only if a read fails too.
-        if failed.is_read && failure.suggests_another_endpoint() {
+        if failed.is_read && failure.is_retryable() {
             if std::mem::take(&mut self.is_lost) {
                 self.late_until = Some(Instant::now() + LATE_AFTER);
             }
@@ -331,10 +335,10 @@ impl Reconciler {
 }
 
 async fn read<S: Auth>(standby: &mut S) -> Result<Store, Failed> {
-    read_store(standby).await.map_err(unread)
+    read_store(standby).await.map_err(read_failed)
 }
 
-fn unread(failure: Failure) -> Failed {
+fn read_failed(failure: Failure) -> Failed {
     let is_read = true;
     Failed { failure, is_read }
 }

@@ -18,7 +18,7 @@
 use bytes::Bytes;
 
 use super::commit::unix_now;
-use super::lease_attach::Attaching;
+use super::lease_attach::LeaseAttacher;
 use super::writer::{LeaseCall, StreamWriter, Written};
 use super::{CommitError, Replica, ReplicaOptions, WriteError};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
@@ -31,16 +31,16 @@ use crate::standby::{Failure, Leases, Standby};
 
 /// In seconds. etcd accepts up to 9,000,000,000 (285 years).
 const TTL: i64 = 1_000_000_000;
-const KEYS_AT_ONCE: usize = 10_000;
+const KEYS_PER_PAGE: usize = 10_000;
 
-pub(super) struct Deleting<'a, S> {
+pub(super) struct BulkDelete<'a, S> {
     pub(super) writer: &'a mut StreamWriter<S>,
     pub(super) options: &'a ReplicaOptions,
     pub(super) txn_ops_max: usize,
     pub(super) checkpoint: Checkpoint,
 }
 
-impl<S: Standby + Leases> Deleting<'_, S> {
+impl<S: Standby + Leases> BulkDelete<'_, S> {
     /// Completes the deletion that the checkpoint records, and advances the checkpoint past its
     /// entry.
     pub(super) async fn finish(&mut self) -> Result<Written, WriteError> {
@@ -52,33 +52,39 @@ impl<S: Standby + Leases> Deleting<'_, S> {
         if !deletion.is_attached && self.checkpoint.phase == Phase::Streaming {
             self.attach(&deletion).await?;
         }
-        self.writer.call(deletion.lease, LeaseCall::Revoke).await?;
+        self.writer
+            .call_lease(deletion.lease, LeaseCall::Revoke)
+            .await?;
         self.checkpoint.finish_deletion();
-        let written = self.note(Vec::new()).await?;
+        let written = self.write_with_checkpoint(Vec::new()).await?;
         tracing::debug!(index = %deletion.index, "deleted the keys of an entry by a lease");
         Ok(written)
     }
 
     async fn attach(&mut self, deletion: &Deletion) -> Result<(), WriteError> {
         let lease = deletion.lease;
-        let Some(doomed) = self.doomed(deletion).await? else {
+        let Some(doomed) = self.keys_to_delete(deletion).await? else {
             self.checkpoint.phase = Phase::BY_CONTENT;
-            return self.note(Vec::new()).await.map(drop);
+            return self.write_with_checkpoint(Vec::new()).await.map(drop);
         };
-        self.writer.call(lease, LeaseCall::Grant(TTL)).await?;
+        self.writer.call_lease(lease, LeaseCall::Grant(TTL)).await?;
         // Keys that are already missing need no deletion.
-        let mut attaching = Attaching::new(doomed.into_iter().map(|key| (key, lease)).collect());
+        let mut attaching =
+            LeaseAttacher::new(doomed.into_iter().map(|key| (key, lease)).collect());
         while let Some(puts) = attaching.next_puts() {
-            attaching.settle(self.note(puts).await.map(drop))?;
+            attaching.handle_result(self.write_with_checkpoint(puts).await.map(drop))?;
         }
         if let Some(deletion) = &mut self.checkpoint.deletion {
             deletion.is_attached = true;
         }
-        self.note(Vec::new()).await.map(drop)
+        self.write_with_checkpoint(Vec::new()).await.map(drop)
     }
 
     /// The standby keys to delete, in ascending order. `None` if the journals are damaged.
-    async fn doomed(&mut self, deletion: &Deletion) -> Result<Option<Vec<Bytes>>, WriteError> {
+    async fn keys_to_delete(
+        &mut self,
+        deletion: &Deletion,
+    ) -> Result<Option<Vec<Bytes>>, WriteError> {
         let mut deletes = Vec::new();
         for number in self.checkpoint.ledger.next_journal..deletion.next_journal {
             let key = reserved::ledger_journal(&self.options.stream, number);
@@ -107,7 +113,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
             let Some(hull) = inside.reduce(|hull, range| hull.hull(&range)) else {
                 continue;
             };
-            let mut pager = Pager::new(hull, PageSize::Keys(KEYS_AT_ONCE));
+            let mut pager = Pager::new(hull, PageSize::Keys(KEYS_PER_PAGE));
             while let Some(request) = pager.request() {
                 let page = self.writer.revisions(&request.range, request.limit).await?;
                 pager.advance(&request, PageSummary::of_keys(&request, &page));
@@ -124,7 +130,10 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     }
 
     /// Commits `writes` together with the checkpoint.
-    pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, WriteError> {
+    pub(super) async fn write_with_checkpoint(
+        &mut self,
+        writes: Vec<Write>,
+    ) -> Result<Written, WriteError> {
         self.checkpoint.batch += 1;
         self.checkpoint.time = unix_now();
         // This transaction and the revoke each create a revision with events that the primary does
@@ -157,9 +166,11 @@ impl<S: Standby + Leases> Replica<S> {
             return Err(CommitError::TooLarge(refused));
         };
         let digest_key = self.pipeline.state().digest_key();
-        let mut record = self.ledger.journals_ahead(change.clone(), digest_key);
+        let mut record = self
+            .ledger
+            .plan_bulk_delete_journals(change.clone(), digest_key);
         let mut checkpoint = self.checkpoint.clone();
-        checkpoint.releases = batch.releases.or(checkpoint.releases);
+        checkpoint.etcd_versions = batch.versions.or(checkpoint.etcd_versions);
         let deletion = Deletion {
             lease: Deletion::lease_of(position.index, checkpoint.writer),
             is_attached: false,
@@ -167,9 +178,9 @@ impl<S: Standby + Leases> Replica<S> {
             term,
             fingerprint,
             revision: position.revision,
-            next_journal: record.place.next_journal,
+            next_journal: record.extent.next_journal,
         };
-        let mut deleting = Deleting {
+        let mut deleting = BulkDelete {
             writer: &mut self.writer,
             options: &self.options,
             txn_ops_max: self.txn_ops_max,
@@ -182,18 +193,20 @@ impl<S: Standby + Leases> Replica<S> {
             if journals.peek().is_none() {
                 deleting.checkpoint.deletion = Some(deletion.clone());
             }
-            deleting.note(vec![Write::put(key, journal)]).await?;
+            deleting
+                .write_with_checkpoint(vec![Write::put(key, journal)])
+                .await?;
         }
         let written = deleting.finish().await?;
         let checkpoint = deleting.checkpoint;
         if checkpoint.index != position.index {
             return Err(CommitError::Unfinished(position.index));
         }
-        self.ledger.recorded(record);
+        self.ledger.mark_written(record);
         let before = std::mem::replace(&mut self.checkpoint, checkpoint);
         self.report_merged(&before);
         // The preceding revisions belong to this deletion, and must not count as foreign writes.
-        self.at = self.at.max(written.revision - 1);
+        self.standby_revision = self.standby_revision.max(written.revision - 1);
         self.note_revision(written.revision);
         Ok(written)
     }

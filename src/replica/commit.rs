@@ -10,7 +10,7 @@ use super::{Replica, WriteError};
 use crate::etcd::ids::RaftIndex;
 use crate::exit::Exit;
 use crate::ledger::checkpoint::Checkpoint;
-use crate::ledger::{Group, Ledger, Record};
+use crate::ledger::{Group, Ledger, LedgerWrites};
 use crate::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
@@ -72,7 +72,7 @@ impl<S: Standby + Leases> Replica<S> {
                 return Ok(all);
             };
             self.pad_before(&batch).await?;
-            match self.commit_whole(&batch).await? {
+            match self.commit_unsplit(&batch).await? {
                 Ok(written) => all.add(written),
                 Err(failure) => match batch.split_first() {
                     Some(first) => {
@@ -103,7 +103,7 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     /// Writes a batch as one transaction. The inner error means that the batch is too large.
-    async fn commit_whole(
+    async fn commit_unsplit(
         &mut self,
         batch: &Batch,
     ) -> Result<Result<Written, Failure>, CommitError> {
@@ -111,14 +111,14 @@ impl<S: Standby + Leases> Replica<S> {
         let mut takes_step = self.is_streaming();
         let mut chunk_refused = None;
         loop {
-            let before = (&self.checkpoint, &self.ledger, self.at);
+            let before = (&self.checkpoint, &self.ledger, self.standby_revision);
             let (link, record, next) = match self.prepare(batch, before, takes_step, None) {
                 Ok(prepared) => prepared,
                 Err(failure) => return Ok(Err(failure)),
             };
             match self.writer.write_chain(link, Vec::new()).await {
                 Ok((written, _)) => {
-                    self.ledger.recorded(record);
+                    self.ledger.mark_written(record);
                     self.advance(batch, next, written.revision);
                     return match chunk_refused {
                         Some(failure) if !self.ledger.shrink() => Err(CommitError::Ledger(failure)),
@@ -147,10 +147,10 @@ impl<S: Standby + Leases> Replica<S> {
         (before, ledger, at): (&Checkpoint, &Ledger, i64),
         takes_step: bool,
         group: Option<&Group>,
-    ) -> Result<(Link, Record, Checkpoint), Failure> {
+    ) -> Result<(Link, LedgerWrites, Checkpoint), Failure> {
         let mut checkpoint = before.clone();
-        let releases = batch.releases.or(self.pipeline.resolver.releases());
-        checkpoint.releases = releases.or(checkpoint.releases);
+        let releases = batch.versions.or(self.pipeline.resolver.version_range());
+        checkpoint.etcd_versions = releases.or(checkpoint.etcd_versions);
         for update in batch.updates() {
             checkpoint.advance(update);
         }
@@ -158,14 +158,17 @@ impl<S: Standby + Leases> Replica<S> {
         checkpoint.batch += 1;
         checkpoint.time = unix_now();
         let mut writes: Vec<Write> = batch.writes().collect();
-        checkpoint.aim_at(at + 1);
+        checkpoint.expect_commit_at(at + 1);
         if checkpoint.is_aligned() && !is_exact(batch, &self.options.scope, at + 1) {
             checkpoint.note_merged(before.revision, at + 1);
         }
         let ops = writes.len();
         // The stray-write watermark goes only into the first transaction of a chain, and only if
         // there is room: it must not cause a split.
-        if let Some(verified) = self.tending.to_store().filter(|_| at == self.at)
+        if let Some(verified) = self
+            .stray_repair
+            .to_store()
+            .filter(|_| at == self.standby_revision)
             && ops < capacity(list_max(self.txn_ops_max))
         {
             writes.push(verified.to_write(&self.options.stream));
@@ -178,13 +181,13 @@ impl<S: Standby + Leases> Replica<S> {
         };
         let state = self.pipeline.state();
         let mut record = match group {
-            Some(group) => ledger.record_in(group, batch.change()),
-            None => ledger.record(batch.change(), state.digest_key()),
+            Some(group) => ledger.plan_group_writes(group, batch.change()),
+            None => ledger.plan_writes(batch.change(), state.digest_key()),
         };
         if takes_step {
             ledger.add_step(&mut record, state, checkpoint.index);
         }
-        checkpoint.ledger = record.place.clone();
+        checkpoint.ledger = record.extent.clone();
         let puts = record.puts.iter().cloned();
         writes.extend(puts.map(|(key, value)| Nested::Op(Write::put(key, value))));
         let delete = record.delete.iter().cloned();
@@ -198,17 +201,17 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Updates the in-memory state after a transaction was applied at standby revision `at`.
     pub(super) fn advance(&mut self, batch: &Batch, next: Checkpoint, at: i64) {
-        self.note_strayed(batch.change(), at);
+        self.count_misaligned_keys(batch.change(), at);
         let before = std::mem::replace(&mut self.checkpoint, next);
         // In a chain, `next` was built before the previous transaction's revision was known, so it
         // may be missing merged revisions.
         if let Some(known) = before.merged() {
             self.checkpoint.add_merged(known);
         }
-        self.checkpoint.landed_at(at);
+        self.checkpoint.note_committed_at(at);
         self.report_merged(&before);
         self.note_revision(at);
-        self.tending.note_stored();
+        self.stray_repair.note_stored();
     }
 }
 

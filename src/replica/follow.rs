@@ -21,13 +21,13 @@ use super::align::backlog::UNAPPLIED_CHECK_EVERY;
 use super::align::chain::Chain;
 use super::align::merge_policy::Decision;
 use super::revision_history::RevisionHistory;
-use super::status::BatchView;
-use super::{CommitError, End, Replica, writer};
-use crate::client::Members;
+use super::status::BatchStats;
+use super::{CommitError, FollowEnd, Replica, writer};
+use crate::client::MemberClients;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::plan::{Batch, Update};
 use crate::pipeline::resolve::UnknownVersion;
-use crate::pipeline::{self, Alignment, CommittedEntry, Feed, Judge, Polled};
+use crate::pipeline::{self, Alignment, ApplyRules, CommittedEntry, Feed, Polled};
 use crate::standby::{Auth, Leases, Standby};
 
 #[derive(Debug)]
@@ -37,31 +37,31 @@ pub struct Input<T = CommittedEntry> {
     /// The last index that is stored in the standby.
     pub durable: watch::Sender<RaftIndex>,
     /// The primary's client endpoints, if known. Used for lookups, and for the values to repair.
-    pub primary: Option<Members>,
-    pub judge: watch::Receiver<Result<Judge, UnknownVersion>>,
+    pub primary: Option<MemberClients>,
+    pub judge: watch::Receiver<Result<ApplyRules, UnknownVersion>>,
     /// Notified while a leader or a command waits for the standby to have all entries. If `None`, a
     /// deferred entry waits at most one second for the next revision.
     pub hurry: Option<Arc<Notify>>,
 }
 
 /// How long shutdown waits for the batch in flight.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often an idle replica verifies that no other process has written the checkpoint.
 const FENCE_PERIOD: Duration = Duration::from_secs(3);
 
 /// How long a deferred entry waits for the next revision without [`Input::hurry`].
-const HURRIED_AFTER: Duration = Duration::from_secs(1);
+const DEFER_MAX: Duration = Duration::from_secs(1);
 
 /// The deadlines that apply while no entry arrives.
-struct Due {
+struct Deadlines {
     /// When to verify the checkpoint next.
     fence: Instant,
     /// When to write the deferred updates, if there are any.
     held: Option<Instant>,
 }
 
-impl Due {
+impl Deadlines {
     fn after_write() -> Self {
         Self {
             fence: Instant::now() + FENCE_PERIOD,
@@ -75,21 +75,26 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe. Use `stop`, which lets the batch in flight finish.
-    pub async fn follow(&mut self, mut input: Input<impl Feed>, stop: &CancellationToken) -> End {
+    pub async fn follow(
+        &mut self,
+        mut input: Input<impl Feed>,
+        stop: &CancellationToken,
+    ) -> FollowEnd {
         input.judge.mark_changed();
-        self.show();
+        self.publish_progress();
         let (index, revision) = (self.checkpoint.index, self.checkpoint.revision);
         let history = RevisionHistory::beginning(index, revision);
-        self.shown.history.send_replace(history);
+        self.status.history.send_replace(history);
         if let Err(end) = self.begin_auth(stop).await {
             return end;
         }
         let leases = self.pipeline.state().leases();
-        self.doubts.add(leases.map(|(id, lease)| (id, lease.ttl())));
-        stop.run_until_cancelled(self.find_former_leases()).await;
-        let mut due = Due::after_write();
+        self.ttl_checks
+            .add(leases.map(|(id, lease)| (id, lease.ttl())));
+        stop.run_until_cancelled(self.find_legacy_leases()).await;
+        let mut due = Deadlines::after_write();
         loop {
-            if let Err(end) = self.turn(&mut input, &mut due, stop).await {
+            if let Err(end) = self.follow_once(&mut input, &mut due, stop).await {
                 self.backlog.is_halted = end.is_unapplied_entry();
                 if self.backlog.is_halted {
                     Box::pin(self.try_record_unapplied()).await;
@@ -99,27 +104,27 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    async fn turn(
+    async fn follow_once(
         &mut self,
         input: &mut Input<impl Feed>,
-        due: &mut Due,
+        due: &mut Deadlines,
         stop: &CancellationToken,
-    ) -> Result<(), End> {
+    ) -> Result<(), FollowEnd> {
         while let Ok(entries) = input.entries.try_recv() {
             self.pipeline.push(entries);
         }
         if stop.is_cancelled() {
-            self.write_held(stop).await?;
-            return Err(End::Stopped);
+            self.write_deferred(stop).await?;
+            return Err(FollowEnd::Stopped);
         }
         // Entries can arrive without causing a write, for example from a frozen primary.
         if due.fence <= Instant::now() {
-            self.unless_taken_over(stop).await?;
+            self.check_fence_or_stop(stop).await?;
             due.fence = Instant::now() + FENCE_PERIOD;
         }
         tokio::select! {
-            checked = self.check_some(input.primary.as_ref(), stop) => checked?,
-            () = out_of_patience(stop) => return Err(End::StoppedInFlight),
+            checked = self.audit_step(input.primary.as_ref(), stop) => checked?,
+            () = shutdown_timeout(stop) => return Err(FollowEnd::StoppedInFlight),
         }
         self.check_ttls(input.primary.as_ref(), stop).await?;
         if self
@@ -127,41 +132,45 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             .recheck_at()
             .is_some_and(|at| at <= Instant::now())
         {
-            self.bring_auth(stop).await?;
-            self.note_not_carried(stop).await?;
+            self.reconcile_auth_or_stop(stop).await?;
+            self.record_missing_passwords(stop).await?;
         }
-        self.take_judge(input)?;
+        self.update_apply_rules(input)?;
         let alignment = self.next_alignment().await;
         let polled = self.poll(alignment);
         let is_open = !input.entries.is_closed();
         match polled? {
             Polled::Batch(batch) => {
                 self.write_next(*batch, alignment, stop).await?;
-                *due = Due::after_write();
+                *due = Deadlines::after_write();
                 input.durable.send_replace(self.checkpoint.index);
                 if is_open && self.pipeline.queued() == 0 {
                     self.between_batches(stop).await?;
                 }
                 Ok(())
             }
-            Polled::Read(keys) => self.provide(keys, stop).await,
-            Polled::Ask(write) => {
-                let asking = Box::pin(self.ask_primary(input.primary.as_ref(), *write));
-                stop.run_until_cancelled(asking).await.ok_or(End::Stopped)
+            Polled::Read(keys) => self.provide_values(keys, stop).await,
+            Polled::LookUp(write) => {
+                let asking = Box::pin(self.look_up_write(input.primary.as_ref(), *write));
+                stop.run_until_cancelled(asking)
+                    .await
+                    .ok_or(FollowEnd::Stopped)
             }
             // No padding once the input is closed: the source may be waiting with a snapshot.
-            Polled::Idle | Polled::Hold(_) if is_open && self.is_owing() => {
-                self.pay_some(stop).await
+            Polled::Idle | Polled::Hold(_) if is_open && self.needs_padding() => {
+                self.pad_or_stop(stop).await
             }
-            Polled::Idle if is_open && !self.former.is_empty() => self.end_former(stop).await,
+            Polled::Idle if is_open && !self.legacy_leases.is_empty() => {
+                self.revoke_legacy_lease_or_stop(stop).await
+            }
             Polled::Idle => self.wait(input, due, stop).await,
             Polled::Hold(time) => {
                 if time.is_none() {
-                    self.cover().await;
+                    self.publish_covered().await;
                 }
                 // Limit the wait: a stream counts as started only once the standby has an entry.
                 let is_first = self.checkpoint.index == RaftIndex(0);
-                if let Some(time) = time.or(is_first.then_some(HURRIED_AFTER)) {
+                if let Some(time) = time.or(is_first.then_some(DEFER_MAX)) {
                     due.held.get_or_insert_with(|| Instant::now() + time);
                 }
                 self.wait(input, due, stop).await
@@ -175,33 +184,36 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.pipeline.align(alignment);
         let polled = self.pipeline.poll();
         self.report_disagreements();
-        self.show_unknown();
+        self.publish_unknown_versions();
         let is_busy = matches!(polled, Ok(Polled::Batch(_) | Polled::Read(_)));
-        self.shown.is_busy.send_replace(is_busy);
+        self.status.is_busy.send_replace(is_busy);
         polled
     }
 
     /// Does a slice of the idle-time work, because a busy primary leaves no idle time.
-    async fn between_batches(&mut self, stop: &CancellationToken) -> Result<(), End> {
-        if self.is_owing() {
-            self.pay_some(stop).await?;
+    async fn between_batches(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
+        if self.needs_padding() {
+            self.pad_or_stop(stop).await?;
         }
-        self.end_former(stop).await
+        self.revoke_legacy_lease_or_stop(stop).await
     }
 
-    async fn end_former(&mut self, stop: &CancellationToken) -> Result<(), End> {
+    async fn revoke_legacy_lease_or_stop(
+        &mut self,
+        stop: &CancellationToken,
+    ) -> Result<(), FollowEnd> {
         tokio::select! {
-            ended = self.end_former_lease() => Ok(ended?),
-            () = out_of_patience(stop) => Err(End::StoppedInFlight),
+            ended = self.revoke_legacy_lease() => Ok(ended?),
+            () = shutdown_timeout(stop) => Err(FollowEnd::StoppedInFlight),
         }
     }
 
     /// Passes changes of the primary's apply rules to the pipeline.
-    fn take_judge(&mut self, input: &mut Input<impl Feed>) -> Result<(), UnknownVersion> {
+    fn update_apply_rules(&mut self, input: &mut Input<impl Feed>) -> Result<(), UnknownVersion> {
         if input.judge.has_changed().unwrap_or(false) {
             let judge = input.judge.borrow_and_update().clone()?;
-            let (before, voters) = (self.checkpoint.releases, &self.checkpoint.voters);
-            self.pipeline.set_judge(judge, before, voters);
+            let (before, voters) = (self.checkpoint.etcd_versions, &self.checkpoint.voters);
+            self.pipeline.set_apply_rules(judge, before, voters);
         }
         Ok(())
     }
@@ -209,24 +221,24 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     async fn wait(
         &mut self,
         input: &mut Input<impl Feed>,
-        due: &Due,
+        due: &Deadlines,
         stop: &CancellationToken,
-    ) -> Result<(), End> {
-        let holds = !self.pipeline.open().is_empty();
+    ) -> Result<(), FollowEnd> {
+        let holds = !self.pipeline.open_updates().is_empty();
         tokio::select! {
             // The next iteration writes the deferred updates before it stops.
             () = stop.cancelled() => {}
             entries = input.entries.recv() => match entries {
                 Some(entries) => self.pipeline.push(entries),
-                None if holds => self.pipeline.write_all(),
-                None => return Err(End::Closed),
+                None if holds => self.pipeline.request_flush(),
+                None => return Err(FollowEnd::Closed),
             },
-            () = hurried(input.hurry.as_deref()), if holds => self.pipeline.write_all(),
-            () = at(due.held) => self.pipeline.write_all(),
+            () = hurried(input.hurry.as_deref()), if holds => self.pipeline.request_flush(),
+            () = at(due.held) => self.pipeline.request_flush(),
             () = at(self.auth.recheck_at()) => {}
-            () = at(self.checks.due().map(Instant::from_std)) => {}
-            () = self.tending.ready() => {}
-            () = at(self.doubts.due()), if input.primary.is_some() && self.can_correct_ttls() => {}
+            () = at(self.auditor.due().map(Instant::from_std)) => {}
+            () = self.stray_repair.ready() => {}
+            () = at(self.ttl_checks.due()), if input.primary.is_some() && self.can_correct_ttls() => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
             // Entries are blocked, for example by a member of unknown version. A promotion must
@@ -235,7 +247,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 if self.is_hurried().await {
                     tokio::select! {
                         recorded = Box::pin(self.record_unapplied()) => recorded?,
-                        () = out_of_patience(stop) => return Err(End::StoppedInFlight),
+                        () = shutdown_timeout(stop) => return Err(FollowEnd::StoppedInFlight),
                     }
                 }
             }
@@ -244,18 +256,18 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// On shutdown, writes the deferred updates without waiting for the next revision.
-    async fn write_held(&mut self, stop: &CancellationToken) -> Result<(), End> {
+    async fn write_deferred(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
         // Entries without an effect are received again from the log, and do not justify a revision
         // that the primary does not have.
         let is_worth = |update: &Update| !self.checkpoint.is_aligned() || !update.change.is_empty();
-        if !self.pipeline.open().iter().any(is_worth) {
+        if !self.pipeline.open_updates().iter().any(is_worth) {
             return Ok(());
         }
-        self.pipeline.write_all();
+        self.pipeline.request_flush();
         // Leave a batch with auth changes to the next instance: they would have to be applied
         // first.
         if let Polled::Batch(batch) = self.pipeline.poll()?
-            && !batch.change().has_users()
+            && !batch.change().has_auth_changes()
         {
             self.write(vec![*batch], stop).await?;
         }
@@ -263,17 +275,21 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Reads from the standby the values that the resolver needs for an entry.
-    async fn provide(&mut self, keys: Vec<Bytes>, stop: &CancellationToken) -> Result<(), End> {
+    async fn provide_values(
+        &mut self,
+        keys: Vec<Bytes>,
+        stop: &CancellationToken,
+    ) -> Result<(), FollowEnd> {
         let mut values = Vec::new();
         for key in keys {
             // This waits while the standby is down. Cancelling it loses nothing.
             let value = tokio::select! {
                 value = self.writer.value(&key) => value?,
-                () = stop.cancelled() => return Err(End::Stopped),
+                () = stop.cancelled() => return Err(FollowEnd::Stopped),
             };
             values.push((key, value));
         }
-        self.pipeline.resolver.provide(values);
+        self.pipeline.resolver.provide_values(values);
         Ok(())
     }
 
@@ -283,8 +299,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         // Also consult the policy while padding is owed, so that it sees the backlog end.
         Some(
             match (self.decide_merge(self.pipeline.queued()).await, alignment) {
-                (Decision::MergedFully, _) => Alignment::Late,
-                (Decision::Merged, Alignment::Next(_)) => Alignment::Owing,
+                (Decision::MergedFully, _) => Alignment::MergeAll,
+                (Decision::Merged, Alignment::Next(_)) => Alignment::Behind,
                 _ => alignment,
             },
         )
@@ -296,9 +312,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         batch: Batch,
         alignment: Option<Alignment>,
         stop: &CancellationToken,
-    ) -> Result<(), End> {
-        if batch.change().has_users() {
-            self.bring_auth(stop).await?;
+    ) -> Result<(), FollowEnd> {
+        if batch.change().has_auth_changes() {
+            self.reconcile_auth_or_stop(stop).await?;
         }
         let (started, made) = (Instant::now(), batch.revision());
         let exact = made.filter(|made| alignment == Some(Alignment::Next(*made)));
@@ -320,24 +336,28 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             let (now, took) = (Instant::now().into_std(), started.elapsed());
             match alignment {
                 Some(Alignment::Next(_)) => self.backlog.merging.note_exact(now, entries, took),
-                Some(Alignment::Owing | Alignment::OwingMany) => {
+                Some(Alignment::Behind | Alignment::FarBehind) => {
                     self.backlog.merging.note_merged(now, entries, took);
                 }
-                Some(Alignment::Late) | None => {}
+                Some(Alignment::MergeAll) | None => {}
             }
         }
         Ok(())
     }
 
     /// Writes one round of padding. Safe to cancel: each write is guarded by the checkpoint.
-    async fn pay_some(&mut self, stop: &CancellationToken) -> Result<(), End> {
-        let paid = stop.run_until_cancelled(self.pay()).await;
-        self.show();
+    async fn pad_or_stop(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
+        let paid = stop.run_until_cancelled(self.pad_owed()).await;
+        self.publish_progress();
         Ok(paid.transpose().map(drop)?)
     }
 
-    async fn write(&mut self, batches: Vec<Batch>, stop: &CancellationToken) -> Result<(), End> {
-        let figures = batches.iter().map(|batch| BatchView {
+    async fn write(
+        &mut self,
+        batches: Vec<Batch>,
+        stop: &CancellationToken,
+    ) -> Result<(), FollowEnd> {
+        let figures = batches.iter().map(|batch| BatchStats {
             entries: batch.updates().len(),
             ops: batch.size().ops,
             bytes: batch.size().bytes,
@@ -347,67 +367,70 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let updates = || batches.iter().flat_map(Batch::updates);
         let made: Vec<_> = updates().map(|update| update.position).collect();
         let granted = updates().flat_map(|update| update.change.granted());
-        self.doubts.add(granted);
+        self.ttl_checks.add(granted);
         let started = Instant::now();
-        let written = self.unless_stuck(batches, stop).await?;
+        let written = self.commit_or_stop(batches, stop).await?;
         let took = started.elapsed();
         figures.iter_mut().for_each(|batch| batch.took = took);
-        self.shown.history.send_modify(|history| {
+        self.status.history.send_modify(|history| {
             for position in made {
                 history.push(position.index, position.revision);
             }
         });
-        self.show_written(&figures, written);
+        self.publish_written(&figures, written);
         self.compact().await;
         Ok(())
     }
 
-    /// Commits batches, but gives up `STOP_PATIENCE` after `stop` is cancelled.
-    pub(super) async fn unless_stuck(
+    /// Commits batches, but gives up `SHUTDOWN_TIMEOUT` after `stop` is cancelled.
+    pub(super) async fn commit_or_stop(
         &mut self,
         batches: Vec<Batch>,
         stop: &CancellationToken,
-    ) -> Result<writer::Written, End> {
+    ) -> Result<writer::Written, FollowEnd> {
         let written = tokio::select! {
             written = self.commit(batches) => written,
-            () = out_of_patience(stop) => return Err(End::StoppedInFlight),
+            () = shutdown_timeout(stop) => return Err(FollowEnd::StoppedInFlight),
         };
         if let Err(CommitError::TooLarge(failure)) = written {
             let index = self.checkpoint.index.next();
-            return Err(End::TooLarge { index, failure });
+            return Err(FollowEnd::TooLarge { index, failure });
         }
         Ok(written?)
     }
 
     /// Fails if another process wrote the checkpoint while this one had nothing to write.
-    async fn unless_taken_over(&mut self, stop: &CancellationToken) -> Result<(), End> {
+    async fn check_fence_or_stop(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
         tokio::select! {
             checked = self.check_fence() => Ok(checked?),
-            () = stop.cancelled() => Err(End::Stopped),
+            () = stop.cancelled() => Err(FollowEnd::Stopped),
         }
     }
 
     /// Applies the auth changes that an earlier instance did not finish, or was unable to make.
-    async fn begin_auth(&mut self, stop: &CancellationToken) -> Result<(), End> {
+    async fn begin_auth(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
         if self.state().auth().is_used() {
-            self.bring_auth(stop).await?;
+            self.reconcile_auth_or_stop(stop).await?;
         }
-        self.note_not_carried(stop).await
+        self.record_missing_passwords(stop).await
     }
 
     /// Makes the standby's users and roles match the primary state.
-    async fn bring_auth(&mut self, stop: &CancellationToken) -> Result<(), End> {
+    async fn reconcile_auth_or_stop(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
         // Safe to cancel: the next instance resumes before the entries that made these changes.
         tokio::select! {
-            done = self.reconcile() => Ok(done?),
-            () = stop.cancelled() => Err(End::Stopped),
+            done = self.reconcile_auth() => Ok(done?),
+            () = stop.cancelled() => Err(FollowEnd::Stopped),
         }
     }
 
     /// Records in the ledger whose passwords the standby is missing, if no batch has done so.
-    async fn note_not_carried(&mut self, stop: &CancellationToken) -> Result<(), End> {
-        if self.ledger.has_news() {
-            self.unless_stuck(vec![self.batch(None)], stop).await?;
+    async fn record_missing_passwords(
+        &mut self,
+        stop: &CancellationToken,
+    ) -> Result<(), FollowEnd> {
+        if self.ledger.needs_journal() {
+            self.commit_or_stop(vec![self.batch(None)], stop).await?;
         }
         Ok(())
     }
@@ -418,12 +441,12 @@ impl<S: Standby + Leases> Replica<S> {
     pub(super) async fn compact(&mut self) {
         let to = self.checkpoint.compact_revision;
         if let Some(revision) = self.writer.written_at() {
-            self.milestones.note(self.checkpoint.revision, revision);
+            self.revision_map.note(self.checkpoint.revision, revision);
         }
         if to <= self.compacted || !self.options.compaction.follows() {
             return;
         }
-        let Some(revision) = self.milestones.compact(to) else {
+        let Some(revision) = self.revision_map.compact(to) else {
             self.compacted = to;
             return;
         };
@@ -433,11 +456,11 @@ impl<S: Standby + Leases> Replica<S> {
         match self.writer.standby().compact(revision).await {
             Ok(()) => {
                 self.compacted = to;
-                self.shown
+                self.status
                     .follow
                     .send_modify(|view| view.compacted = revision);
             }
-            Err(failure) if failure.is_denied() => {
+            Err(failure) if failure.is_permission_denied() => {
                 self.compacted = to;
                 tracing::warn!(error = %failure, "the standby is not compacted, and grows");
             }
@@ -448,16 +471,16 @@ impl<S: Standby + Leases> Replica<S> {
     }
 }
 
-/// Completes `STOP_PATIENCE` after `stop` is cancelled.
-async fn out_of_patience(stop: &CancellationToken) {
+/// Completes `SHUTDOWN_TIMEOUT` after `stop` is cancelled.
+async fn shutdown_timeout(stop: &CancellationToken) {
     stop.cancelled().await;
-    tokio::time::sleep(STOP_PATIENCE).await;
+    tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
 }
 
 async fn hurried(hurry: Option<&Notify>) {
     match hurry {
         Some(hurry) => hurry.notified().await,
-        None => tokio::time::sleep(HURRIED_AFTER).await,
+        None => tokio::time::sleep(DEFER_MAX).await,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::standby::Failure;
 use crate::text::{Message, ToMessage};
 
 #[derive(Debug, thiserror::Error)]
-pub enum End {
+pub enum FollowEnd {
     /// Cancelled, with no write in flight.
     #[error("stopped")]
     Stopped,
@@ -35,7 +35,7 @@ pub enum End {
     },
 }
 
-impl End {
+impl FollowEnd {
     /// The corresponding halt, or `None` if the stop was requested.
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
@@ -49,11 +49,11 @@ impl End {
 
     /// True if replication halted at an entry that the standby is missing.
     pub(super) fn is_unapplied_entry(&self) -> bool {
-        use pipeline::PipelineError::{Beyond, Gap};
+        use pipeline::PipelineError::{BeyondLastRevision, Gap};
         match self {
             // An entry beyond the requested revision is not wanted, and the source recovers from a
             // gap.
-            Self::Pipeline(Beyond { .. } | Gap { .. }) => false,
+            Self::Pipeline(BeyondLastRevision { .. } | Gap { .. }) => false,
             Self::Pipeline(_) | Self::TooLarge { .. } => true,
             Self::Stopped
             | Self::StoppedInFlight
@@ -64,13 +64,13 @@ impl End {
     }
 }
 
-impl From<WriteError> for End {
+impl From<WriteError> for FollowEnd {
     fn from(error: WriteError) -> Self {
         Self::Write(error.into())
     }
 }
 
-impl ToMessage for End {
+impl ToMessage for FollowEnd {
     fn to_message(&self) -> Message {
         match self {
             Self::Pipeline(error) => error.to_message(),

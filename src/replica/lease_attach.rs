@@ -16,16 +16,16 @@ const KEYS_BYTES_MAX: usize = 512 << 10;
 /// Encoding overhead of a put, in addition to its key.
 const PUT_BYTES: usize = 40;
 
-/// The caller writes [`Self::next_puts`] and passes the result to [`Self::settle`], until no puts
+/// The caller writes [`Self::next_puts`] and passes the result to [`Self::handle_result`], until no puts
 /// are left.
-pub(super) struct Attaching {
+pub(super) struct LeaseAttacher {
     /// A stack: the next part is last.
     parts: Vec<Vec<(Bytes, LeaseId)>>,
     /// Keys that do not exist in the standby.
     pub(super) missing: Vec<Bytes>,
 }
 
-impl Attaching {
+impl LeaseAttacher {
     /// Lease 0 detaches a key.
     pub(super) fn new(keys: Vec<(Bytes, LeaseId)>) -> Self {
         Self {
@@ -42,7 +42,10 @@ impl Attaching {
     /// Takes the result of writing the current part. etcd rejects the whole transaction if one
     /// `ignore_value` put has no key, so the part is halved until that key is isolated, and also if
     /// it is too large. Other errors are returned.
-    pub(super) fn settle(&mut self, written: Result<(), WriteError>) -> Result<(), WriteError> {
+    pub(super) fn handle_result(
+        &mut self,
+        written: Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
         let mut part = self.parts.pop().unwrap_or_default();
         match written {
             Err(WriteError::Refused(

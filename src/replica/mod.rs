@@ -54,40 +54,40 @@ use std::time::Duration;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::ledger::Ledger;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::pipeline::plan::auth::Access;
-use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Milestones, Write};
+use crate::pipeline::plan::auth::StandbyLogin;
+use crate::pipeline::plan::{BatchLimits, CompactionPolicy, RevisionMap, Write};
 use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::pipeline::{HistoryPolicy, Pipeline};
 use crate::standby::Standby;
 
-pub use align::Revisions;
+pub use align::RevisionMode;
 pub use align::backlog::{FILES_REPLAY_LIMIT, HURRIED_REPLAY_MAX};
 pub use align::merge_policy::ReplayLimit;
-pub use audit::Checked;
-pub use auth_reconciler::{AuthView, Reconciler};
-pub use claim::read_checkpoint::{following, read_guard_policy, read_record};
-pub use claim::read_ledger::{RecordedState, known, state_at};
+pub use audit::AuditResult;
+pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
+pub use claim::read_checkpoint::{decode_active_checkpoint, read_guard_policy, read_record};
+pub use claim::read_ledger::{RecordedState, read_recorded_state, state_at};
 pub use claim::{
-    Claim, Claimable, Contact, ContactError, Wanted, check_no_overlap, check_not_promoted,
-    first_contact, if_unreadable,
+    Claim, Claimable, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted,
+    first_contact, unreadable_checkpoint_hint,
 };
 pub use commit::CommitError;
 pub(crate) use commit::unix_now;
 pub use follow::Input;
-pub use follow_end::End;
+pub use follow_end::FollowEnd;
 pub use metrics::Metrics;
-pub use promotion::lease_keeper::Kept;
-pub use promotion::precheck::{leases_of, shortfall};
+pub use promotion::lease_keeper::LeaseKeeper;
+pub use promotion::precheck::{client_impact, leases_of};
 pub use promotion::rejoin::Rejoining;
 pub use promotion::{
-    Attached, Promoting, RAISED_MAX, is_replaceable, promoted_user, take_user_back,
+    Attached, PADDING_MAX, Promoting, is_replaceable, promoted_user, restore_stream_user,
 };
-pub use revision_history::{Agreement, Difference, Proof, RevisionHistory};
+pub use revision_history::{Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier};
 pub use signal::Signal;
-pub use status::{BatchView, ReplicaView, Shown};
+pub use status::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use stray::{
-    Reading, StrayView, Watermark, stray_file_in, temporary_stray_file, unverified_keys,
+    StrayStatus, Watermark, WatermarkReading, stray_file_in, temporary_stray_file, unverified_keys,
 };
 pub use writer::{StreamWriter, WriteError, Written};
 
@@ -99,7 +99,7 @@ pub struct ReplicaOptions {
     pub batch_ops_max: usize,
     pub batch_bytes_max: usize,
     pub compaction: CompactionPolicy,
-    pub revisions: Revisions,
+    pub revisions: RevisionMode,
     /// An aligned standby's backlog is merged if exact replay would take longer than this.
     pub exact_replay_max: ReplayLimit,
     /// Interval of the audit, which compares the standby's keys with the ledger. `None` disables
@@ -113,7 +113,7 @@ pub struct ReplicaOptions {
     pub obeys_resync: bool,
     /// The name of etcd-syncer's user in the standby. `access` is how that user authenticates.
     pub user: String,
-    pub access: Access,
+    pub access: StandbyLogin,
 }
 
 /// Exclusive write access to one stream of a standby, together with the stream's checkpoint, ledger
@@ -124,29 +124,29 @@ pub struct Replica<S> {
     /// The checkpoint as last written.
     checkpoint: Checkpoint,
     /// The standby's last known revision.
-    at: i64,
+    standby_revision: i64,
     /// Revisions created by other clients, capped at the standby's lead over the primary.
-    others: i64,
+    foreign_revisions: i64,
     /// The known number of leased keys whose create revision differs from the primary's.
-    strayed: usize,
+    misaligned_leased_keys: usize,
     backlog: align::backlog::Backlog,
     padding: align::padding::Padding,
     ledger: Ledger,
     /// Owns the primary state, which is ahead of the checkpoint by the unwritten updates.
     pipeline: Pipeline,
-    auth: Reconciler,
-    milestones: Milestones,
-    checks: audit::Checks,
-    tending: Box<stray::Tending>,
-    doubts: lookup::lease_ttl::Doubts,
+    auth: AuthReconciler,
+    revision_map: RevisionMap,
+    auditor: audit::Auditor,
+    stray_repair: Box<stray::StrayRepair>,
+    ttl_checks: lookup::lease_ttl::TtlChecks,
     /// Leases that an older release of etcd-syncer may have left in the standby.
-    former: Vec<LeaseId>,
+    legacy_leases: Vec<LeaseId>,
     /// The primary's last compact revision that was replicated to the standby.
     compacted: Revision,
     options: ReplicaOptions,
     /// The standby's `--max-txn-ops`.
     txn_ops_max: usize,
-    shown: Shown,
+    status: ReplicaStatus,
 }
 
 impl<S> Replica<S> {
@@ -167,8 +167,8 @@ impl<S> Replica<S> {
     }
 
     /// Makes replication stop at the first entry that would create a revision above `revision`.
-    pub fn until(&mut self, revision: Option<Revision>) {
-        self.pipeline.set_until(revision);
+    pub fn stop_after_revision(&mut self, revision: Option<Revision>) {
+        self.pipeline.set_last_revision(revision);
     }
 
     #[must_use]
@@ -177,7 +177,7 @@ impl<S> Replica<S> {
     }
 
     #[must_use]
-    pub fn auth(&self) -> &Reconciler {
+    pub fn auth(&self) -> &AuthReconciler {
         &self.auth
     }
 }
@@ -191,7 +191,7 @@ impl<S: Standby> Replica<S> {
     /// Verifies that no other process has written the checkpoint. Retries while the standby is
     /// unavailable.
     pub async fn check_fence(&mut self) -> Result<(), WriteError> {
-        self.writer.check().await
+        self.writer.check_fence().await
     }
 
     /// Deletes all keys in scope, so that replication can start from the first entry of the
@@ -199,11 +199,11 @@ impl<S: Standby> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe.
-    pub async fn restart(&mut self) -> Result<(), CommitError>
+    pub async fn reset_to_log_start(&mut self) -> Result<(), CommitError>
     where
         S: crate::standby::Leases,
     {
-        self.withdraw_all().await?;
+        self.delete_shared_keys().await?;
         let settings = ResolverSettings {
             voters: 1,
             ..self.state().settings().clone()
@@ -213,9 +213,9 @@ impl<S: Standby> Replica<S> {
         self.set_state(PrimaryState::new(settings, Position::START));
         let ranges = self.options.scope.standby_ranges().iter();
         let deletes = ranges.cloned().map(Write::Delete).collect();
-        let beginning = Checkpoint::beginning(
+        let beginning = Checkpoint::initial(
             self.checkpoint.primary,
-            self.ledger.place().digest_key,
+            self.ledger.extent().digest_key,
             self.checkpoint.scope.clone(),
         );
         let old = &self.checkpoint;
@@ -224,17 +224,17 @@ impl<S: Standby> Replica<S> {
             writer: old.writer,
             batch: old.batch,
             holder: old.holder.clone(),
-            held_before: old.index.max(old.held_before),
+            index_before_reset: old.index.max(old.index_before_reset),
             ..beginning
         };
         self.repair(deletes).await?;
-        self.begin_milestones();
+        self.reset_revision_map();
         Ok(())
     }
 
     /// Makes the standby's users and roles match the primary state. Auth requests cannot carry a
     /// guard, so the checkpoint is verified immediately before them.
-    async fn reconcile(&mut self) -> Result<(), WriteError>
+    async fn reconcile_auth(&mut self) -> Result<(), WriteError>
     where
         S: crate::standby::Auth,
     {
@@ -242,17 +242,17 @@ impl<S: Standby> Replica<S> {
         if self.options.scope.is_shared() {
             return Ok(());
         }
-        self.writer.check().await?;
+        self.writer.check_fence().await?;
         let state = self.pipeline.state();
         let (auth, digest_key) = (state.auth(), state.digest_key());
-        let current_from = *self.shown.current_from.borrow();
+        let current_from = *self.status.current_from.borrow();
         self.auth
             .set_outdated(state.position().index < current_from);
         let standby = self.writer.standby();
-        self.auth.bring(standby, auth, digest_key).await?;
+        self.auth.reconcile_to(standby, auth, digest_key).await?;
         // The next journal record lists the users whose passwords could not be replicated.
         let not_carried = self.auth.not_carried().clone();
-        self.ledger.note_not_carried(not_carried);
+        self.ledger.set_unreplicated_passwords(not_carried);
         Ok(())
     }
 
@@ -270,9 +270,9 @@ impl<S: Standby> Replica<S> {
 
     /// Resets the revision map: the standby revision of the last write corresponds to the
     /// checkpoint's primary revision.
-    fn begin_milestones(&mut self) {
+    fn reset_revision_map(&mut self) {
         let written = self.writer.written_at().unwrap_or_default();
-        self.milestones = Milestones::new(self.checkpoint.revision, written);
+        self.revision_map = RevisionMap::new(self.checkpoint.revision, written);
         self.compacted = self.checkpoint.compact_revision;
     }
 

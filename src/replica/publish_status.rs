@@ -1,6 +1,6 @@
 //! Publishes a replica's progress to its status channels, the metrics and the log.
 
-use super::{BatchView, Replica, Written};
+use super::{BatchStats, Replica, Written};
 
 impl<S> Replica<S> {
     pub(super) fn report_disagreements(&mut self) {
@@ -12,24 +12,24 @@ impl<S> Replica<S> {
                 "members of the primary may have applied this entry differently; the standby gets \
                  what most of them did"
             );
-            self.shown
+            self.status
                 .follow
                 .send_modify(|view| view.disagreements.push(index));
         }
     }
 
-    pub(super) fn show(&self) {
+    pub(super) fn publish_progress(&self) {
         let state = self.pipeline.state();
         let mut parts = self.options.scope.parts();
         let has_scope_keys = parts.any(|(range, _)| state.keys_in(range).next().is_some());
-        self.shown.follow.send_modify(|view| {
+        self.status.follow.send_modify(|view| {
             view.resolved = state.position().index;
             view.durable = self.checkpoint.index;
             view.primary_revision = self.checkpoint.revision;
-            view.standby_revision = self.at;
+            view.standby_revision = self.standby_revision;
             view.is_aligned = self.checkpoint.is_aligned();
             view.merged = self.checkpoint.merged();
-            view.strayed = self.strayed;
+            view.misaligned_leased_keys = self.misaligned_leased_keys;
             view.compact_revision = self.checkpoint.compact_revision;
             view.queued = self.pipeline.queued();
             view.keys = state.keys().len();
@@ -40,17 +40,17 @@ impl<S> Replica<S> {
         });
     }
 
-    pub(super) fn show_written(&self, batches: &[BatchView], written: Written) {
-        if let Some(metrics) = &self.shown.metrics {
+    pub(super) fn publish_written(&self, batches: &[BatchStats], written: Written) {
+        if let Some(metrics) = &self.status.metrics {
             batches.iter().for_each(|batch| metrics.observe(batch));
         }
-        self.show();
+        self.publish_progress();
         let tallies = self.pipeline.resolver.tallies.iter();
-        self.shown.follow.send_modify(|view| {
+        self.status.follow.send_modify(|view| {
             view.attempts += u64::from(written.attempts);
             for batch in batches {
                 view.batches += 1;
-                view.largest_batch.raise(batch);
+                view.largest_batch.update_max(batch);
                 view.last_batch = *batch;
             }
             view.tallies = tallies.map(|(kind, tally)| (*kind, *tally)).collect();

@@ -7,8 +7,8 @@ use crate::etcd::backoff::Backoff;
 use crate::ledger::checkpoint::{self, Checkpoint, Holder};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
-use crate::replica::if_unreadable;
-use crate::standby::{Etcd, Failure, Guard, Standby, Transaction, TxnAnswer};
+use crate::replica::unreadable_checkpoint_hint;
+use crate::standby::{EtcdStandby, Failure, Guard, Standby, Transaction, TxnOutcome};
 use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum ResyncError {
     NoStream(String),
     #[error("this cluster was promoted, and stream {0:?} has ended: there is nothing to resync")]
     Promoted(String),
-    #[error("read the checkpoint of stream {stream:?}: {why}; {}", if_unreadable(.stream))]
+    #[error("read the checkpoint of stream {stream:?}: {why}; {}", unreadable_checkpoint_hint(.stream))]
     Unreadable {
         stream: String,
         why: checkpoint::CheckpointError,
@@ -58,33 +58,33 @@ const LONGEST_WAIT: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// [`ResyncError`]. Nothing was changed, unless a response was lost. Safe to repeat.
-pub async fn resync(mut standby: Etcd, stream: &str) -> Result<Checkpoint, ResyncError> {
-    standby.cluster().reach().await?;
-    mark(&mut standby, stream, None).await
+pub async fn resync(mut standby: EtcdStandby, stream: &str) -> Result<Checkpoint, ResyncError> {
+    standby.cluster().find_reachable_endpoint().await?;
+    mark_for_resync(&mut standby, stream, None).await
 }
 
 /// Like `resync`, for any `Standby`. `holder` is set if the caller holds the lock.
-pub async fn mark<S: Standby>(
+pub async fn mark_for_resync<S: Standby>(
     standby: &mut S,
     stream: &str,
     holder: Option<&Holder>,
 ) -> Result<Checkpoint, ResyncError> {
-    change(standby, stream, holder, Checkpoint::wants_resync).await
+    change(standby, stream, holder, Checkpoint::request_resync).await
 }
 
 /// Records that the primary's history has diverged from the standby's. The standby is not modified
 /// until an operator runs [`resync`].
-pub async fn disown<S: Standby>(
+pub async fn mark_diverged<S: Standby>(
     standby: &mut S,
     stream: &str,
     holder: &Holder,
 ) -> Result<Checkpoint, ResyncError> {
-    change(standby, stream, Some(holder), Checkpoint::disown).await
+    change(standby, stream, Some(holder), Checkpoint::mark_diverged).await
 }
 
 /// Fences a process that writes the stream without the lock, as release 61993ad and a replay do.
 /// While such a process keeps advancing the checkpoint, there is no time to load the ledger.
-pub async fn supersede<S: Standby>(
+pub async fn fence_lockless_writer<S: Standby>(
     standby: &mut S,
     stream: &str,
     holder: &Holder,
@@ -126,8 +126,8 @@ async fn change<S: Standby>(
             writes: Vec::new(),
         };
         match standby.write(&transaction).await? {
-            TxnAnswer::Applied(_) => return Ok(found),
-            TxnAnswer::GuardFailed | TxnAnswer::Partial { .. } | TxnAnswer::Unconfirmed => {
+            TxnOutcome::Applied(_) => return Ok(found),
+            TxnOutcome::GuardFailed | TxnOutcome::Partial { .. } | TxnOutcome::Unconfirmed => {
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use crate::client::Reading;
+use crate::client::StatusReading;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::text::{Command, Message, ToMessage, message};
 
@@ -59,12 +59,12 @@ impl RevisionHistory {
         (index <= self.last).then_some(*revision)
     }
 
-    fn compare(&self, reading: &Reading) -> Option<Word> {
-        let Reading { first, second, .. } = reading;
+    fn compare(&self, reading: &StatusReading) -> Option<CheckResult> {
+        let StatusReading { first, second, .. } = reading;
         let committed = second.committed.max(second.applied);
         let (lowest, highest) = (self.at(first.applied)?, self.at(committed)?);
         if second.revision < lowest || highest < first.revision {
-            return Some(Word::Different(Difference {
+            return Some(CheckResult::Different(RevisionMismatch {
                 member: reading.member,
                 index: second.applied,
                 theirs: second.revision,
@@ -75,27 +75,27 @@ impl RevisionHistory {
         let is_same = [first, second]
             .iter()
             .all(|figures| self.at(figures.applied) == Some(figures.revision));
-        is_same.then_some(Word::Same)
+        is_same.then_some(CheckResult::Same)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Word {
+enum CheckResult {
     Same,
-    Different(Difference),
+    Different(RevisionMismatch),
 }
 
 /// The standby has diverged from the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_message())]
-pub struct Difference {
+pub struct RevisionMismatch {
     member: MemberId,
     index: RaftIndex,
     theirs: Revision,
     ours: Revision,
 }
 
-impl ToMessage for Difference {
+impl ToMessage for RevisionMismatch {
     fn to_message(&self) -> Message {
         let (member, index, theirs, ours) = (self.member, self.index, self.theirs, self.ours);
         message![
@@ -119,31 +119,31 @@ pub struct Agreement {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Proof {
+pub struct RevisionVerifier {
     /// Each member's last result, the number of consecutive times it was seen, and when.
-    said: BTreeMap<MemberId, (Word, u32, Instant)>,
+    results: BTreeMap<MemberId, (CheckResult, u32, Instant)>,
     /// The highest commit index that a member reported. `None` while no member responds.
     pub committed: Option<RaftIndex>,
     pub last: Option<Agreement>,
     /// False until the first round of queries has completed.
-    pub has_asked: bool,
+    pub has_queried: bool,
 }
 
 /// A difference is persistent once a member has reported it this many times in a row.
 const PERSISTENT: u32 = 3;
 /// A member's result expires after this time.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
+const RESULT_EXPIRY: Duration = Duration::from_secs(10);
 
-impl Proof {
+impl RevisionVerifier {
     /// Records the members' readings. Call once `history` has caught up with them, or has stopped
     /// advancing. `held` is the standby's durable index from before the members were queried.
     pub fn note(
         &mut self,
         now: Instant,
         (history, held): (&RevisionHistory, RaftIndex),
-        readings: &[Reading],
+        readings: &[StatusReading],
     ) {
-        self.has_asked = true;
+        self.has_queried = true;
         let figures = readings.iter().map(|reading| reading.second);
         self.committed = figures.map(|f| f.committed.max(f.applied)).max();
         if readings.is_empty() {
@@ -155,7 +155,7 @@ impl Proof {
                 continue;
             };
             // A primary that was rolled back still matches an old part of the history.
-            if word == Word::Same && self.committed >= Some(held) {
+            if word == CheckResult::Same && self.committed >= Some(held) {
                 self.last = Some(Agreement {
                     at: now,
                     member: reading.member,
@@ -163,20 +163,21 @@ impl Proof {
                     revision: reading.second.revision,
                 });
             }
-            let is_same = |other: &Word| (*other == Word::Same) == (word == Word::Same);
-            let before = self.said.get(&reading.member);
+            let is_same =
+                |other: &CheckResult| (*other == CheckResult::Same) == (word == CheckResult::Same);
+            let before = self.results.get(&reading.member);
             let times = before.map_or(0, |(word, times, _)| if is_same(word) { *times } else { 0 });
-            self.said.insert(reading.member, (word, times + 1, now));
+            self.results.insert(reading.member, (word, times + 1, now));
         }
-        self.said
-            .retain(|_, (_, _, at)| now.saturating_duration_since(*at) < FORGOTTEN_AFTER);
+        self.results
+            .retain(|_, (_, _, at)| now.saturating_duration_since(*at) < RESULT_EXPIRY);
     }
 
     /// Explains why the stream is not verified although it continues: a member reported a
     /// difference, but not persistently, or contrary to the other members.
     #[must_use]
-    pub fn doubt(&self) -> Option<String> {
-        let Difference {
+    pub fn unverified_reason(&self) -> Option<String> {
+        let RevisionMismatch {
             member,
             index,
             theirs,
@@ -196,20 +197,23 @@ impl Proof {
     /// A persistent difference, unless most members agree with the standby. In that case the
     /// primary's members differ among themselves.
     #[must_use]
-    pub fn difference(&self) -> Option<&Difference> {
-        let agree = self.said.values().filter(|(word, ..)| *word == Word::Same);
+    pub fn difference(&self) -> Option<&RevisionMismatch> {
+        let agree = self
+            .results
+            .values()
+            .filter(|(word, ..)| *word == CheckResult::Same);
         let differ = self.differences(PERSISTENT);
         (agree.count() <= differ.count())
             .then(|| self.differences(PERSISTENT).next())
             .flatten()
     }
 
-    fn differences(&self, times_min: u32) -> impl Iterator<Item = &Difference> {
-        self.said
+    fn differences(&self, times_min: u32) -> impl Iterator<Item = &RevisionMismatch> {
+        self.results
             .values()
             .filter_map(move |(word, times, _)| match word {
-                Word::Different(difference) if *times >= times_min => Some(difference),
-                Word::Different(_) | Word::Same => None,
+                CheckResult::Different(difference) if *times >= times_min => Some(difference),
+                CheckResult::Different(_) | CheckResult::Same => None,
             })
     }
 }
@@ -217,18 +221,18 @@ impl Proof {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Figures;
+    use crate::client::StatusSample;
 
-    fn figures((committed, applied, revision): (u64, u64, i64)) -> Figures {
-        Figures {
+    fn figures((committed, applied, revision): (u64, u64, i64)) -> StatusSample {
+        StatusSample {
             committed: RaftIndex(committed),
             applied: RaftIndex(applied),
             revision: Revision(revision),
         }
     }
 
-    fn reading(member: u64, first: (u64, u64, i64), second: (u64, u64, i64)) -> Reading {
-        Reading {
+    fn reading(member: u64, first: (u64, u64, i64), second: (u64, u64, i64)) -> StatusReading {
+        StatusReading {
             member: MemberId(member),
             first: figures(first),
             second: figures(second),
@@ -287,8 +291,8 @@ mod tests {
         ] {
             let word = history().compare(&reading(1, first, second));
             let word = word.map(|word| match word {
-                Word::Same => "same",
-                Word::Different(_) => "different",
+                CheckResult::Same => "same",
+                CheckResult::Different(_) => "different",
             });
             assert_eq!(word, expected, "{first:?} {second:?}");
         }
@@ -298,7 +302,7 @@ mod tests {
     fn persistent_difference_is_reported_unless_most_members_agree() {
         let (good, bad) = ((17, 17, 10), (17, 17, 11));
         let differing = |members: &[(u64, (u64, u64, i64))], rounds| {
-            let (mut proof, now) = (Proof::default(), Instant::now());
+            let (mut proof, now) = (RevisionVerifier::default(), Instant::now());
             let say = |(member, figures)| reading(member, figures, figures);
             let readings: Vec<_> = members.iter().copied().map(say).collect();
             for _ in 0..rounds {
@@ -306,9 +310,9 @@ mod tests {
             }
             proof
         };
-        assert!(differing(&[(1, good)], 9).doubt().is_none());
+        assert!(differing(&[(1, good)], 9).unverified_reason().is_none());
         let early = differing(&[(1, bad)], 2);
-        assert!(early.doubt().is_some() && early.difference().is_none());
+        assert!(early.unverified_reason().is_some() && early.difference().is_none());
         let shown = differing(&[(1, bad)], 3)
             .difference()
             .map(ToString::to_string);
@@ -323,12 +327,12 @@ mod tests {
         );
         assert!(differing(&[(1, good), (2, bad)], 3).difference().is_some());
         let one_of_three = differing(&[(1, good), (2, bad), (3, good)], 3);
-        assert!(one_of_three.difference().is_none() && one_of_three.doubt().is_some());
+        assert!(one_of_three.difference().is_none() && one_of_three.unverified_reason().is_some());
     }
 
     #[test]
     fn old_results_expire_and_one_match_resets_the_count() {
-        let (mut proof, now) = (Proof::default(), Instant::now());
+        let (mut proof, now) = (RevisionVerifier::default(), Instant::now());
         let bad = [reading(1, (17, 17, 11), (17, 17, 11))];
         let good = [reading(1, (17, 17, 10), (17, 17, 10))];
         for readings in [&bad, &bad, &good, &bad, &bad] {
@@ -345,8 +349,8 @@ mod tests {
         proof.last = None;
         proof.note(now, (&history(), RaftIndex(17)), &old);
         assert!(proof.last.is_none());
-        proof.note(now + FORGOTTEN_AFTER, (&history(), RaftIndex(17)), &[]);
-        assert!(proof.doubt().is_none());
+        proof.note(now + RESULT_EXPIRY, (&history(), RaftIndex(17)), &[]);
+        assert!(proof.unverified_reason().is_none());
         assert_eq!(proof.committed, None);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::lease_attach::Attaching;
+use super::lease_attach::LeaseAttacher;
 use super::{CommitError, Replica, WriteError};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
@@ -20,33 +20,33 @@ impl<S: Standby + Leases> Replica<S> {
     /// The standby's revision after the last write.
     #[must_use]
     pub fn standby_revision(&self) -> i64 {
-        self.at
+        self.standby_revision
     }
 
     /// Requests an immediate recount of the other writers' keys.
-    pub fn survey_again(&self) {
-        self.shown.neighbours.outdated.notify_one();
+    pub fn request_survey(&self) {
+        self.status.other_writers.outdated.notify_one();
     }
 
     /// Restores the stream's keys that other writers have deleted.
-    pub(super) async fn put_back_deleted(&mut self) -> Result<(), CommitError> {
-        let deleted = self.shown.neighbours.deleted.send_replace([].into());
+    pub(super) async fn restore_deleted_keys(&mut self) -> Result<(), CommitError> {
+        let deleted = self.status.other_writers.deleted.send_replace([].into());
         let is_ours = |name: &Bytes| {
             let key = self.options.scope.to_primary(name);
             key.is_some_and(|key| self.state().key(&key).is_some())
         };
         let ours = deleted.into_iter().filter(is_ours).collect();
-        self.put_back(ours).await
+        self.restore_shared_keys(ours).await
     }
 
     /// Rewrites keys from their private copies, except where another writer's key exists.
-    pub async fn put_back(&mut self, keys: Vec<Bytes>) -> Result<(), CommitError> {
+    pub async fn restore_shared_keys(&mut self, keys: Vec<Bytes>) -> Result<(), CommitError> {
         for some in keys.chunks(KEYS_AT_ONCE) {
             // A key without a copy is skipped, because its batch has not been written yet.
             let mut puts =
-                Attaching::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
+                LeaseAttacher::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
             while let Some(writes) = puts.next_puts() {
-                puts.settle(match Box::pin(self.repair(writes)).await {
+                puts.handle_result(match Box::pin(self.repair(writes)).await {
                     Err(CommitError::Standby(refused @ WriteError::Refused(_))) => Err(refused),
                     written => Ok(written?),
                 })?;
@@ -57,7 +57,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Deletes all shared keys of the stream, page by page: each key needs its own comparison, so
     /// one transaction may be too small.
-    pub(super) async fn withdraw_all(&mut self) -> Result<(), CommitError> {
+    pub(super) async fn delete_shared_keys(&mut self) -> Result<(), CommitError> {
         let scope = Arc::clone(&self.options.scope);
         if !scope.is_shared() {
             return Ok(());

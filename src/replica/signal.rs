@@ -3,7 +3,7 @@
 //! A signal is a lease with a fixed id and no keys. It creates no revision, and expires if its
 //! sender dies. Correctness never depends on a signal.
 
-use super::lock::lease_of;
+use super::lock::lock_lease_id;
 use crate::etcd::ids::LeaseId;
 use crate::standby::{Failure, Leases};
 
@@ -37,7 +37,7 @@ impl Signal {
     #[must_use]
     pub fn lease(self, stream: &str) -> LeaseId {
         // Stream names contain no NUL, so these ids do not collide with a stream's lock.
-        lease_of(&match self {
+        lock_lease_id(&match self {
             Self::Hurry => format!("{stream}\0hurry"),
             Self::Watching => format!("{stream}\0watching"),
             Self::Poll => format!("{stream}\0poll"),
@@ -74,7 +74,7 @@ impl Signal {
             | Self::Freezing => TTL,
         };
         match standby.grant(&[(self.lease(stream), ttl)]).await.pop() {
-            Some(Err(Failure::Already(_))) => Ok(false),
+            Some(Err(Failure::AlreadyDone(_))) => Ok(false),
             granted => granted.unwrap_or(Ok(())).map(|()| true),
         }
     }

@@ -7,75 +7,75 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use super::Metrics;
-use super::audit::Checked;
-use super::auth_reconciler::AuthView;
+use super::audit::AuditResult;
+use super::auth_reconciler::AuthSyncStatus;
 use super::install::Progress;
 use super::revision_history::RevisionHistory;
-use super::stray::StrayView;
+use super::stray::StrayStatus;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
-use crate::pipeline::{Started, Tally};
-use crate::standby::shared::Neighbours;
+use crate::pipeline::{PendingVersion, Tally};
+use crate::standby::shared::OtherWriters;
 use crate::text::Message;
 
 /// A replica's status channels. Clones share the channels.
 #[derive(Clone, Debug, Default)]
-pub struct Shown {
-    pub follow: watch::Sender<ReplicaView>,
+pub struct ReplicaStatus {
+    pub follow: watch::Sender<ReplicationProgress>,
     /// The primary's revision after each recently replicated entry.
     pub history: watch::Sender<RevisionHistory>,
     /// The index up to which the standby is effectively current: it is missing only deferred
     /// entries, which change no key. 0 until an entry is deferred.
     pub covered: watch::Sender<RaftIndex>,
     /// Members of the primary whose etcd version must be queried.
-    pub unknown: watch::Sender<BTreeMap<MemberId, Started>>,
+    pub unknown_versions: watch::Sender<BTreeMap<MemberId, PendingVersion>>,
     /// Progress of the latest snapshot installation.
     pub install: watch::Sender<Option<Progress>>,
     /// True while the replica writes entries, false while it waits for more.
     pub is_busy: watch::Sender<bool>,
     /// The primary's revision, as last reported by its client API.
-    pub head: watch::Sender<Revision>,
+    pub primary_revision: watch::Sender<Revision>,
     /// Entries before this index are outdated: the primary was recently past them. The maximum
     /// index until a learner knows this, and 0 for sources that poll users.
     pub current_from: watch::Sender<RaftIndex>,
     /// The deadline until which the default policy replays the backlog of an outage exactly.
     pub replay_deadline: watch::Sender<Option<Instant>>,
     /// The instance is shutting down, and has the only copy of its backlog.
-    pub is_ending: watch::Sender<bool>,
+    pub is_shutting_down: watch::Sender<bool>,
     /// The error that currently blocks writes to the standby, if any.
-    pub trouble: watch::Sender<Option<Message>>,
+    pub write_error: watch::Sender<Option<Message>>,
     /// The state of auth replication, once the primary has any users or roles.
-    pub auth: watch::Sender<Option<AuthView>>,
-    pub strays: watch::Sender<StrayView>,
-    pub neighbours: Neighbours,
+    pub auth: watch::Sender<Option<AuthSyncStatus>>,
+    pub strays: watch::Sender<StrayStatus>,
+    pub other_writers: OtherWriters,
     pub metrics: Option<Metrics>,
 }
 
-impl Shown {
+impl ReplicaStatus {
     pub fn clear(&self) {
-        self.follow.send_replace(ReplicaView::default());
+        self.follow.send_replace(ReplicationProgress::default());
         self.history.send_replace(RevisionHistory::default());
         self.covered.send_replace(RaftIndex(0));
-        self.unknown.send_replace(BTreeMap::new());
+        self.unknown_versions.send_replace(BTreeMap::new());
         self.install.send_replace(None);
         self.is_busy.send_replace(false);
-        self.head.send_replace(Revision(0));
+        self.primary_revision.send_replace(Revision(0));
         self.replay_deadline.send_replace(None);
-        self.trouble.send_replace(None);
+        self.write_error.send_replace(None);
         self.auth.send_replace(None);
         self.strays.send_modify(|view| {
-            *view = StrayView {
+            *view = StrayStatus {
                 total: view.total,
-                ..StrayView::default()
+                ..StrayStatus::default()
             };
         });
-        self.neighbours.counted.send_replace(None);
+        self.other_writers.counted.send_replace(None);
     }
 }
 
 /// The replication progress of a replica.
 #[derive(Clone, Debug, Default)]
-pub struct ReplicaView {
+pub struct ReplicationProgress {
     /// The last entry that was resolved into its effect.
     pub resolved: RaftIndex,
     /// The last entry that is stored in the standby.
@@ -89,7 +89,7 @@ pub struct ReplicaView {
     /// The revisions in which an aligned standby's history differs from the primary's.
     pub merged: Option<Merged>,
     /// Leased keys whose create revision differs from the primary's.
-    pub strayed: usize,
+    pub misaligned_leased_keys: usize,
     /// The standby revision of the last compaction, or 0.
     pub compacted: i64,
     /// Entries that wait to be resolved.
@@ -103,20 +103,20 @@ pub struct ReplicaView {
     /// Whether the primary is frozen at the durable index.
     pub is_frozen: bool,
     /// The result of the last audit.
-    pub checked: Checked,
+    pub last_audit: AuditResult,
     pub batches: u64,
     /// Transactions sent. Exceeds `batches` if some were retried.
     pub attempts: u64,
-    pub last_batch: BatchView,
+    pub last_batch: BatchStats,
     /// The maximum of each field so far.
-    pub largest_batch: BatchView,
+    pub largest_batch: BatchStats,
     /// Entries that members of the primary may have applied differently.
     pub disagreements: Vec<RaftIndex>,
     pub tallies: Vec<(&'static str, Tally)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct BatchView {
+pub struct BatchStats {
     pub entries: usize,
     pub ops: usize,
     /// Upper bound on the size of the keys and values in a request.
@@ -125,8 +125,8 @@ pub struct BatchView {
     pub took: Duration,
 }
 
-impl BatchView {
-    pub(super) fn raise(&mut self, other: &Self) {
+impl BatchStats {
+    pub(super) fn update_max(&mut self, other: &Self) {
         self.entries = self.entries.max(other.entries);
         self.ops = self.ops.max(other.ops);
         self.bytes = self.bytes.max(other.bytes);

@@ -28,7 +28,8 @@ use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
 use crate::standby::{
-    Failure, Guard, KeyValue, Leases, Link, Pages, Standby, Stored, Transaction, TxnAnswer, request,
+    Failure, Guard, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction, TxnOutcome,
+    request,
 };
 use crate::text::{Escape as _, Message, ToMessage};
 
@@ -116,7 +117,7 @@ pub struct StreamWriter<S> {
     key: Bytes,
     guard: Guard,
     backoff: Backoff,
-    trouble: watch::Sender<Option<Message>>,
+    write_error: watch::Sender<Option<Message>>,
 }
 
 const FIRST_WAIT: Duration = Duration::from_millis(20);
@@ -139,7 +140,7 @@ impl<S: Standby> StreamWriter<S> {
             key,
             guard,
             backoff,
-            trouble,
+            write_error: trouble,
         }
     }
 
@@ -152,7 +153,7 @@ impl<S: Standby> StreamWriter<S> {
     pub fn written_at(&self) -> Option<i64> {
         match self.guard {
             Guard::WrittenAt(revision) => Some(revision),
-            Guard::SeparatePromotion(_) | Guard::NothingThere | Guard::NoRecord => None,
+            Guard::SeparatePromotion(_) | Guard::EmptyScope | Guard::NoRecord => None,
         }
     }
 
@@ -224,15 +225,17 @@ impl<S: Standby> StreamWriter<S> {
     /// Sends a chain once, and resolves an unknown outcome. `None` if nothing was applied.
     async fn attempt(&mut self, chain: &Transaction) -> Result<Option<Progress>, WriteError> {
         match self.standby.write(chain).await {
-            Ok(TxnAnswer::Applied(revision)) => {
+            Ok(TxnOutcome::Applied(revision)) => {
                 let count = chain.links.len() + 1;
                 Ok(Some(Progress { count, revision }))
             }
-            Ok(TxnAnswer::Partial { count, revision }) => Ok(Some(Progress { count, revision })),
-            Ok(TxnAnswer::Unconfirmed) => self.settle(Some(chain)).await,
-            Ok(TxnAnswer::GuardFailed) => {
-                let progress = self.settle(Some(chain)).await?;
-                progress.map(Some).ok_or_else(|| self.never_ours())
+            Ok(TxnOutcome::Partial { count, revision }) => Ok(Some(Progress { count, revision })),
+            Ok(TxnOutcome::Unconfirmed) => self.resolve_outcome(Some(chain)).await,
+            Ok(TxnOutcome::GuardFailed) => {
+                let progress = self.resolve_outcome(Some(chain)).await?;
+                progress
+                    .map(Some)
+                    .ok_or_else(|| self.unexplained_guard_failure())
             }
             Err(failure @ Failure::NotApplied(_)) => {
                 self.wait(&failure).await;
@@ -240,10 +243,10 @@ impl<S: Standby> StreamWriter<S> {
             }
             Err(failure @ (Failure::Unknown(_) | Failure::NoSpace(_))) => {
                 self.wait(&failure).await;
-                self.settle(Some(chain)).await
+                self.resolve_outcome(Some(chain)).await
             }
             Err(Failure::TooLarge(what)) => {
-                let enough = self.standby.enough_bytes(chain);
+                let enough = self.standby.required_request_bytes(chain);
                 let what = format!("{what}; --max-request-bytes={enough} on the standby is enough");
                 Err(WriteError::Refused(Failure::TooLarge(what)))
             }
@@ -251,15 +254,15 @@ impl<S: Standby> StreamWriter<S> {
                 failure @ (Failure::TooManyOps(_)
                 | Failure::Diverged(_)
                 | Failure::LeaseNotFound(_)
-                | Failure::Already(_)
+                | Failure::AlreadyDone(_)
                 | Failure::Refused(_)),
             ) => Err(WriteError::Refused(failure)),
         }
     }
 
     /// Verifies that no other process wrote the checkpoint. Call before a request without a guard.
-    pub async fn check(&mut self) -> Result<(), WriteError> {
-        self.settle(None).await?;
+    pub async fn check_fence(&mut self) -> Result<(), WriteError> {
+        self.resolve_outcome(None).await?;
         self.recovered();
         Ok(())
     }
@@ -283,18 +286,18 @@ impl<S: Standby> StreamWriter<S> {
                     return Ok(revision);
                 }
                 // The guard failed, so another process has written the checkpoint.
-                Ok(_) => self.check().await?,
-                Err(failure) => self.bear(failure).await?,
+                Ok(_) => self.check_fence().await?,
+                Err(failure) => self.retry_or_fail(failure).await?,
             }
         }
     }
 
     /// Reads one key. Retries transient failures indefinitely.
-    pub async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, WriteError> {
+    pub async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, WriteError> {
         loop {
             match self.standby.read(key).await {
                 Ok(stored) => return Ok(stored),
-                Err(failure) => self.bear(failure).await?,
+                Err(failure) => self.retry_or_fail(failure).await?,
             }
         }
     }
@@ -306,7 +309,7 @@ impl<S: Standby> StreamWriter<S> {
             // With a limit of 1, the client accepts the largest response that etcd can send.
             match self.standby.read_range(&range, 1).await {
                 Ok(found) => return Ok(found.into_iter().next().map(|found| found.value)),
-                Err(failure) => self.bear(failure).await?,
+                Err(failure) => self.retry_or_fail(failure).await?,
             }
         }
     }
@@ -320,7 +323,7 @@ impl<S: Standby> StreamWriter<S> {
         loop {
             match self.standby.read_revisions(range, limit).await {
                 Ok(found) => return Ok(found),
-                Err(failure) => self.bear(failure).await?,
+                Err(failure) => self.retry_or_fail(failure).await?,
             }
         }
     }
@@ -333,14 +336,14 @@ impl<S: Standby> StreamWriter<S> {
                     self.recovered();
                     return Ok(page);
                 }
-                Err(failure) => self.bear(failure).await?,
+                Err(failure) => self.retry_or_fail(failure).await?,
             }
         }
     }
 
     /// Reads the checkpoint to find out how much of `chain` was applied. `None` if the checkpoint
     /// is unchanged.
-    async fn settle(
+    async fn resolve_outcome(
         &mut self,
         chain: Option<&Transaction>,
     ) -> Result<Option<Progress>, WriteError> {
@@ -356,8 +359,8 @@ impl<S: Standby> StreamWriter<S> {
             (Some(stored), Guard::WrittenAt(revision)) if stored.mod_revision == revision => {
                 Ok(None)
             }
-            (None, Guard::SeparatePromotion(_) | Guard::NothingThere | Guard::NoRecord) => Ok(None),
-            (Some(stored), _) => Err(self.moved(&stored)),
+            (None, Guard::SeparatePromotion(_) | Guard::EmptyScope | Guard::NoRecord) => Ok(None),
+            (Some(stored), _) => Err(self.foreign_write_error(&stored)),
             (None, Guard::WrittenAt(_)) => match self.read(&request::promotion_key(&key)).await? {
                 Some(_) => Err(WriteError::Promoted),
                 None => Err(WriteError::Emptied { key }),
@@ -366,13 +369,13 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// The error for a guard that failed although the checkpoint is unchanged.
-    fn never_ours(&self) -> WriteError {
+    fn unexplained_guard_failure(&self) -> WriteError {
         match self.guard {
             Guard::WrittenAt(_) => self.fenced("changed and changed back"),
             Guard::SeparatePromotion(_) | Guard::NoRecord => {
                 self.fenced("gone already, with a promotion in its place")
             }
-            Guard::NothingThere => WriteError::Refused(Failure::Refused(
+            Guard::EmptyScope => WriteError::Refused(Failure::Refused(
                 "keys appeared in it since it was found empty; a standby must be empty at first \
                  contact"
                     .into(),
@@ -381,7 +384,7 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// The error for a checkpoint that another process wrote.
-    fn moved(&self, stored: &Stored) -> WriteError {
+    fn foreign_write_error(&self, stored: &StoredValue) -> WriteError {
         match Checkpoint::decode(&stored.value) {
             Ok(record) => {
                 let found = describe(&record, stored.mod_revision);
@@ -403,7 +406,7 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// Backs off before the next attempt, or fails if the standby's refusal is permanent.
-    async fn bear(&mut self, failure: Failure) -> Result<(), WriteError> {
+    async fn retry_or_fail(&mut self, failure: Failure) -> Result<(), WriteError> {
         if let Failure::Refused(_) = failure {
             return Err(WriteError::Refused(failure));
         }
@@ -413,12 +416,12 @@ impl<S: Standby> StreamWriter<S> {
 
     async fn wait(&mut self, failure: &Failure) {
         let wait = self.backoff.next_wait();
-        let known = self.trouble.borrow().is_some();
+        let known = self.write_error.borrow().is_some();
         if !known {
             tracing::warn!(error = %failure, "the standby does not take the batch, retrying");
         }
-        self.trouble.send_replace(Some(failure.to_message()));
-        if failure.suggests_another_endpoint() {
+        self.write_error.send_replace(Some(failure.to_message()));
+        if failure.is_retryable() {
             self.standby.try_another_endpoint();
         }
         tokio::time::sleep(wait).await;
@@ -426,7 +429,7 @@ impl<S: Standby> StreamWriter<S> {
 
     fn recovered(&mut self) {
         self.backoff.reset();
-        if self.trouble.send_replace(None).is_some() {
+        if self.write_error.send_replace(None).is_some() {
             tracing::info!("the standby takes batches again");
         }
     }
@@ -442,9 +445,13 @@ pub(super) enum LeaseCall {
 impl<S: Standby + Leases> StreamWriter<S> {
     /// Retries a lease request until it succeeds, verifying the checkpoint before each attempt.
     /// Lease requests cannot carry a guard, so a delayed copy must be harmless.
-    pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), WriteError> {
+    pub(super) async fn call_lease(
+        &mut self,
+        lease: LeaseId,
+        call: LeaseCall,
+    ) -> Result<(), WriteError> {
         loop {
-            self.settle(None).await?;
+            self.resolve_outcome(None).await?;
             let done = match call {
                 LeaseCall::Grant(ttl) => {
                     let granted = self.standby.grant(&[(lease, ttl)]).await;
@@ -453,11 +460,11 @@ impl<S: Standby + Leases> StreamWriter<S> {
                 LeaseCall::Revoke => self.standby.revoke(&[lease]).await,
             };
             match done {
-                Ok(()) | Err(Failure::Already(_)) => {
+                Ok(()) | Err(Failure::AlreadyDone(_)) => {
                     self.recovered();
                     return Ok(());
                 }
-                Err(failure) => self.bear(failure).await?,
+                Err(failure) => self.retry_or_fail(failure).await?,
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::pipeline::resolve::{AuthState, Position};
 #[derive(Clone, Debug)]
 pub struct Contents {
     pub database: Meta,
-    pub raft: Raft,
+    pub raft: RaftPosition,
     pub cluster: ClusterInfo,
     pub revision: Revision,
     pub compaction: Compaction,
@@ -38,7 +38,7 @@ pub struct Contents {
 /// # Source
 /// etcd `server/storage/schema/cindex.go`, `confstate.go`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Raft {
+pub struct RaftPosition {
     /// The consistent index: the last entry whose effect is certainly in the database; 0 for none.
     /// A 3.4 database may also contain later lease grants, revocations, alarms and compactions.
     pub index: RaftIndex,

@@ -15,7 +15,7 @@ pub enum DatabaseError {
     Record {
         bucket: &'static str,
         at: u64,
-        flaw: store::Flaw,
+        flaw: store::RecordDecodeError,
     },
     #[error("the SHA-256 hash at the end of the file is not that of the file; fetch it again")]
     HashMismatch,
@@ -30,7 +30,7 @@ impl DatabaseError {
     pub(super) fn record(
         bucket: &'static str,
         element: bbolt::Element<'_>,
-        flaw: store::Flaw,
+        flaw: store::RecordDecodeError,
     ) -> Self {
         let at = element.value_at;
         Self::Record { bucket, at, flaw }

@@ -26,7 +26,7 @@ const EMPTY: [&str; 7] = [
 
 /// `records` yields encoded `KeyValue` messages, each with its mod revision, in ascending order of
 /// that revision.
-pub fn compose<W: Write + Seek>(
+pub fn build_from_client_api<W: Write + Seek>(
     revision: Revision,
     records: impl Iterator<Item = io::Result<(Revision, Vec<u8>)>>,
     ttls: &BTreeMap<LeaseId, i64>,
@@ -63,10 +63,10 @@ pub fn compose<W: Write + Seek>(
 }
 
 impl Contents {
-    /// True if [`compose`] built the database, which then has no information about the primary's
+    /// True if [`build_from_client_api`] built the database, which then has no information about the primary's
     /// users.
     #[must_use]
-    pub fn is_composed(&self) -> bool {
+    pub fn is_from_client_api(&self) -> bool {
         self.raft.index == RaftIndex(0) && self.cluster.members.is_empty()
     }
 }

@@ -13,7 +13,7 @@ use crate::etcd::ids::{LeaseId, Revision};
 
 /// The changes of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Made {
+pub struct RevisionChanges {
     pub revision: Revision,
     /// The new version of each key; None for a deletion.
     pub keys: BTreeMap<Bytes, Option<KeyVersion>>,
@@ -33,10 +33,10 @@ pub struct KeyVersion {
 pub fn revisions<S: PageSource>(
     source: S,
     held: Revision,
-    mut visit: impl FnMut(Made),
+    mut visit: impl FnMut(RevisionChanges),
 ) -> Result<(), DatabaseError> {
     let database = Database::open(source)?;
-    let mut open: Option<Made> = None;
+    let mut open: Option<RevisionChanges> = None;
     Buckets::of(&database)?.each("key", Order::Key, |element| {
         let at = RecordKey::parse(element.key)?;
         // The empty record that `snapshot restore --bump-revision` writes changes no key.
@@ -60,7 +60,7 @@ pub fn revisions<S: PageSource>(
         if let Some(made) = open.take_if(|made| made.revision != at.main) {
             visit(made);
         }
-        let made = open.get_or_insert_with(|| Made {
+        let made = open.get_or_insert_with(|| RevisionChanges {
             revision: at.main,
             keys: BTreeMap::new(),
         });

@@ -32,14 +32,14 @@ mod seed;
 mod store;
 mod values;
 
-pub use contents::{ClusterInfo, Compaction, Contents, Raft};
+pub use contents::{ClusterInfo, Compaction, Contents, RaftPosition};
 pub use db_file::{DbFile, FileError};
 pub use error::DatabaseError;
-pub use from_client_api::compose;
+pub use from_client_api::build_from_client_api;
 pub use hash_trailer::{FileForm, check_hash, hash};
-pub use history::{KeyVersion, Made, revisions};
+pub use history::{KeyVersion, RevisionChanges, revisions};
 pub use keys::{LiveKey, LiveKeys, Reputs, ValueAt};
 pub use read::{auth, cluster, position, read};
 pub use seed::{SeedError, write_seed};
-pub use store::{ConfState, Downgrade, Flaw, LeaseRecord};
+pub use store::{ConfState, Downgrade, LeaseRecord, RecordDecodeError};
 pub use values::{ValueReader, digests, value};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::bbolt::{Bucket, Database, Element, Order, PageSource, Walker};
-use super::contents::{ClusterInfo, Compaction, Contents, Raft};
+use super::contents::{ClusterInfo, Compaction, Contents, RaftPosition};
 use super::error::DatabaseError;
 use super::keys::{Collector, LiveKeys, Reputs, ValueAt};
-use super::store::{self, Flaw, KeyRecord, RecordKey};
+use super::store::{self, KeyRecord, RecordDecodeError, RecordKey};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::pipeline::resolve::AuthState;
 
@@ -51,7 +51,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
 }
 
 /// Reads only the position in the primary's log.
-pub fn position<S: PageSource>(source: S) -> Result<Raft, DatabaseError> {
+pub fn position<S: PageSource>(source: S) -> Result<RaftPosition, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (raft, _, _) = buckets.meta()?;
@@ -101,7 +101,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         &mut self,
         name: &'static str,
         order: Order,
-        mut visit: impl FnMut(Element<'_>) -> Result<(), Flaw>,
+        mut visit: impl FnMut(Element<'_>) -> Result<(), RecordDecodeError>,
     ) -> Result<(), DatabaseError> {
         let bucket = self.unread.remove(name.as_bytes());
         let bucket = bucket.ok_or(DatabaseError::NoBucket(name))?;
@@ -114,7 +114,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     fn all<T>(
         &mut self,
         name: &'static str,
-        decode: impl Fn(&[u8], &[u8]) -> Result<T, Flaw>,
+        decode: impl Fn(&[u8], &[u8]) -> Result<T, RecordDecodeError>,
     ) -> Result<Vec<T>, DatabaseError> {
         let mut records = Vec::new();
         self.each(name, Order::Key, |element| {
@@ -124,8 +124,8 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         Ok(records)
     }
 
-    fn meta(&mut self) -> Result<(Raft, Option<String>, Compaction), DatabaseError> {
-        let mut raft = Raft::default();
+    fn meta(&mut self) -> Result<(RaftPosition, Option<String>, Compaction), DatabaseError> {
+        let mut raft = RaftPosition::default();
         let mut storage_version = None;
         let mut compaction = Compaction::default();
         self.each("meta", Order::Key, |Element { key, value, .. }| {
@@ -224,5 +224,6 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     }
 }
 
-const UNKNOWN_RECORD: Flaw = Flaw::Unknown("no known release of etcd writes it");
-const LONG_VALUE: Flaw = Flaw::Range("the length of a value");
+const UNKNOWN_RECORD: RecordDecodeError =
+    RecordDecodeError::Unknown("no known release of etcd writes it");
+const LONG_VALUE: RecordDecodeError = RecordDecodeError::Range("the length of a value");

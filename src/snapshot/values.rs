@@ -42,18 +42,18 @@ impl<'a, S: PageSource + ?Sized, T: Copy> ValueReader<'a, S, T> {
         let Some(&(at, name)) = self.wanted.get(self.next) else {
             return Ok(None);
         };
-        if self.held(at).is_none() {
+        if self.buffered(at).is_none() {
             let end = self.run_end(at);
             self.buffer.resize(as_size(end - at.offset), 0);
             self.buffer_at = at.offset;
             self.source.fill(&mut self.buffer, at.offset)?;
         }
         self.next += 1;
-        Ok(Some((name, self.held(at).unwrap_or_default())))
+        Ok(Some((name, self.buffered(at).unwrap_or_default())))
     }
 
     /// Returns a value from the buffer; None if it is not buffered.
-    fn held(&self, at: ValueAt) -> Option<&[u8]> {
+    fn buffered(&self, at: ValueAt) -> Option<&[u8]> {
         let start = as_size(at.offset.checked_sub(self.buffer_at)?);
         let end = start.checked_add(as_size(at.bytes.into()))?;
         self.buffer.get(start..end)

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use itertools::Itertools as _;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::Members;
-use crate::config::{Client, Config};
-use crate::standby::Etcd;
+use crate::client::MemberClients;
+use crate::config::{ClusterConfig, Config};
+use crate::standby::EtcdStandby;
 use crate::status::{Board, Phase};
 use crate::text::Message;
 
@@ -32,15 +32,15 @@ pub struct Context {
 
 impl Context {
     #[must_use]
-    pub fn standby(&self) -> Etcd {
+    pub fn standby(&self) -> EtcdStandby {
         self.config.standby_client(Some(&self.standby_endpoint))
     }
 
     /// Clients for the primary's members, if `--primary-endpoints` is set.
     #[must_use]
-    pub fn primary(&self) -> Option<Members> {
+    pub fn primary(&self) -> Option<MemberClients> {
         let primary = with_discovered(self.config.primary.clone()?, &self.board);
-        Some(Members::new(primary.endpoints, &primary.session))
+        Some(MemberClients::new(primary.endpoints, &primary.session))
     }
 
     /// Publishes a start-up step that waits for the standby.
@@ -69,13 +69,13 @@ impl Context {
 impl Environment {
     /// The primary's client settings, if `--primary-endpoints` is set.
     #[must_use]
-    pub fn primary(&self) -> Option<Client> {
+    pub fn primary(&self) -> Option<ClusterConfig> {
         Some(with_discovered(self.config.primary.clone()?, &self.board))
     }
 }
 
 /// Puts the client URLs of members that replaced the configured ones before the configured URLs.
-pub(super) fn with_discovered(mut client: Client, board: &Board) -> Client {
+pub(super) fn with_discovered(mut client: ClusterConfig, board: &Board) -> ClusterConfig {
     let discovered = board.discovered_endpoints.borrow().clone();
     let endpoints = discovered.into_iter().chain(client.endpoints);
     client.endpoints = endpoints.unique().collect();

@@ -18,7 +18,7 @@ use crate::exit::{Exit, Fatal, Halt};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 
 /// A source, from before the lock is acquired until after it is released. Only the raft source
 /// overrides the provided methods, because its peer port opens and closes with the lock.
@@ -58,7 +58,7 @@ pub trait Session: Send + Sync {
 
     /// Writes the primary's changes to `replica` until it is cancelled or cannot continue. Called
     /// once.
-    async fn replicate(&mut self, replica: &mut Replica<Etcd>) -> Stop;
+    async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop;
 }
 
 /// How the primary sees the instances of a stream. This decides how the lock changes hands.

@@ -11,11 +11,11 @@ pub trait Auth: Send {
     fn is_auth_enabled(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
     /// Whether password hashes can be set, which requires all members to run etcd 3.5 or later.
-    fn takes_hashes(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
+    fn supports_password_hashes(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
     /// Whether root was created with a password. etcd's `no_password` option cannot be changed
     /// later. Requires auth to be enabled.
-    fn root_takes_password(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
+    fn root_has_password(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
     fn users(&mut self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
 
@@ -52,7 +52,7 @@ pub trait Auth: Send {
 pub async fn read_store<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
     Ok(Store {
         enabled: standby.is_auth_enabled().await?,
-        takes_hashes: standby.takes_hashes().await?,
+        accepts_hashes: standby.supports_password_hashes().await?,
         ..read_users(standby).await?
     })
 }

@@ -4,12 +4,12 @@ use std::future::Future;
 
 use etcd_client::AlarmType;
 
-use super::{Failure, Granted};
+use super::{Failure, GrantedLease};
 use crate::etcd::ids::{LeaseId, MemberId};
 
 /// etcd's Lease API and its list of alarms. Each call is one attempt.
 pub trait Leases: Send {
-    /// Grants leases concurrently, with TTLs in seconds. [`Failure::Already`] for a lease that
+    /// Grants leases concurrently, with TTLs in seconds. [`Failure::AlreadyDone`] for a lease that
     /// exists.
     fn grant(
         &mut self,
@@ -17,18 +17,18 @@ pub trait Leases: Send {
     ) -> impl Future<Output = Vec<Result<(), Failure>>> + Send;
 
     /// Lists all leases.
-    fn granted(&mut self) -> impl Future<Output = Result<Vec<LeaseId>, Failure>> + Send;
+    fn list_leases(&mut self) -> impl Future<Output = Result<Vec<LeaseId>, Failure>> + Send;
 
     /// Queries leases concurrently. `None` for a lease that does not exist.
-    fn look(
+    fn query_leases(
         &mut self,
         leases: &[LeaseId],
-    ) -> impl Future<Output = Result<Vec<Option<Granted>>, Failure>> + Send;
+    ) -> impl Future<Output = Result<Vec<Option<GrantedLease>>, Failure>> + Send;
 
     /// Whether the lease exists.
     fn is_granted(&mut self, lease: LeaseId) -> impl Future<Output = Result<bool, Failure>> + Send {
         async move {
-            let looked = self.look(&[lease]).await?;
+            let looked = self.query_leases(&[lease]).await?;
             Ok(looked.into_iter().flatten().next().is_some())
         }
     }

@@ -1,7 +1,7 @@
 //! The operations that the replica and the commands perform on the standby. Each call is one
 //! attempt with a deadline.
 //!
-//! [`Standby`] is the trait for keys and [`Auth`] the trait for users and roles. [`Etcd`]
+//! [`Standby`] is the trait for keys and [`Auth`] the trait for users and roles. [`EtcdStandby`]
 //! implements them for a real cluster; tests use fakes that can lose any response. The directory
 //! also contains the trait for leases, request encoding, reads of pages and of the checkpoint,
 //! ordered writes through the peer port, and support for keys that are shared with other writers.
@@ -19,13 +19,13 @@ use std::future::Future;
 use bytes::Bytes;
 
 pub use auth::{Auth, read_store, read_users};
-pub use etcd::Etcd;
+pub use etcd::EtcdStandby;
 pub use leases::Leases;
 pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
 pub use pages::{Pages, read_all_revisions};
 
 use crate::client::Cluster;
-pub use crate::client::{About, Failure, Granted, Stored};
+pub use crate::client::{ClusterHeader, Failure, GrantedLease, StoredValue};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::{Nested, Write};
@@ -71,13 +71,13 @@ pub enum Guard {
     /// that key.
     SeparatePromotion(i64),
     /// No checkpoint or promotion record exists, and no key in the stream's scope.
-    NothingThere,
+    EmptyScope,
     /// No checkpoint or promotion record exists. Other keys may exist.
     NoRecord,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TxnAnswer {
+pub enum TxnOutcome {
     /// Applied at this revision.
     Applied(i64),
     /// The guard failed, and nothing was written.
@@ -120,10 +120,10 @@ pub trait Standby: Send {
     fn write(
         &mut self,
         transaction: &Transaction,
-    ) -> impl Future<Output = Result<TxnAnswer, Failure>> + Send;
+    ) -> impl Future<Output = Result<TxnOutcome, Failure>> + Send;
 
     /// A `--max-request-bytes` that would admit the transaction just refused as too large.
-    fn enough_bytes(&self, refused: &Transaction) -> usize {
+    fn required_request_bytes(&self, refused: &Transaction) -> usize {
         request::enough_bytes(&request::txn(refused, &[]))
     }
 
@@ -134,8 +134,10 @@ pub trait Standby: Send {
     }
 
     /// Reads one key, linearizably.
-    fn read(&mut self, key: &Bytes)
-    -> impl Future<Output = Result<Option<Stored>, Failure>> + Send;
+    fn read(
+        &mut self,
+        key: &Bytes,
+    ) -> impl Future<Output = Result<Option<StoredValue>, Failure>> + Send;
 
     /// Reads up to `limit` keys of a range with their values, in ascending order, linearizably.
     fn read_range(
@@ -154,7 +156,7 @@ pub trait Standby: Send {
 
     /// Reads the cluster id and revision. The read is linearizable, so success also shows that the
     /// cluster has a quorum.
-    fn about(&mut self) -> impl Future<Output = Result<About, Failure>> + Send;
+    fn about(&mut self) -> impl Future<Output = Result<ClusterHeader, Failure>> + Send;
 
     /// Lists up to `limit` keys in the stream's scope, to report a standby that should be empty.
     fn foreign_keys(

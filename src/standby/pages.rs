@@ -23,7 +23,7 @@ impl Pages {
 
     /// True once the last key has been read.
     #[must_use]
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.rest().is_none()
     }
 

@@ -26,7 +26,7 @@ pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
 const LESS: i32 = 2;
 
 /// The request for the first transaction of a chain. `scope` lists the ranges that
-/// [`Guard::NothingThere`] requires to be empty.
+/// [`Guard::EmptyScope`] requires to be empty.
 pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
     let key = &transaction.checkpoint_key;
     let mut success = operations(key, &transaction.checkpoint, &transaction.writes);
@@ -140,7 +140,7 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
             vec![equal(&promotion_key(key), TargetUnion::ModRevision(at))]
         }
         Guard::NoRecord => no_record().into(),
-        Guard::NothingThere => {
+        Guard::EmptyScope => {
             // etcd applies a range comparison to every key in the range. Existing keys have a
             // version above 0, so this holds only if the range is empty.
             let empty = scope.iter().map(|range| Compare {

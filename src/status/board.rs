@@ -8,16 +8,16 @@ use tokio::sync::watch;
 
 use super::events::Events;
 use super::key_counts::KeysPage;
-use super::learner::LearnerView;
+use super::learner::LearnerStatus;
 use super::promotion::PromotionPage;
 use super::source::{RAFT, SourceView};
-use super::write_rate::{Pace, Sample};
+use super::write_rate::{Sample, WriteRate};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Halt;
 use crate::peer::Transport;
 use crate::peer::stats::Channel;
-use crate::replica::{self, Proof};
+use crate::replica::{self, RevisionVerifier};
 use crate::standby::PeerPort;
 use crate::text::Message;
 use crate::tls::Tls;
@@ -74,7 +74,7 @@ pub struct Board {
     /// Connection options to add to the commands that status messages suggest.
     pub connections: Connections,
     /// The TLS configuration of each connection that uses TLS.
-    pub protected: Vec<Tls>,
+    pub tls_configs: Vec<Tls>,
     /// Set if ordered writes are sent through the standby's peer port.
     pub peer_port: Option<PeerPort>,
     pub events: Events,
@@ -84,7 +84,7 @@ pub struct Board {
     pub phase: watch::Sender<Phase>,
     /// Why this passive instance could not take over from the active one, if the primary reports a
     /// reason.
-    pub barred: watch::Sender<Option<Message>>,
+    pub takeover_blocker: watch::Sender<Option<Message>>,
     /// The primary's cluster id and the learner's member id, once known.
     pub joined: watch::Sender<Option<Joined>>,
     /// The standby's cluster id, once known.
@@ -92,11 +92,11 @@ pub struct Board {
     pub source_name: &'static str,
     /// The status of a source other than raft.
     pub source: watch::Sender<SourceView>,
-    pub learner: watch::Sender<LearnerView>,
-    pub replica: replica::Shown,
+    pub learner: watch::Sender<LearnerStatus>,
+    pub replica: replica::ReplicaStatus,
     /// The comparison of the primary's revisions with the replicated ones. `None` if the primary's
     /// client URLs are unknown, or its status is denied.
-    pub proof: watch::Sender<Option<Proof>>,
+    pub proof: watch::Sender<Option<RevisionVerifier>>,
     /// Client URLs from the primary's member list, if the configured ones are outdated.
     pub discovered_endpoints: watch::Sender<Vec<String>>,
     /// The primary's member list as the watch source last read it. It outlives the lock.
@@ -105,7 +105,7 @@ pub struct Board {
     pub promotion: watch::Sender<PromotionPage>,
     /// How many keys are in scope.
     pub(super) scope_keys: watch::Sender<KeysPage>,
-    pace: Mutex<Pace>,
+    pace: Mutex<WriteRate>,
 }
 
 impl Board {
@@ -116,19 +116,19 @@ impl Board {
             scope,
             url: String::new(),
             connections: Connections::default(),
-            protected,
+            tls_configs: protected,
             peer_port: None,
             events: Events::default(),
             check_every: None,
             started: Instant::now(),
             phase: watch::Sender::new(Phase::Joining("starting".into())),
-            barred: watch::Sender::new(None),
+            takeover_blocker: watch::Sender::new(None),
             joined: watch::Sender::new(None),
             standby: watch::Sender::new(None),
             source_name: RAFT,
             source: watch::Sender::default(),
             learner: watch::Sender::default(),
-            replica: replica::Shown::default(),
+            replica: replica::ReplicaStatus::default(),
             proof: watch::Sender::new(None),
             discovered_endpoints: watch::Sender::default(),
             primary_members: watch::Sender::default(),
@@ -173,7 +173,7 @@ impl Board {
         has_entries.then_some(Unwritten::Entries)
     }
 
-    pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
+    pub(super) fn pace(&self) -> MutexGuard<'_, WriteRate> {
         // A panic under this lock cannot leave the data inconsistent.
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -193,9 +193,9 @@ impl Board {
         self.joined.send_replace(None);
         self.standby.send_replace(None);
         self.source.send_replace(SourceView::default());
-        self.learner.send_replace(LearnerView::default());
+        self.learner.send_replace(LearnerStatus::default());
         self.proof
-            .send_modify(|proof| *proof = proof.take().map(|_| Proof::default()));
+            .send_modify(|proof| *proof = proof.take().map(|_| RevisionVerifier::default()));
         self.replica.clear();
     }
 }

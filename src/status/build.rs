@@ -7,7 +7,7 @@ use itertools::Itertools as _;
 
 use super::board::{Board, Phase};
 use super::certificates::CertificatesPage;
-use super::learner::LearnerView;
+use super::learner::LearnerStatus;
 use super::legacy_leases::LeasesPage;
 use super::members::members;
 use super::page::{
@@ -21,12 +21,12 @@ use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::RaftIndex;
 use crate::peer::stats::Channel;
 use crate::peer::{Stats, Transport};
-use crate::replica::{BatchView, Checked, Proof, ReplicaView};
+use crate::replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
 use crate::standby::PeerPort;
 use crate::text::Message;
 
 impl ProofPage {
-    fn of(proof: &Proof, now: Instant) -> Option<Self> {
+    fn of(proof: &RevisionVerifier, now: Instant) -> Option<Self> {
         proof.last.map(|last| Self {
             index: last.index.0,
             revision: last.revision.0,
@@ -37,7 +37,7 @@ impl ProofPage {
 }
 
 impl CheckPage {
-    fn of(checked: Checked, now: Instant) -> Option<Self> {
+    fn of(checked: AuditResult, now: Instant) -> Option<Self> {
         checked.finished.map(|finished| Self {
             keys: checked.keys,
             differed: checked.differed,
@@ -48,14 +48,14 @@ impl CheckPage {
 }
 
 impl RevisionPage {
-    fn of(view: &ReplicaView) -> Self {
+    fn of(view: &ReplicationProgress) -> Self {
         Self {
             primary: view.primary_revision.0,
             primary_compact: view.compact_revision.0,
             standby: view.standby_revision,
             // A standby that has replicated nothing yet has no revision in common with the primary.
             is_aligned: view.is_aligned && view.durable > RaftIndex(0),
-            strayed_keys: view.strayed,
+            strayed_keys: view.misaligned_leased_keys,
             merged: view.merged.map(|merged| [merged.first.0, merged.last.0]),
             standby_compact: view.compacted,
         }
@@ -71,7 +71,7 @@ impl Page {
         let learner = board.learner.borrow().clone();
         let proof = board.proof.borrow().clone();
         let primary = proof.as_ref().and_then(|proof| proof.committed);
-        let (name, waiting_for, halted) = parts(phase);
+        let (name, waiting_for, halted) = phase_fields(phase);
         let last_heard_seconds = board.last_heard().map(|at| age(at, now));
         let tallies = apply.tallies.iter();
         let mut page = Self {
@@ -79,20 +79,23 @@ impl Page {
             stream: board.stream.clone(),
             source: SourcePage::of(board.source_name, &board.source.borrow()),
             scope: board.scope.clone(),
-            scope_keys: board.scope_keys.borrow().after(apply.has_scope_keys),
+            scope_keys: board
+                .scope_keys
+                .borrow()
+                .without_stale_zero(apply.has_scope_keys),
             phase: name.to_owned(),
             waiting_for,
             halted,
             promotion: None,
-            not_ready: board.barred.borrow().clone(),
+            not_ready: board.takeover_blocker.borrow().clone(),
             not_in_sync: None,
             proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
-            certificates: board.protected.iter().map(CertificatesPage::of).collect(),
+            certificates: board.tls_configs.iter().map(CertificatesPage::of).collect(),
             unix_time: since_1970(SystemTime::now()),
             uptime_seconds: age(board.started, now),
             primary_cluster_id: joined.as_ref().map(|joined| joined.primary.to_string()),
             standby_cluster_id: board.standby.borrow().map(|standby| standby.to_string()),
-            primary_releases: joined.as_ref().map_or_else(Vec::new, releases),
+            primary_releases: joined.as_ref().map_or_else(Vec::new, primary_versions),
             member_id: joined.as_ref().map(|joined| joined.member.to_string()),
             url: board.url.clone(),
             members: members(joined.as_ref(), learner.leader),
@@ -111,7 +114,7 @@ impl Page {
             },
             entries: tallies.map(|(kind, t)| ((*kind).to_owned(), *t)).collect(),
             disagreements: apply.disagreements.iter().map(|index| index.0).collect(),
-            check: CheckPage::of(apply.checked, now),
+            check: CheckPage::of(apply.last_audit, now),
             check_every_seconds: board.check_every.map(|every| every.as_secs_f64()),
             stray_writes: board.replica.strays.borrow().clone(),
             primary_state: StatePage {
@@ -123,59 +126,59 @@ impl Page {
             leases: LeasesPage::default(),
             snapshot: SnapshotPage::of(board, joined.as_ref(), now),
             transport: transport(joined.as_ref().map(|joined| &joined.transport), &learner),
-            standby_trouble: board.replica.trouble.borrow().clone(),
+            standby_trouble: board.replica.write_error.borrow().clone(),
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
             commands: Vec::new(),
-            events: board.events.shown(now),
+            events: board.events.pages(now),
         };
-        page.conclude(board, proof.as_ref(), &learner, now);
+        page.derive_health(board, proof.as_ref(), &learner, now);
         page
     }
 
     /// Derives readiness, sync state, lag and potential loss from the raw figures.
-    fn conclude(
+    fn derive_health(
         &mut self,
         board: &Board,
-        proof: Option<&Proof>,
-        learner: &LearnerView,
+        proof: Option<&RevisionVerifier>,
+        learner: &LearnerStatus,
         now: Instant,
     ) {
         if matches!(self.phase.as_str(), "promoting" | "promoted") {
-            self.judge_promotion(board.promotion.borrow().clone());
+            self.derive_promotion_health(board.promotion.borrow().clone());
         } else if self.source.is_raft() {
-            self.judge_learner(board, proof, learner, now);
+            self.derive_raft_health(board, proof, learner, now);
         } else {
-            self.judge_source(&board.source.borrow(), now);
+            self.derive_source_health(&board.source.borrow(), now);
         }
-        if let Some(counted) = &*board.replica.neighbours.counted.borrow() {
+        if let Some(counted) = &*board.replica.other_writers.counted.borrow() {
             self.add_neighbours(counted);
         }
         self.leases = LeasesPage::of(self);
-        self.complete(&board.connections);
+        self.complete_commands(&board.connections);
     }
 
-    fn judge_learner(
+    fn derive_raft_health(
         &mut self,
         board: &Board,
-        proof: Option<&Proof>,
-        learner: &LearnerView,
+        proof: Option<&RevisionVerifier>,
+        learner: &LearnerStatus,
         now: Instant,
     ) {
         let age_now = |at: Option<Instant>| at.map(|at| age(at, now));
         let missing = board.committed().saturating_sub(self.raft.covered);
         let ages = [learner.behind_since, learner.following_since].map(age_now);
-        self.judge(proof, missing, ages);
+        self.derive_sync_state(proof, missing, ages);
         // While the standby rejects writes, the learner stops responding, so the leader's commit
         // index is not kept up to date here.
         let is_heard = self.known_lag().is_some() && self.standby_trouble.is_none();
         let is_told = self.raft.primary_index.is_some() || is_heard;
         let since = learner.behind_since.or(learner.last_heard);
-        self.weigh(&board.pace(), is_told.then_some(missing), age_now(since));
+        self.estimate_loss_and_headroom(&board.pace(), is_told.then_some(missing), age_now(since));
     }
 
     /// Adds connection options to the commands in all messages, and lists those commands.
-    fn complete(&mut self, connections: &Connections) {
+    fn complete_commands(&mut self, connections: &Connections) {
         let messages = [
             self.halted.as_mut().map(|halted| &mut halted.reason),
             self.waiting_for.as_mut(),
@@ -194,8 +197,8 @@ impl Page {
     }
 }
 
-impl From<&BatchView> for BatchPage {
-    fn from(batch: &BatchView) -> Self {
+impl From<&BatchStats> for BatchPage {
+    fn from(batch: &BatchStats) -> Self {
         Self {
             entries: batch.entries,
             ops: batch.ops,
@@ -217,7 +220,7 @@ pub(super) fn since_1970(time: SystemTime) -> f64 {
 }
 
 /// Splits a phase into its name, the reason for waiting, and the reason for halting.
-fn parts(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
+fn phase_fields(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
     match phase {
         Phase::Waiting(what) => ("waiting", Some(what), None),
         Phase::Joining(what) => ("joining", Some(what), None),
@@ -242,8 +245,8 @@ fn parts(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
 
 fn raft(
     board: &Board,
-    learner: &LearnerView,
-    apply: &ReplicaView,
+    learner: &LearnerStatus,
+    apply: &ReplicationProgress,
     primary: Option<RaftIndex>,
     last_heard_seconds: Option<f64>,
 ) -> RaftPage {
@@ -265,12 +268,12 @@ fn raft(
     }
 }
 
-fn releases(joined: &super::Joined) -> Vec<String> {
-    let releases = joined.transport.releases();
+fn primary_versions(joined: &super::Joined) -> Vec<String> {
+    let releases = joined.transport.voter_versions();
     releases.iter().map(ToString::to_string).collect()
 }
 
-fn transport(transport: Option<&Transport>, learner: &LearnerView) -> TransportPage {
+fn transport(transport: Option<&Transport>, learner: &LearnerStatus) -> TransportPage {
     let stats = transport.map(Transport::stats);
     let value = |counter: fn(&Stats) -> u64| stats.map(counter).unwrap_or_default();
     let received_bytes = Channel::ALL

@@ -13,10 +13,10 @@ use tracing_subscriber::layer::{Context, Layer};
 
 /// The latest events. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
-pub struct Events(Arc<Mutex<VecDeque<Happened>>>);
+pub struct Events(Arc<Mutex<VecDeque<LoggedEvent>>>);
 
 #[derive(Clone, Debug)]
-struct Happened {
+struct LoggedEvent {
     at: Instant,
     time: SystemTime,
     level: Level,
@@ -41,20 +41,20 @@ const EVENTS_MAX: usize = 100;
 const TEXT_CHARS_MAX: usize = 1_000;
 
 impl Events {
-    fn held(&self) -> MutexGuard<'_, VecDeque<Happened>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<LoggedEvent>> {
         // Code under this lock only adds or removes whole events.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note(&self, level: Level, text: String) {
         let (at, time) = (Instant::now(), SystemTime::now());
-        let mut events = self.held();
+        let mut events = self.lock();
         match events.front_mut() {
             Some(last) if last.text == text && last.level == level => {
                 (last.at, last.time) = (at, time);
                 last.times = last.times.saturating_add(1);
             }
-            _ => events.push_front(Happened {
+            _ => events.push_front(LoggedEvent {
                 at,
                 time,
                 level,
@@ -66,8 +66,8 @@ impl Events {
     }
 
     /// Returns the events, newest first.
-    pub(super) fn shown(&self, now: Instant) -> Vec<EventPage> {
-        let events = self.held();
+    pub(super) fn pages(&self, now: Instant) -> Vec<EventPage> {
+        let events = self.lock();
         let shown = events.iter().map(|event| EventPage {
             time: humantime::format_rfc3339_seconds(event.time).to_string(),
             seconds_ago: now.saturating_duration_since(event.at).as_secs_f64(),
@@ -134,7 +134,7 @@ mod tests {
                 tracing::warn!("{} is slow", "the standby");
             }
         });
-        let shown = events.shown(Instant::now());
+        let shown = events.pages(Instant::now());
         let shown = shown
             .iter()
             .map(|event| (event.level.as_str(), event.text.as_str(), event.times));
@@ -148,6 +148,6 @@ mod tests {
         for number in 0..EVENTS_MAX * 2 {
             events.note(Level::INFO, number.to_string());
         }
-        assert_eq!(events.shown(Instant::now()).len(), EVENTS_MAX);
+        assert_eq!(events.pages(Instant::now()).len(), EVENTS_MAX);
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::page::{LagPage, Page};
 use super::snapshot::SnapshotPage;
-use crate::etcd::plural::counted;
-use crate::replica::{Proof, StrayView};
+use crate::etcd::plural::pluralize;
+use crate::replica::{RevisionVerifier, StrayStatus};
 use crate::text::{Command, Message, Side, message};
 
 /// A leader counts as lost after this long without contact. By default it sends a heartbeat every
@@ -19,12 +19,12 @@ const PROVEN_FOR: Duration = Duration::from_secs(5);
 pub(super) const LAG_MAX: Duration = Duration::from_secs(2);
 /// A leader reveals the end of its log in appends, not in heartbeats. Within this time, a few
 /// heartbeats, it sends the entries that a learner is missing.
-pub const TOLD_AFTER: Duration = Duration::from_secs(1);
+pub const COMMIT_INDEX_KNOWN_AFTER: Duration = Duration::from_secs(1);
 
 impl Page {
     /// States in one sentence whether the standby is in sync, and why.
     #[must_use]
-    pub fn sync(&self) -> String {
+    pub fn sync_summary(&self) -> String {
         match (&self.not_in_sync, &self.proof) {
             (Some(why), _) => format!("no: {why}"),
             (None, _) if !self.source.is_raft() => format!("yes: {}", self.source.evidence),
@@ -41,9 +41,9 @@ impl Page {
     /// Sets readiness, sync state and lag for the raft source. `proof` is `None` if there are no
     /// client URLs to query. `behind` and `followed` are the seconds since the standby fell behind,
     /// and since the learner started following the log.
-    pub(super) fn judge(
+    pub(super) fn derive_sync_state(
         &mut self,
-        proof: Option<&Proof>,
+        proof: Option<&RevisionVerifier>,
         missing: u64,
         [behind, followed]: [Option<f64>; 2],
     ) {
@@ -51,7 +51,7 @@ impl Page {
             self.not_ready = self.why_not_ready();
         }
         self.not_in_sync = self.why_not_in_sync(proof, missing, [behind, followed]);
-        self.lag = Some(self.lag_of(missing, behind, self.why_no_lag()));
+        self.lag = Some(self.lag_of(missing, behind, self.why_lag_unknown()));
     }
 
     /// `unknown` is the reason, if the lag is currently unknown.
@@ -93,8 +93,11 @@ impl Page {
             return Some(message!["a snapshot of the primary is needed: {why}"]);
         }
         // The standby is inconsistent during an installation.
-        let installing = || self.why_no_lag().filter(|_| self.phase == "installing");
-        self.why_not_heard().or_else(installing)
+        let installing = || {
+            self.why_lag_unknown()
+                .filter(|_| self.phase == "installing")
+        };
+        self.why_no_leader_contact().or_else(installing)
     }
 
     pub(super) fn why_stopped(&self) -> Option<Message> {
@@ -107,7 +110,7 @@ impl Page {
         self.standby_trouble.clone()
     }
 
-    fn why_not_heard(&self) -> Option<Message> {
+    fn why_no_leader_contact(&self) -> Option<Message> {
         match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= LEADER_LOST_AFTER.as_secs_f64() => None,
             Some(seconds) => Some(message![
@@ -122,19 +125,19 @@ impl Page {
     /// Why the standby is not verified to be in sync.
     fn why_not_in_sync(
         &self,
-        proof: Option<&Proof>,
+        proof: Option<&RevisionVerifier>,
         missing: u64,
         [behind, followed]: [Option<f64>; 2],
     ) -> Option<Message> {
         let why = self.why_a_voter().or_else(|| self.not_ready.clone());
-        why.or_else(|| self.why_no_lag())
-            .or_else(|| self.why_not_whole())
+        why.or_else(|| self.why_lag_unknown())
+            .or_else(|| self.why_keys_differ())
             .or_else(|| match proof {
                 Some(proof) => self.why_not_proven(proof).or_else(|| {
                     let behind = behind.filter(|_| missing > 0)?;
-                    (behind > LAG_MAX.as_secs_f64()).then(|| lacks(missing))
+                    (behind > LAG_MAX.as_secs_f64()).then(|| lag_message(missing))
                 }),
-                None => why_not_told(missing, behind, followed?),
+                None => why_leader_shows_lag(missing, behind, followed?),
             })
     }
 
@@ -153,13 +156,13 @@ impl Page {
         })
     }
 
-    pub(super) fn why_not_whole(&self) -> Option<Message> {
+    pub(super) fn why_keys_differ(&self) -> Option<Message> {
         if let Some(why) = why_stray(&self.stray_writes) {
             return Some(why);
         }
         let left = self.check.as_ref().map(|check| check.left);
         left.filter(|left| *left > 0).map(|left| {
-            let keys = counted(left, "key");
+            let keys = pluralize(left, "key");
             message![
                 "somebody else changed {keys} of the standby, not mended yet: the primary's values \
                  come from --primary-endpoints"
@@ -168,7 +171,7 @@ impl Page {
     }
 
     /// Why the lag is unknown.
-    fn why_no_lag(&self) -> Option<Message> {
+    fn why_lag_unknown(&self) -> Option<Message> {
         if let Some(snapshot) = self.needed_snapshot() {
             let SnapshotPage {
                 stage,
@@ -177,7 +180,7 @@ impl Page {
                 keys_compared,
                 ..
             } = snapshot;
-            let keys = counted(keys, "key");
+            let keys = pluralize(keys, "key");
             return Some(message![
                 "the standby needs a snapshot of the primary ({stage}, \
                  {received_bytes} bytes, {keys_compared} of {keys})"
@@ -186,7 +189,7 @@ impl Page {
         let nothing =
             || (self.raft.durable == 0).then(|| "the primary has sent nothing yet".into());
         self.why_not_streaming()
-            .or_else(|| self.why_not_heard())
+            .or_else(|| self.why_no_leader_contact())
             .or_else(nothing)
     }
 
@@ -213,8 +216,8 @@ impl Page {
         snapshot.filter(|snapshot| self.raft.covered < snapshot.index)
     }
 
-    fn why_not_proven(&self, proof: &Proof) -> Option<Message> {
-        if let Some(doubt) = proof.doubt() {
+    fn why_not_proven(&self, proof: &RevisionVerifier) -> Option<Message> {
+        if let Some(doubt) = proof.unverified_reason() {
             return Some(doubt.into());
         }
         let last = self.proof.as_ref().map(|last| last.seconds_ago);
@@ -223,7 +226,7 @@ impl Page {
         }
         let durable = self.raft.durable;
         Some(match proof.committed {
-            None if !proof.has_asked => "the primary's revision is not compared yet".into(),
+            None if !proof.has_queried => "the primary's revision is not compared yet".into(),
             None => message![
                 "no member of the primary answers at --primary-endpoints, so its revision cannot be \
                  compared: if the primary is lost, see ",
@@ -244,8 +247,8 @@ impl Page {
     }
 }
 
-fn why_stray(strays: &StrayView) -> Option<Message> {
-    let keys = counted(strays.unrepaired_keys, "key");
+fn why_stray(strays: &StrayStatus) -> Option<Message> {
+    let keys = pluralize(strays.unrepaired_keys, "key");
     let what = match &strays.save_error {
         Some(error) => format!(
             "{keys} not repaired, because the writes cannot be saved to {error}; move that file \
@@ -262,19 +265,19 @@ fn why_stray(strays: &StrayView) -> Option<Message> {
 }
 
 /// Why the leader's messages alone do not show that the standby is in sync.
-fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
-    let told_after = TOLD_AFTER.as_secs_f64();
+fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
+    let told_after = COMMIT_INDEX_KNOWN_AFTER.as_secs_f64();
     if followed < told_after {
         return Some("the leader has not said yet how far the primary is".into());
     }
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were already missing at the start may be much older than `behind`.
     let is_late = behind > LAG_MAX.as_secs_f64() || followed - behind < told_after;
-    is_late.then(|| lacks(missing))
+    is_late.then(|| lag_message(missing))
 }
 
-fn lacks(missing: u64) -> Message {
-    let missing = counted(missing, "entry");
+fn lag_message(missing: u64) -> Message {
+    let missing = pluralize(missing, "entry");
     message!["the standby lacks {missing} of the primary: wait until it has caught up"]
 }
 
@@ -283,11 +286,11 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::client::{Figures, Reading};
+    use crate::client::{StatusReading, StatusSample};
     use crate::etcd::ids::{MemberId, RaftIndex, Revision};
     use crate::exit::{Exit, Halt};
     use crate::replica::RevisionHistory;
-    use crate::replica::install::{Progress, Stage, Tally};
+    use crate::replica::install::{InstallCounts, Progress, Stage};
     use crate::status::{Board, Phase};
 
     /// A board that is streaming at index 12, revision 7.
@@ -304,19 +307,19 @@ mod tests {
     }
 
     /// The result of comparing with a member that reports this index and revision.
-    fn told(index: u64, revision: i64, now: Instant) -> Proof {
-        let figures = Figures {
+    fn proof_at(index: u64, revision: i64, now: Instant) -> RevisionVerifier {
+        let figures = StatusSample {
             committed: RaftIndex(index),
             applied: RaftIndex(index),
             revision: Revision(revision),
         };
-        let reading = Reading {
+        let reading = StatusReading {
             member: MemberId(0xabc),
             first: figures,
             second: figures,
         };
         let history = RevisionHistory::beginning(RaftIndex(12), Revision(7));
-        let mut proof = Proof::default();
+        let mut proof = RevisionVerifier::default();
         proof.note(now, (&history, RaftIndex(12)), &[reading]);
         proof
     }
@@ -331,7 +334,7 @@ mod tests {
             .send_modify(|view| view.following_since = Some(now));
         let why = Page::of(&board, now).not_in_sync;
         assert!(why.is_some_and(|why| why.contains("the leader has not said yet")));
-        let told = Page::of(&board, now + TOLD_AFTER);
+        let told = Page::of(&board, now + COMMIT_INDEX_KNOWN_AFTER);
         assert_eq!(told.not_in_sync, None);
     }
 
@@ -365,14 +368,14 @@ mod tests {
     fn a_recent_revision_check_does_not_hide_a_lag_of_seconds() {
         let start = Instant::now();
         let board = board(start);
-        board.proof.send_replace(Some(told(12, 7, start)));
+        board.proof.send_replace(Some(proof_at(12, 7, start)));
         board.learner.send_modify(|view| {
             view.leader_commit = RaftIndex(5_012);
             view.behind_since = Some(start);
         });
         let why = |millis| Page::of(&board, start + Duration::from_millis(millis)).not_in_sync;
         assert_eq!(why(1_900), None);
-        assert_eq!(why(2_100), Some(lacks(5_000)));
+        assert_eq!(why(2_100), Some(lag_message(5_000)));
     }
 
     /// The sending leader died, and the next leader's log reached back far enough.
@@ -389,7 +392,7 @@ mod tests {
             read: None,
             finished: None,
             keys: 0,
-            tally: Tally::default(),
+            tally: InstallCounts::default(),
         }));
         let why = Page::of(&board, now).not_in_sync;
         assert!(why.is_some_and(|why| why.contains("needs a snapshot")));
@@ -401,9 +404,9 @@ mod tests {
     fn stray_writes_are_out_of_sync_until_they_are_repaired() {
         let now = Instant::now();
         let board = board(now);
-        board.proof.send_replace(Some(told(12, 7, now)));
+        board.proof.send_replace(Some(proof_at(12, 7, now)));
         let why = |unrepaired_keys, is_comparing, save_error: Option<&str>| {
-            board.replica.strays.send_replace(StrayView {
+            board.replica.strays.send_replace(StrayStatus {
                 total: 3,
                 unrepaired_keys,
                 is_comparing,
@@ -429,7 +432,7 @@ mod tests {
     fn a_voter_is_never_in_sync() {
         let now = Instant::now();
         let board = board(now);
-        board.proof.send_replace(Some(told(12, 7, now)));
+        board.proof.send_replace(Some(proof_at(12, 7, now)));
         assert_eq!(Page::of(&board, now).not_in_sync, None);
         board.learner.send_modify(|view| view.is_voter = true);
         for phase in [
@@ -438,7 +441,7 @@ mod tests {
             Phase::Halted(Halt::new(Exit::Halted, &"x")),
         ] {
             board.phase.send_replace(phase);
-            let why = Page::of(&board, now).sync();
+            let why = Page::of(&board, now).sync_summary();
             assert!(
                 why.contains("as a voter") && why.contains("=PRIMARY member remove ID`"),
                 "{why}"
@@ -452,7 +455,7 @@ mod tests {
         let board = board(now);
         let say = |proof| {
             board.proof.send_replace(proof);
-            Page::of(&board, now).sync()
+            Page::of(&board, now).sync_summary()
         };
         assert_eq!(
             say(None),
@@ -460,31 +463,31 @@ mod tests {
                 user who may read the status, and the revisions are compared all the time"
         );
         assert_eq!(
-            say(Some(told(12, 7, now))),
+            say(Some(proof_at(12, 7, now))),
             "yes: at index 12 member abc had the standby's revision 7, 0.0 s ago"
         );
         assert_eq!(
-            say(Some(told(12, 8, now))),
+            say(Some(proof_at(12, 8, now))),
             "no: at index 12 member abc has revision 8, and the replicated entries made 7: the stream \
              halts if that persists"
         );
         assert_eq!(
-            say(Some(told(9, 5, now))),
+            say(Some(proof_at(9, 5, now))),
             "no: the members at --primary-endpoints have no entry after 9, and the standby holds 12: \
              if the primary was restored from a backup, run `etcd-syncer resync` and start this \
              process again"
         );
         assert_eq!(
-            say(Some(told(13, 8, now))),
+            say(Some(proof_at(13, 8, now))),
             "no: the standby holds index 12 and the primary 13: its revision can be compared when the \
              standby has caught up"
         );
         assert_eq!(
-            say(Some(Proof::default())),
+            say(Some(RevisionVerifier::default())),
             "no: the primary's revision is not compared yet"
         );
-        let mut unanswered = Proof::default();
-        unanswered.has_asked = true;
+        let mut unanswered = RevisionVerifier::default();
+        unanswered.has_queried = true;
         assert_eq!(
             say(Some(unanswered)),
             "no: no member of the primary answers at --primary-endpoints, so its revision cannot be \
@@ -524,6 +527,6 @@ mod tests {
         follow.send_modify(|view| view.durable = RaftIndex(0));
         let page = Page::of(&board, now);
         assert!(page.known_lag().is_none());
-        assert_eq!(page.sync(), "no: the primary has sent nothing yet");
+        assert_eq!(page.sync_summary(), "no: the primary has sent nothing yet");
     }
 }

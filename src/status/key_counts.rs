@@ -25,12 +25,12 @@ pub struct KeysPage {
 
 const COUNT_EVERY: Duration = Duration::from_secs(60);
 /// The interval while the standby has no keys in scope, or does not respond.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 impl KeysPage {
     /// Drops a stale count of zero, taken before the first key in scope was replicated.
     #[must_use]
-    pub(super) fn after(self, has_keys: bool) -> Self {
+    pub(super) fn without_stale_zero(self, has_keys: bool) -> Self {
         let known = |count: Option<u64>| count.filter(|keys| *keys > 0 || !has_keys);
         Self {
             primary: known(self.primary),
@@ -40,7 +40,7 @@ impl KeysPage {
 
     /// True if the scope matches no key, as far as is known.
     #[must_use]
-    pub fn is_of_nothing(self) -> bool {
+    pub fn is_empty_scope(self) -> bool {
         self.standby == Some(0) && self.primary.unwrap_or_default() == 0
     }
 }
@@ -48,17 +48,17 @@ impl KeysPage {
 impl Page {
     /// The sentence of `sync`, with a warning if the scope matches no key.
     #[must_use]
-    pub fn sync_of_keys(&self) -> String {
-        let said = self.sync();
-        match self.of_nothing() {
+    pub fn sync_summary_with_warning(&self) -> String {
+        let said = self.sync_summary();
+        match self.empty_scope_warning() {
             Some(remark) => format!("{said}. But {remark}"),
             None => said,
         }
     }
 
     /// The note shown beside "in sync" if the scope matches no key.
-    pub(super) fn of_nothing(&self) -> Option<String> {
-        let is_said = self.not_in_sync.is_none() && self.scope_keys.is_of_nothing();
+    pub(super) fn empty_scope_warning(&self) -> Option<String> {
+        let is_said = self.not_in_sync.is_none() && self.scope_keys.is_empty_scope();
         is_said.then(|| {
             format!(
                 "no key is in scope ({}), so nothing is replicated: see how the primary's keys begin",
@@ -74,7 +74,7 @@ pub async fn count_keys(
     scope: Arc<Scope>,
     (standby, primary): (Cluster, Option<Cluster>),
 ) {
-    for doubt in scope.prefixes().doubts() {
+    for doubt in scope.prefixes().warnings() {
         tracing::warn!("{doubt}");
     }
     let theirs: Vec<KeyRange> = scope.parts().map(|(primary, _)| primary.clone()).collect();
@@ -84,7 +84,12 @@ pub async fn count_keys(
         let (standby, primary) = asked;
         board.scope_keys.send_replace(KeysPage { primary, standby });
         let is_settled = standby.is_some_and(|keys| keys > 0);
-        sleep(if is_settled { COUNT_EVERY } else { LOOK_EVERY }).await;
+        sleep(if is_settled {
+            COUNT_EVERY
+        } else {
+            RETRY_INTERVAL
+        })
+        .await;
     }
 }
 
@@ -94,7 +99,7 @@ async fn keys(cluster: Option<&Cluster>, ranges: &[KeyRange]) -> Option<u64> {
     let counted = cluster.count(ranges).await;
     let counted = counted.inspect_err(|failure| {
         tracing::debug!(%failure, "cannot count the keys in scope");
-        cluster.leave_endpoint();
+        cluster.switch_endpoint();
     });
     counted.ok()
 }
@@ -109,13 +114,13 @@ mod tests {
             primary: None,
             standby: Some(0),
         };
-        assert_eq!(none.after(false), none);
-        assert_eq!(none.after(true), KeysPage::default());
+        assert_eq!(none.without_stale_zero(false), none);
+        assert_eq!(none.without_stale_zero(true), KeysPage::default());
         let some = KeysPage {
             primary: Some(2),
             standby: Some(1),
         };
-        assert_eq!(some.after(true), some);
+        assert_eq!(some.without_stale_zero(true), some);
     }
 
     #[test]
@@ -129,7 +134,7 @@ mod tests {
             (Some(0), None, false),
         ] {
             let keys = KeysPage { primary, standby };
-            assert_eq!(keys.is_of_nothing(), expected, "{keys:?}");
+            assert_eq!(keys.is_empty_scope(), expected, "{keys:?}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
 #[derive(Clone, Debug, Default)]
-pub struct LearnerView {
+pub struct LearnerStatus {
     pub received: RaftIndex,
     /// The last index that is both received and known to be committed.
     pub committed: RaftIndex,

@@ -10,21 +10,21 @@ use crate::client::Cluster;
 use crate::peer::member_flags::Flags;
 
 /// The flag can change when a member is restarted.
-const ASK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Records the lowest value, as any member may become the leader. Runs until the process exits.
-pub async fn watch_log_kept(board: Arc<Board>, primary: Cluster) {
+pub async fn poll_log_retention(board: Arc<Board>, primary: Cluster) {
     // A member that is down keeps its last reported value.
     let mut kept = BTreeMap::new();
     loop {
         for endpoint in primary.endpoints() {
             match Flags::fetch(primary.session().tls(), endpoint, TIMEOUT).await {
-                Ok(flags) => drop(kept.insert(endpoint, flags.log_kept())),
+                Ok(flags) => drop(kept.insert(endpoint, flags.catch_up_entries())),
                 Err(error) => tracing::debug!(endpoint, %error, "cannot read the member's flags"),
             }
         }
-        board.pace().log_kept = kept.values().min().copied();
-        tokio::time::sleep(ASK_EVERY).await;
+        board.pace().retained_entries = kept.values().min().copied();
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -2,14 +2,19 @@
 //! without needing a snapshot (the headroom). Pure.
 
 use super::page::{HeadroomPage, LossPage, Page};
-use super::write_rate::Pace;
+use super::write_rate::WriteRate;
 use crate::peer::member_flags::Flags;
 use crate::text::{Command, Message, message};
 
 impl Page {
     /// Sets `loss` and `headroom`. `missing` is the number of unreplicated entries, if known;
     /// `seconds` is how long the standby may have been behind.
-    pub(super) fn weigh(&mut self, pace: &Pace, missing: Option<u64>, seconds: Option<f64>) {
+    pub(super) fn estimate_loss_and_headroom(
+        &mut self,
+        pace: &WriteRate,
+        missing: Option<u64>,
+        seconds: Option<f64>,
+    ) {
         self.loss = match self.why_loss_unknown() {
             Some(why) => LossPage {
                 unknown: Some(why),
@@ -31,7 +36,9 @@ impl Page {
         };
         let missing = missing.filter(|_| self.raft.durable > 0);
         self.headroom = missing.map(|missing| {
-            let kept = pace.log_kept.unwrap_or_else(|| Flags::default().log_kept());
+            let kept = pace
+                .retained_entries
+                .unwrap_or_else(|| Flags::default().catch_up_entries());
             let entries = kept.saturating_sub(missing);
             let rate = pace.entries_per_second();
             let left = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));

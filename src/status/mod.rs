@@ -41,10 +41,10 @@ mod write_rate;
 
 pub use board::{Board, Joined, MemberUrls, Phase, Unwritten};
 pub use events::{EventPage, Events};
-pub use health::TOLD_AFTER;
+pub use health::COMMIT_INDEX_KNOWN_AFTER;
 pub use key_counts::{KeysPage, count_keys};
-pub use learner::{DiscardCounts, LearnerView};
-pub use log_retention::watch_log_kept;
+pub use learner::{DiscardCounts, LearnerStatus};
+pub use log_retention::poll_log_retention;
 pub use members::MemberPage;
 pub use page::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
 pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};

@@ -2,12 +2,12 @@
 
 use super::page::Page;
 use super::source::SourceRow;
-use crate::standby::shared::Counts;
+use crate::standby::shared::SurveyCounts;
 use crate::text::{Escape as _, message};
 
 impl Page {
-    pub(super) fn add_neighbours(&mut self, counts: &Counts) {
-        let Counts {
+    pub(super) fn add_neighbours(&mut self, counts: &SurveyCounts) {
+        let SurveyCounts {
             foreign,
             shadowed,
             stopped_owner,

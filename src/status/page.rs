@@ -92,7 +92,7 @@ pub struct Page {
     pub check_every_seconds: Option<f64>,
     /// Writes of other clients to the replicated keys in the standby.
     #[serde(default)]
-    pub stray_writes: crate::replica::StrayView,
+    pub stray_writes: crate::replica::StrayStatus,
     /// Live keys and leases of the primary.
     pub primary_state: StatePage,
     /// Legacy names for lease figures that also appear elsewhere on the page.

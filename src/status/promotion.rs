@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::metrics::row::Samples::{Computed, Path};
 use super::metrics::row::{Family, metric};
 use super::page::{LossPage, Page};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PromotionPage {
@@ -103,13 +103,13 @@ impl PromotionPage {
         if self.freezes > 0 {
             warnings.push(format!(
                 "the old primary accepted writes, and was frozen again ({})",
-                counted(self.freezes, "time")
+                pluralize(self.freezes, "time")
             ));
         }
         if self.leases_left_behind > 0 {
             warnings.push(format!(
                 "clients still renew {} on the old primary: move them, or stop its members",
-                counted(self.leases_left_behind, "lease")
+                pluralize(self.leases_left_behind, "lease")
             ));
         }
         warnings.extend(self.leases.iter().map(|lease| {
@@ -129,7 +129,7 @@ impl PromotionPage {
 impl Page {
     /// Sets readiness, sync state, lag and loss for the phases `promoting` and `promoted`. Such an
     /// instance is ready, as restarting it would not help.
-    pub(super) fn judge_promotion(&mut self, mut promotion: PromotionPage) {
+    pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) {
         let why = match self.phase.as_str() {
             "promoted" => "the standby was promoted, and nothing is replicated",
             _ => {

@@ -21,24 +21,24 @@ use super::build::since_1970;
 use super::chart_history::{ChartHistory, HistoryPage};
 use super::metrics::Metrics;
 use super::page::Page;
-use super::sync_log::Announced;
-use super::web::Web;
-use crate::tls::{Port, Tls};
+use super::sync_log::SyncLog;
+use super::web::WebPage;
+use crate::tls::{HttpServer, Tls};
 
 /// Enough for health probes, Prometheus and a few browsers.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The interval between status samples.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-struct Shown {
+struct ServerState {
     board: Arc<Board>,
     metrics: Metrics,
-    web: Web,
+    web: WebPage,
     history: Mutex<ChartHistory>,
 }
 
-impl Shown {
+impl ServerState {
     fn page(&self) -> Page {
         Page::of(&self.board, Instant::now())
     }
@@ -56,13 +56,13 @@ pub fn serve(
     board: Arc<Board>,
     registry: Registry,
 ) -> anyhow::Result<()> {
-    let shown = Arc::new(Shown {
+    let shown = Arc::new(ServerState {
         board,
         metrics: Metrics::register(registry)?,
-        web: Web::new(),
+        web: WebPage::new(),
         history: Mutex::default(),
     });
-    let looking = look(Arc::clone(&shown));
+    let looking = sample_loop(Arc::clone(&shown));
     let routes = Router::new()
         .route("/", get(web))
         .route("/history", get(history))
@@ -84,7 +84,7 @@ pub fn serve(
                     Ok(listener) => listener,
                     Err(error) => return tracing::error!(%error, "the status page is gone"),
                 };
-                let port = Port::new("--listen-status", listener, tls, CONNECTIONS_MAX);
+                let port = HttpServer::new("--listen-status", listener, tls, CONNECTIONS_MAX);
                 tokio::spawn(looking);
                 let (tasks, never) = (TaskTracker::new(), CancellationToken::new());
                 let routes = TowerToHyperService::new(routes);
@@ -95,9 +95,9 @@ pub fn serve(
 }
 
 /// Samples the status for rates, the charts and the log, until the process exits.
-async fn look(shown: Arc<Shown>) {
-    let mut announced = Announced::default();
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
+async fn sample_loop(shown: Arc<ServerState>) {
+    let mut announced = SyncLog::default();
+    let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -109,36 +109,36 @@ async fn look(shown: Arc<Shown>) {
     }
 }
 
-async fn web(State(shown): State<Arc<Shown>>) -> Response {
-    shown.web.answer()
+async fn web(State(shown): State<Arc<ServerState>>) -> Response {
+    shown.web.response()
 }
 
-async fn history(State(shown): State<Arc<Shown>>) -> Json<HistoryPage> {
+async fn history(State(shown): State<Arc<ServerState>>) -> Json<HistoryPage> {
     let unix_time = since_1970(SystemTime::now());
     Json(shown.history().page(Instant::now(), unix_time))
 }
 
-async fn status(State(shown): State<Arc<Shown>>) -> Json<Page> {
+async fn status(State(shown): State<Arc<ServerState>>) -> Json<Page> {
     Json(shown.page())
 }
 
-async fn ready(State(shown): State<Arc<Shown>>) -> Response {
+async fn ready(State(shown): State<Arc<ServerState>>) -> Response {
     match shown.page().not_ready {
         None => "ok\n".into_response(),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
 }
 
-async fn in_sync(State(shown): State<Arc<Shown>>) -> (StatusCode, String) {
+async fn in_sync(State(shown): State<Arc<ServerState>>) -> (StatusCode, String) {
     let page = shown.page();
     let code = match page.not_in_sync {
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
-    (code, page.sync_of_keys() + "\n")
+    (code, page.sync_summary_with_warning() + "\n")
 }
 
-async fn metrics_text(State(shown): State<Arc<Shown>>) -> Response {
+async fn metrics_text(State(shown): State<Arc<ServerState>>) -> Response {
     let families = shown.metrics.gather(&shown.page());
     let mut text = Vec::new();
     match TextEncoder::new().encode(&families, &mut text) {

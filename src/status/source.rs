@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::health::LAG_MAX;
 use super::page::{LossPage, Page};
 use crate::etcd::ids::ClusterId;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::text::{Message, message};
 
 pub(super) const RAFT: &str = "raft";
@@ -103,7 +103,7 @@ impl SourcePage {
 
 impl Page {
     /// Derives readiness, sync state, lag and loss from a source's status.
-    pub(super) fn judge_source(&mut self, view: &SourceView, now: Instant) {
+    pub(super) fn derive_source_health(&mut self, view: &SourceView, now: Instant) {
         let behind = view.behind_since.filter(|_| view.missing > 0);
         let behind = behind.map(|since| now.saturating_duration_since(since).as_secs_f64());
         self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
@@ -118,14 +118,14 @@ impl Page {
         }
         let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
         let late = is_late.then(|| {
-            let missing = counted(view.missing, "update");
+            let missing = pluralize(view.missing, "update");
             message!["the standby lacks {missing} of the primary: wait until it has caught up"]
         });
         let reasons = [
             self.not_ready.clone(),
             unknown.clone(),
             view.not_in_sync.clone(),
-            self.why_not_whole(),
+            self.why_keys_differ(),
             late,
         ];
         self.not_in_sync = reasons.into_iter().flatten().next();
@@ -177,7 +177,7 @@ mod tests {
             change(&mut view);
             board.source.send_replace(view);
             let page = Page::of(&board, now);
-            (page.sync(), page.not_ready.is_none())
+            (page.sync_summary(), page.not_ready.is_none())
         };
         assert_eq!(said(&|_| ()), ("yes: seen".into(), true));
         assert_eq!(

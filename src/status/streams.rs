@@ -13,9 +13,9 @@ use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::url::canonical;
 use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
-use crate::replica::lock::lease_of;
+use crate::replica::lock::lock_lease_id;
 use crate::replica::read_record;
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::standby::shared::stream_names;
 
 #[derive(Debug, Serialize)]
@@ -62,7 +62,7 @@ pub struct StoredReplica {
 #[must_use]
 pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
     // No stream name contains NUL, so this cannot collide with a lock's lease.
-    lease_of(&format!("{stream}\0waiting\0{}", canonical(url)))
+    lock_lease_id(&format!("{stream}\0waiting\0{}", canonical(url)))
 }
 
 /// All streams of a standby.
@@ -75,7 +75,7 @@ pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Fail
 }
 
 async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Failure> {
-    let mut member = Etcd::new(standby.member(standby.endpoint()));
+    let mut member = EtcdStandby::new(standby.member(standby.endpoint()));
     let Some((record, _)) = read_record(&mut member, name).await? else {
         return Ok(None);
     };
@@ -101,13 +101,13 @@ async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Fai
         state: state.unwrap_or(StoredState::Unreadable),
         error,
         checkpoint: checkpoint.as_ref().map(StoredCheckpoint::of),
-        is_locked: is_granted(standby, lease_of(name)).await?,
+        is_locked: is_granted(standby, lock_lease_id(name)).await?,
         replicas,
     }))
 }
 
 async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> {
-    let found = standby.look_at_leases(&[lease]).await?;
+    let found = standby.describe_leases(&[lease]).await?;
     Ok(found.iter().any(Option::is_some))
 }
 

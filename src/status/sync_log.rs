@@ -6,40 +6,40 @@ use std::time::{Duration, Instant};
 use super::page::Page;
 
 /// Being out of sync for a shorter time is not logged.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LOG_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct Announced {
+pub(super) struct SyncLog {
     in_sync: bool,
     /// When the standby fell out of sync.
     lost: Option<Instant>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum News {
+enum SyncChange {
     InSync,
     NotInSync(String),
 }
 
-impl Announced {
+impl SyncLog {
     /// Must be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
-        match self.news(now, page) {
+        match self.detect_change(now, page) {
             None => {}
-            Some(News::InSync) => {
+            Some(SyncChange::InSync) => {
                 let (index, revision) = (page.raft.durable, page.revision.primary);
                 tracing::info!(index, revision, "the standby is in sync");
-                if let Some(remark) = page.of_nothing() {
+                if let Some(remark) = page.empty_scope_warning() {
                     tracing::warn!("{remark}");
                 }
             }
-            Some(News::NotInSync(reason)) => {
+            Some(SyncChange::NotInSync(reason)) => {
                 tracing::warn!(%reason, "the standby is no longer in sync");
             }
         }
     }
 
-    fn news(&mut self, now: Instant, page: &Page) -> Option<News> {
+    fn detect_change(&mut self, now: Instant, page: &Page) -> Option<SyncChange> {
         if page.phase == "waiting" || page.halted.is_some() || page.promotion.is_some() {
             // Logged elsewhere: by the active instance, or by the halt or promotion itself.
             *self = Self::default();
@@ -48,14 +48,14 @@ impl Announced {
         let Some(why) = &page.not_in_sync else {
             self.lost = None;
             let is_old = std::mem::replace(&mut self.in_sync, true);
-            return (!is_old).then_some(News::InSync);
+            return (!is_old).then_some(SyncChange::InSync);
         };
         let lost = *self.lost.get_or_insert(now);
-        if !self.in_sync || now.saturating_duration_since(lost) < PATIENCE {
+        if !self.in_sync || now.saturating_duration_since(lost) < LOG_AFTER {
             return None;
         }
         *self = Self::default();
-        Some(News::NotInSync(why.to_string()))
+        Some(SyncChange::NotInSync(why.to_string()))
     }
 }
 
@@ -74,22 +74,28 @@ mod tests {
             .replica
             .follow
             .send_modify(|view| view.durable = RaftIndex(7));
-        let mut announced = Announced::default();
+        let mut announced = SyncLog::default();
         let mut look = |second, trouble: Option<&str>| {
             let now = start + Duration::from_secs(second);
             board
                 .learner
                 .send_modify(|view| view.last_heard = Some(now));
-            board.replica.trouble.send_replace(trouble.map(Into::into));
-            announced.news(now, &Page::of(&board, now))
+            board
+                .replica
+                .write_error
+                .send_replace(trouble.map(Into::into));
+            announced.detect_change(now, &Page::of(&board, now))
         };
         assert_eq!(look(0, Some("full")), None, "it never was");
-        assert_eq!(look(1, None), Some(News::InSync));
+        assert_eq!(look(1, None), Some(SyncChange::InSync));
         assert_eq!(look(2, Some("slow")), None);
         assert_eq!(look(8, None), None, "it did not last");
         assert_eq!(look(9, Some("full")), None);
-        assert_eq!(look(19, Some("full")), Some(News::NotInSync("full".into())));
+        assert_eq!(
+            look(19, Some("full")),
+            Some(SyncChange::NotInSync("full".into()))
+        );
         assert_eq!(look(40, Some("full")), None);
-        assert_eq!(look(41, None), Some(News::InSync));
+        assert_eq!(look(41, None), Some(SyncChange::InSync));
     }
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::replica::AuthView;
+use crate::replica::AuthSyncStatus;
 use crate::text::Escape as _;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,8 +40,8 @@ pub struct PermissionPage {
     pub range_end: String,
 }
 
-impl From<AuthView> for UsersPage {
-    fn from(view: AuthView) -> Self {
+impl From<AuthSyncStatus> for UsersPage {
+    fn from(view: AuthSyncStatus) -> Self {
         let shortfall = view.shortfall;
         let users = shortfall.passwords.into_iter();
         let permissions = shortfall.permissions.into_iter();
@@ -63,7 +63,7 @@ impl From<AuthView> for UsersPage {
                     range_end: permission.range_end.escaped(),
                 })
                 .collect(),
-            our_name_is_taken: shortfall.is_ours_taken,
+            our_name_is_taken: shortfall.is_own_user_taken,
         }
     }
 }

@@ -21,12 +21,12 @@ const SCRIPT: &str = concat!(
 
 /// The document and its content security policy.
 #[derive(Clone, Debug)]
-pub(super) struct Web {
+pub(super) struct WebPage {
     document: String,
     policy: String,
 }
 
-impl Web {
+impl WebPage {
     pub(super) fn new() -> Self {
         let document = DOCUMENT.replace("{{style}}", STYLE);
         Self {
@@ -40,7 +40,7 @@ impl Web {
         }
     }
 
-    pub(super) fn answer(&self) -> Response {
+    pub(super) fn response(&self) -> Response {
         let headers: [(HeaderName, &str); 4] = [
             (header::CONTENT_SECURITY_POLICY, &self.policy),
             (header::CACHE_CONTROL, "no-store"),
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn nothing_is_fetched_from_elsewhere() {
-        let web = Web::new();
+        let web = WebPage::new();
         let namespace = "http://www.w3.org/2000/svg";
         let document = web.document.replace(namespace, "");
         for outside in ["http://", "https://", "url(", "@import", "{{", "innerHTML"] {

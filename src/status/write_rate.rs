@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 /// The samples of the last minute.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct WriteRate {
     samples: VecDeque<Sample>,
     /// The average size of the most recently received entries.
     entry_bytes: Option<u64>,
     /// How many entries the primary's members retain after compacting their logs, once known.
-    pub(super) log_kept: Option<u64>,
+    pub(super) retained_entries: Option<u64>,
 }
 
 /// The primary's and the learner's progress at one moment.
@@ -29,7 +29,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// The samples must span this long before a rate is reported.
 const SPAN_MIN: Duration = Duration::from_secs(2);
 
-impl Pace {
+impl WriteRate {
     /// Adds a sample, about once a second. Samples without a commit index are ignored.
     pub(super) fn note(&mut self, sample: Sample) {
         let is_before = |last: &Sample| {
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn rates_cover_the_last_minute() {
         let start = Instant::now();
-        let mut pace = Pace::default();
+        let mut pace = WriteRate::default();
         let mut note = |second, committed, received| {
             pace.note(Sample {
                 at: start + Duration::from_secs(second),

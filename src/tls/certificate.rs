@@ -62,7 +62,7 @@ impl Certificate {
 
     /// True if the certificate is valid for this host name or IP address. As in Go, the common name
     /// is ignored, and `*` matches exactly the first label.
-    pub(super) fn is_for(&self, host: &str) -> bool {
+    pub(super) fn matches_host(&self, host: &str) -> bool {
         let wanted_address = host.parse::<IpAddr>().ok();
         let name = host.strip_suffix('.').unwrap_or(host);
         self.hosts
@@ -83,7 +83,7 @@ impl Certificate {
     }
 
     /// True if the certificate lists no hosts and its common name matches `host`.
-    pub(super) fn is_only_named(&self, host: &str) -> bool {
+    pub(super) fn matches_common_name_only(&self, host: &str) -> bool {
         let Some(name) = self.common_name.clone().filter(|_| self.hosts.is_empty()) else {
             return false;
         };
@@ -92,7 +92,7 @@ impl Certificate {
             hosts,
             ..self.clone()
         }
-        .is_for(host)
+        .matches_host(host)
     }
 
     /// When expiry warnings start: a tenth of the lifetime before expiry, but at most two weeks.

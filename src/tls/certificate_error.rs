@@ -10,7 +10,7 @@ use crate::text::Escape as _;
 /// Why a certificate is rejected. The message follows the certificate's description: "our
 /// certificate /x/tls.crt expired at ..".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum CertificateFault {
     #[error("expired at {}: renew it", shown(*at))]
     Expired { at: SystemTime },
     #[error("is not valid before {}, and here it is {}: compare the clocks", shown(*from), shown(*now))]
@@ -44,12 +44,15 @@ pub enum Fault {
         found: String,
     },
     #[error("depends on the CA {}, which {fault}", name.in_quotes())]
-    Ca { name: String, fault: Box<Fault> },
+    Ca {
+        name: String,
+        fault: Box<CertificateFault>,
+    },
     #[error("cannot be used: {0}")]
     Unusable(String),
 }
 
-impl Fault {
+impl CertificateFault {
     pub(super) fn unusable(why: impl fmt::Display) -> Self {
         Self::Unusable(why.to_string())
     }

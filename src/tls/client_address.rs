@@ -13,9 +13,9 @@ use super::certificate::{Certificate, Host};
 impl Certificate {
     /// True if the certificate lists `seen`, or a name that matches it by forward or reverse DNS. A
     /// certificate that lists no hosts matches any address.
-    pub(super) async fn names_address(&self, seen: IpAddr) -> bool {
+    pub(super) async fn matches_address(&self, seen: IpAddr) -> bool {
         let seen = seen.to_canonical();
-        if self.hosts.is_empty() || self.is_for(&seen.to_string()) {
+        if self.hosts.is_empty() || self.matches_host(&seen.to_string()) {
             return true;
         }
         let names = self.hosts.iter().filter_map(|host| match host {

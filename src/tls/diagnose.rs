@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::certificate::TlsRole;
-use super::certificate_error::{Fault, hex};
+use super::certificate_error::{CertificateFault, hex};
 use super::error::ConnectionError;
 use super::pem_files::Material;
 use super::protocol_probe::{speaks_http, speaks_only_http1, speaks_tls};
@@ -28,7 +28,7 @@ use super::verifier::Verifier;
 
 /// What is known about both ends of a connection, kept for diagnosing a failure.
 #[derive(Debug)]
-pub(super) struct Ends {
+pub(super) struct ConnectionInfo {
     pub(super) who: String,
     /// The local settings and certificates; None without TLS.
     ours: Option<(Arc<TlsSettings>, Arc<Material>)>,
@@ -39,9 +39,9 @@ pub(super) struct Ends {
 }
 
 /// Time limit for a diagnosis.
-const PATIENCE: Duration = Duration::from_secs(2);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Ends {
+impl ConnectionInfo {
     pub(super) fn new(
         who: &str,
         ours: Option<(Arc<TlsSettings>, Arc<Material>)>,
@@ -62,23 +62,25 @@ impl Ends {
     pub(super) fn explain(
         &self,
         error: io::Error,
-        found: Option<Fault>,
+        found: Option<CertificateFault>,
         role: TlsRole,
     ) -> ConnectionError {
         let who = self.who.clone();
         if let Some(fault) = found {
-            return ConnectionError::Theirs { who, fault };
+            return ConnectionError::RemoteCertificate { who, fault };
         }
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         match inner {
             Some(rustls::Error::AlertReceived(alert)) if is_about_certificates(*alert) => {
-                self.refused(*alert, role)
+                self.explain_rejection(*alert, role)
             }
             Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => match role {
                 TlsRole::Client => ConnectionError::PlainServer { who },
                 TlsRole::Server => ConnectionError::PlainClient { who },
             },
-            Some(rustls::Error::NoCertificatesPresented) => ConnectionError::TheirsMissing { who },
+            Some(rustls::Error::NoCertificatesPresented) => {
+                ConnectionError::RemoteCertificateMissing { who }
+            }
             _ => self.other(error),
         }
     }
@@ -90,19 +92,19 @@ impl Ends {
 
     /// Explains why the remote end rejected the local certificate. Its alert has little detail, so
     /// the certificate is checked locally.
-    fn refused(&self, alert: AlertDescription, role: TlsRole) -> ConnectionError {
+    fn explain_rejection(&self, alert: AlertDescription, role: TlsRole) -> ConnectionError {
         let who = self.who.clone();
         let Some((settings, material)) = &self.ours else {
             return ConnectionError::HungUp { who };
         };
         let Some(own) = &material.own else {
             let option = settings.link.options().cert;
-            return ConnectionError::OursMissing { who, option };
+            return ConnectionError::LocalCertificateMissing { who, option };
         };
         let name = own.name.clone();
-        match material.check_ours(settings, role, SystemTime::now()) {
-            Some(fault) => ConnectionError::Ours { who, name, fault },
-            None => ConnectionError::OursNotTrusted {
+        match material.check_own_certificate(settings, role, SystemTime::now()) {
+            Some(fault) => ConnectionError::LocalCertificate { who, name, fault },
+            None => ConnectionError::LocalCertificateUntrusted {
                 who,
                 name,
                 alert,
@@ -113,14 +115,14 @@ impl Ends {
 
     /// Explains a failed handshake with a server, and probes for plain HTTP if the cause is
     /// unclear.
-    pub(super) async fn broke_off(
+    pub(super) async fn explain_handshake_failure(
         &self,
         error: io::Error,
-        found: Option<Fault>,
+        found: Option<CertificateFault>,
     ) -> ConnectionError {
         let explained = self.explain(error, found, TlsRole::Client);
         if let (ConnectionError::Other { .. }, Some(remote)) = (&explained, self.remote)
-            && timeout(PATIENCE, speaks_http(remote)).await == Ok(true)
+            && timeout(DIAGNOSIS_TIMEOUT, speaks_http(remote)).await == Ok(true)
         {
             let who = self.who.clone();
             return ConnectionError::PlainServer { who };
@@ -129,14 +131,18 @@ impl Ends {
     }
 
     /// Explains why a server closed the connection before its first response.
-    pub(super) async fn closed(self, error: Option<io::Error>, is_grpc: bool) -> ConnectionError {
+    pub(super) async fn explain_close(
+        self,
+        error: Option<io::Error>,
+        is_grpc: bool,
+    ) -> ConnectionError {
         if let Some(error) = error {
             let explained = self.explain(error, None, TlsRole::Client);
             if !matches!(explained, ConnectionError::Other { .. }) {
                 return explained;
             }
         }
-        let found = timeout(PATIENCE, self.why_closed(is_grpc)).await;
+        let found = timeout(DIAGNOSIS_TIMEOUT, self.why_closed(is_grpc)).await;
         found.ok().flatten().unwrap_or(ConnectionError::HungUp {
             who: self.who.clone(),
         })
@@ -153,14 +159,14 @@ impl Ends {
             let is_peer_port = is_grpc && speaks_only_http1(remote).await;
             return is_peer_port.then_some(ConnectionError::PeerPort { who });
         };
-        if let Some(error) = self.refused_again(settings, material).await {
+        if let Some(error) = self.reconnect_for_alert(settings, material).await {
             return Some(error);
         }
         let own = material.own.as_ref()?;
         let name = own.name.clone();
         Some(match own.check_address(self.local?).await {
-            Some(fault) => ConnectionError::Ours { who, name, fault },
-            None => ConnectionError::HungUpOnOurs {
+            Some(fault) => ConnectionError::LocalCertificate { who, name, fault },
+            None => ConnectionError::HungUpAfterCertificate {
                 who,
                 name,
                 serial: hex(&own.certificate.serial),
@@ -170,7 +176,7 @@ impl Ends {
 
     /// Reconnects without sending data, to receive the server's TLS alert. The server sends the
     /// alert right after the handshake, and it is lost if the client is already sending.
-    async fn refused_again(
+    async fn reconnect_for_alert(
         &self,
         settings: &TlsSettings,
         material: &Arc<Material>,

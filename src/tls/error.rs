@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustls::AlertDescription;
 
-use super::certificate_error::Fault;
+use super::certificate_error::CertificateFault;
 use crate::text::Escape as _;
 
 /// `who` is the remote end, as host and port or as an IP address.
@@ -18,26 +18,29 @@ pub enum ConnectionError {
     #[error("connect to {who}: {why}")]
     Unreachable { who: String, why: io::Error },
     #[error("the certificate of {who} {fault}")]
-    Theirs { who: String, fault: Fault },
+    RemoteCertificate {
+        who: String,
+        fault: CertificateFault,
+    },
     #[error("{who} refuses us: {name} {fault}")]
-    Ours {
+    LocalCertificate {
         who: String,
         name: String,
-        fault: Fault,
+        fault: CertificateFault,
     },
     /// The remote end rejected the local certificate, although local checks find no problem with
     /// it.
     #[error("{who} refuses {name} ({alert:?}): it must trust {}, the CA that signed it", issuer.in_quotes())]
-    OursNotTrusted {
+    LocalCertificateUntrusted {
         who: String,
         name: String,
         alert: AlertDescription,
         issuer: String,
     },
     #[error("{who} wants to see a certificate: set {option}")]
-    OursMissing { who: String, option: &'static str },
+    LocalCertificateMissing { who: String, option: &'static str },
     #[error("{who} presents no certificate, as members of a cluster with TLS do")]
-    TheirsMissing { who: String },
+    RemoteCertificateMissing { who: String },
     #[error("{who} speaks plain HTTP: use http:// in its URL")]
     PlainServer { who: String },
     #[error("{who} speaks plain HTTP, and this port TLS: use https:// in the URL of this port")]
@@ -51,7 +54,7 @@ pub enum ConnectionError {
         "{who} hung up when it had seen {name}: look for its serial number, {serial}, in the \
          revocation list there"
     )]
-    HungUpOnOurs {
+    HungUpAfterCertificate {
         who: String,
         name: String,
         serial: String,
@@ -59,9 +62,9 @@ pub enum ConnectionError {
     #[error("{who} hung up without an answer")]
     HungUp { who: String },
     #[error("{0} does not let us connect within {1:?}")]
-    Silent(String, Duration),
+    ConnectTimeout(String, Duration),
     #[error("{0} speaks TLS: set the options for that too, see --help")]
-    NotSetUp(String),
+    TlsNotConfigured(String),
     #[error("no certificate can be for {0:?}")]
     NoHost(String),
     #[error("speak TLS with {who}: {why}")]

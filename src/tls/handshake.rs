@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::certificate::TlsRole;
-use super::diagnose::Ends;
+use super::diagnose::ConnectionInfo;
 use super::error::ConnectionError;
 use super::reload::Tls;
 use super::rustls_config::{client, server};
@@ -23,7 +23,7 @@ impl Tls {
         host: &str,
         who: &str,
         protocol: Option<&[u8]>,
-    ) -> Result<(TlsStream<TcpStream>, Ends), ConnectionError> {
+    ) -> Result<(TlsStream<TcpStream>, ConnectionInfo), ConnectionError> {
         let material = self.current().await;
         let host = self.settings.server_name.as_deref().unwrap_or(host);
         let host = ServerName::try_from(host.to_owned())
@@ -31,14 +31,16 @@ impl Tls {
         let verifier = Verifier::new(&material);
         let config = client(self.settings.min_version, &verifier, protocol);
         let ours = Some((Arc::clone(&self.settings), material));
-        let ends = Ends::new(who, ours, Some(host.clone()), &tcp);
+        let ends = ConnectionInfo::new(who, ours, Some(host.clone()), &tcp);
         let config = config.map_err(|error| ends.other(std::io::Error::other(error)))?;
         match TlsConnector::from(Arc::new(config))
             .connect(host, tcp)
             .await
         {
             Ok(stream) => Ok((stream.into(), ends)),
-            Err(error) => Err(ends.broke_off(error, verifier.found()).await),
+            Err(error) => Err(ends
+                .explain_handshake_failure(error, verifier.found())
+                .await),
         }
     }
 
@@ -51,7 +53,7 @@ impl Tls {
         let verifier = Verifier::new(&material);
         let config = server(self.settings.min_version, &verifier);
         let ours = Some((Arc::clone(&self.settings), material));
-        let ends = Ends::new(who, ours, None, &tcp);
+        let ends = ConnectionInfo::new(who, ours, None, &tcp);
         let config = config.map_err(|error| ends.other(std::io::Error::other(error)))?;
         match TlsAcceptor::from(Arc::new(config)).accept(tcp).await {
             Ok(stream) => Ok(stream.into()),

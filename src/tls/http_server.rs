@@ -43,7 +43,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const REFUSALS_MAX: usize = 256;
 
 #[derive(Debug)]
-pub struct Port {
+pub struct HttpServer {
     listener: TcpListener,
     /// The option that sets the listen address, for log messages.
     name: &'static str,
@@ -58,7 +58,7 @@ pub struct Port {
     compared: Mutex<HashSet<(IpAddr, String)>>,
 }
 
-impl Port {
+impl HttpServer {
     #[must_use]
     pub fn new(
         name: &'static str,
@@ -153,7 +153,7 @@ impl Port {
         };
         let seen = (address, list(&certificate.hosts));
         let comparing = async move {
-            match certificate.names_address(address).await {
+            match certificate.matches_address(address).await {
                 true => Ok(()),
                 false => Err(format!(
                     "a peer connects from {address}, and its certificate is for {}",
@@ -193,14 +193,14 @@ impl Port {
 
 /// Counts against the connection limit until dropped.
 struct ConnectionSlot {
-    port: Arc<Port>,
+    port: Arc<HttpServer>,
     address: IpAddr,
 }
 
 impl ConnectionSlot {
     /// None if there are too many connections in total or from this address. A client that floods
     /// the port must not lock out the others.
-    fn take(port: &Arc<Port>, address: IpAddr) -> Option<Self> {
+    fn take(port: &Arc<HttpServer>, address: IpAddr) -> Option<Self> {
         let mut open = lock(&port.open);
         let in_all: usize = open.values().sum();
         let from_address = open.get(&address).copied().unwrap_or(0);

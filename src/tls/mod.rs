@@ -33,11 +33,11 @@ mod verifier;
 mod x509;
 
 pub use error::ConnectionError;
-pub use http_server::Port;
+pub use http_server::HttpServer;
 pub use pem_files::{FilesError, shown as shown_path};
-pub use reload::{Alarm, Tls, TlsView};
+pub use reload::{CertificateAlarm, CertificateStatus, Tls};
 pub use server_url::{Target, UrlError};
-pub use settings::{Link, MinVersion, Pair, TlsSettings};
+pub use settings::{KeyPairPaths, Link, MinVersion, TlsSettings};
 pub use stream::{Refusal, Stream};
 
 use std::sync::Arc;

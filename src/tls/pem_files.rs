@@ -13,7 +13,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::certificate::{Certificate, without_zeros};
 use super::private_key;
-use super::settings::{Link, Pair, TlsSettings};
+use super::settings::{KeyPairPaths, Link, TlsSettings};
 use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
 
@@ -38,15 +38,15 @@ pub enum FilesError {
 /// The parsed files of a link.
 #[derive(Debug, Default)]
 pub(super) struct Material {
-    pub(super) own: Option<Own>,
+    pub(super) own: Option<LocalIdentity>,
     pub(super) trust: Option<Trust>,
     /// Certificates to monitor for expiry, each with its description for messages.
-    pub(super) dated: Vec<(String, Certificate)>,
+    pub(super) monitored: Vec<(String, Certificate)>,
 }
 
 /// The certificate and key that etcd-syncer presents.
 #[derive(Clone, Debug)]
-pub(super) struct Own {
+pub(super) struct LocalIdentity {
     /// The description for messages: "our certificate /x/tls.crt".
     pub(super) name: String,
     pub(super) certificate: Certificate,
@@ -64,7 +64,7 @@ impl Material {
                 let chain = certificates(settings.link.options().cert, &pair.cert, cert)?;
                 let name = format!("our certificate {}", pair.cert.display());
                 dated.extend(named(&name, &chain));
-                Some(Own::new(settings.link, pair, name, chain, key)?)
+                Some(LocalIdentity::new(settings.link, pair, name, chain, key)?)
             }
             _ => None,
         };
@@ -81,7 +81,11 @@ impl Material {
             }
             _ => None,
         };
-        Ok(Self { own, trust, dated })
+        Ok(Self {
+            own,
+            trust,
+            monitored: dated,
+        })
     }
 }
 
@@ -197,7 +201,7 @@ fn named<'a>(
     read.map(|certificate| (name.to_owned(), certificate))
 }
 
-impl Own {
+impl LocalIdentity {
     /// Generates a self-signed certificate, for peers that do not verify it.
     pub(super) fn generate(link: Link) -> Result<Self, FilesError> {
         let failed = |why: String| FilesError::Generate { link, why };
@@ -217,7 +221,7 @@ impl Own {
 
     fn new(
         link: Link,
-        pair: &Pair,
+        pair: &KeyPairPaths,
         name: String,
         chain: Vec<CertificateDer<'static>>,
         key: &[u8],

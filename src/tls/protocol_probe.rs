@@ -19,29 +19,32 @@ pub(super) const HANDSHAKE: u8 = 0x16;
 pub(super) const ALERT: u8 = 0x15;
 
 pub(super) async fn speaks_tls(server: SocketAddr) -> bool {
-    match greeting(server) {
-        Some(greeting) => matches!(ask(server, &greeting).await, Some(HANDSHAKE | ALERT)),
+    match client_hello(server) {
+        Some(greeting) => matches!(
+            first_response_byte(server, &greeting).await,
+            Some(HANDSHAKE | ALERT)
+        ),
         None => false,
     }
 }
 
 pub(super) async fn speaks_http(server: SocketAddr) -> bool {
-    ask(server, b"GET /version HTTP/1.0\r\n\r\n").await == Some(b'H')
+    first_response_byte(server, b"GET /version HTTP/1.0\r\n\r\n").await == Some(b'H')
 }
 
 /// True if the server responds to the HTTP/2 preface in HTTP/1, as etcd's peer ports do.
 pub(super) async fn speaks_only_http1(server: SocketAddr) -> bool {
-    ask(server, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await == Some(b'H')
+    first_response_byte(server, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await == Some(b'H')
 }
 
 /// Sends `question` over a new connection, and returns the first byte of the response.
-async fn ask(server: SocketAddr, question: &[u8]) -> Option<u8> {
+async fn first_response_byte(server: SocketAddr, question: &[u8]) -> Option<u8> {
     let mut tcp = TcpStream::connect(server).await.ok()?;
     tcp.write_all(question).await.ok()?;
     tcp.read_u8().await.ok()
 }
 
-fn greeting(server: SocketAddr) -> Option<Vec<u8>> {
+fn client_hello(server: SocketAddr) -> Option<Vec<u8>> {
     let trusting = Verifier::new(&Arc::default());
     let config = client(MinVersion::Tls12, &trusting, None).ok()?;
     let host = ServerName::from(server.ip());

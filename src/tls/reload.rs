@@ -12,8 +12,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use super::certificate_error::{Fault, shown};
-use super::pem_files::{FilesError, Material, Own, PemFiles};
+use super::certificate_error::{CertificateFault, shown};
+use super::pem_files::{FilesError, LocalIdentity, Material, PemFiles};
 use super::settings::{Link, TlsSettings};
 
 /// The TLS settings and current certificates of a link. Clones share them.
@@ -33,20 +33,20 @@ struct TlsState {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsView {
+pub struct CertificateStatus {
     pub link: Link,
     /// Whether the remote end's certificates are verified.
     pub is_verified: bool,
     /// The earliest expiry among the monitored certificates.
     pub expires: Option<SystemTime>,
-    pub alarm: Option<Alarm>,
+    pub alarm: Option<CertificateAlarm>,
 }
 
 /// A certificate problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Alarm {
+pub struct CertificateAlarm {
     /// True if a certificate has expired, so that new connections already fail.
-    pub is_late: bool,
+    pub is_expired: bool,
     pub text: String,
 }
 
@@ -56,7 +56,7 @@ const READ_INTERVAL: Duration = Duration::from_secs(1);
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 /// Grace period before unusable files raise an alarm. The certificate and the key are replaced one
 /// after the other, and briefly do not match.
-const REPLACING: Duration = Duration::from_secs(3);
+const REPLACEMENT_GRACE: Duration = Duration::from_secs(3);
 
 impl Tls {
     /// Loads a link's files for the first time. Expired certificates are not an error here.
@@ -64,7 +64,7 @@ impl Tls {
         let files = PemFiles::read(&settings)?;
         let mut material = Material::of(&settings, &files)?;
         if settings.link == Link::Peer && material.own.is_none() {
-            material.own = Some(Own::generate(settings.link)?);
+            material.own = Some(LocalIdentity::generate(settings.link)?);
         }
         let state = TlsState {
             material: Arc::new(material),
@@ -88,12 +88,12 @@ impl Tls {
         if is_due && !self.settings.has_no_files() {
             let this = self.clone();
             // If the reload panics, the old certificates remain in use.
-            let _ = tokio::task::spawn_blocking(move || this.read_again()).await;
+            let _ = tokio::task::spawn_blocking(move || this.reload_files()).await;
         }
         Arc::clone(&self.state().material)
     }
 
-    fn read_again(&self) {
+    fn reload_files(&self) {
         let files = PemFiles::read(&self.settings);
         let mut state = self.state();
         state.read_at = Instant::now();
@@ -141,7 +141,7 @@ impl Tls {
             let alarm = self.view(SystemTime::now()).alarm;
             if alarm != told {
                 match &alarm {
-                    Some(alarm) if alarm.is_late => tracing::error!(link, "{}", alarm.text),
+                    Some(alarm) if alarm.is_expired => tracing::error!(link, "{}", alarm.text),
                     Some(alarm) => tracing::warn!(link, "{}", alarm.text),
                     None => tracing::info!(link, "certificates are in order again"),
                 }
@@ -152,15 +152,15 @@ impl Tls {
     }
 
     #[must_use]
-    pub fn view(&self, now: SystemTime) -> TlsView {
+    pub fn view(&self, now: SystemTime) -> CertificateStatus {
         let state = self.state();
         let unusable = state.unusable.as_ref();
-        let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACING);
-        let unusable = unusable.map(|(why, _)| Alarm {
-            is_late: false,
+        let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACEMENT_GRACE);
+        let unusable = unusable.map(|(why, _)| CertificateAlarm {
+            is_expired: false,
             text: format!("the new certificates are not used: {why}"),
         });
-        TlsView {
+        CertificateStatus {
             link: self.settings.link,
             is_verified: state.material.trust.is_some(),
             expires: state.material.expires(),
@@ -171,37 +171,37 @@ impl Tls {
 
 impl Material {
     fn expires(&self) -> Option<SystemTime> {
-        let dated = self.dated.iter();
+        let dated = self.monitored.iter();
         dated.map(|(_, certificate)| certificate.not_after).min()
     }
 
     fn not_yet_valid(&self, now: SystemTime) -> Option<String> {
         let late = self
-            .dated
+            .monitored
             .iter()
             .find(|(_, certificate)| certificate.not_before > now);
         late.map(|(name, certificate)| {
             let from = certificate.not_before;
-            format!("{name} {}", Fault::NotYetValid { from, now })
+            format!("{name} {}", CertificateFault::NotYetValid { from, now })
         })
     }
 
-    fn alarm(&self, now: SystemTime) -> Option<Alarm> {
+    fn alarm(&self, now: SystemTime) -> Option<CertificateAlarm> {
         let first = self
-            .dated
+            .monitored
             .iter()
             .min_by_key(|(_, certificate)| certificate.not_after);
         let (name, certificate) = first?;
         let at = certificate.not_after;
         if now > at {
-            let text = format!("{name} {}", Fault::Expired { at });
-            return Some(Alarm {
-                is_late: true,
+            let text = format!("{name} {}", CertificateFault::Expired { at });
+            return Some(CertificateAlarm {
+                is_expired: true,
                 text,
             });
         }
-        (now >= certificate.warn_from()).then(|| Alarm {
-            is_late: false,
+        (now >= certificate.warn_from()).then(|| CertificateAlarm {
+            is_expired: false,
             text: format!("{name} expires at {}: renew it", shown(at)),
         })
     }

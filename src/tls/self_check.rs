@@ -7,8 +7,8 @@ use std::time::SystemTime;
 use rustls::pki_types::ServerName;
 
 use super::certificate::TlsRole;
-use super::certificate_error::Fault;
-use super::pem_files::{Material, Own};
+use super::certificate_error::CertificateFault;
+use super::pem_files::{LocalIdentity, Material};
 use super::reload::Tls;
 use super::settings::TlsSettings;
 use super::trust::Presenter;
@@ -16,13 +16,13 @@ use super::trust::Presenter;
 impl Tls {
     /// Checks the local certificate as a client certificate for the address `seen_at`, and as a
     /// server certificate for the advertised URL. Returns a description of the first problem.
-    pub async fn check_ours(&self, seen_at: Option<IpAddr>) -> Option<String> {
+    pub async fn check_own_certificate(&self, seen_at: Option<IpAddr>) -> Option<String> {
         let material = self.current().await;
         let own = material.own.as_ref()?;
         let now = SystemTime::now();
         let fault = [TlsRole::Client, TlsRole::Server]
             .into_iter()
-            .find_map(|role| material.check_ours(&self.settings, role, now));
+            .find_map(|role| material.check_own_certificate(&self.settings, role, now));
         let fault = match (fault, seen_at) {
             (None, Some(seen_at)) => own.check_address(seen_at).await,
             (fault, _) => fault,
@@ -33,30 +33,37 @@ impl Tls {
 
 impl Material {
     /// Ignores problems with the CA, because the remote end may trust different CAs.
-    pub(super) fn check_ours(
+    pub(super) fn check_own_certificate(
         &self,
         settings: &TlsSettings,
         role: TlsRole,
         now: SystemTime,
-    ) -> Option<Fault> {
+    ) -> Option<CertificateFault> {
         let (own, trust) = (self.own.as_ref()?, self.trust.as_ref()?);
-        let host = settings.our_host.as_deref().map(ServerName::try_from);
+        let host = settings
+            .advertised_host
+            .as_deref()
+            .map(ServerName::try_from);
         let presenter = match (role, &host) {
             (TlsRole::Client, _) => Presenter::Client,
             (TlsRole::Server, Some(Ok(host))) => Presenter::Server(host),
             (TlsRole::Server, _) => return None,
         };
         let fault = trust.check(&own.key.cert, presenter, now).err()?;
-        (!matches!(fault, Fault::UnknownCa { .. } | Fault::Ca { .. })).then_some(fault)
+        (!matches!(
+            fault,
+            CertificateFault::UnknownCa { .. } | CertificateFault::Ca { .. }
+        ))
+        .then_some(fault)
     }
 }
 
-impl Own {
+impl LocalIdentity {
     /// If a peer's certificate lists any hosts, members accept the peer only from a matching
     /// address.
-    pub(super) async fn check_address(&self, seen: IpAddr) -> Option<Fault> {
-        let is_named = self.certificate.names_address(seen).await;
-        (!is_named).then(|| Fault::WrongAddress {
+    pub(super) async fn check_address(&self, seen: IpAddr) -> Option<CertificateFault> {
+        let is_named = self.certificate.matches_address(seen).await;
+        (!is_named).then(|| CertificateFault::WrongAddress {
             seen,
             named: self.certificate.hosts.clone(),
         })

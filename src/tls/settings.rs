@@ -94,7 +94,7 @@ impl Link {
 pub struct TlsSettings {
     pub link: Link,
     /// The local certificate and its key, which may be in the same file.
-    pub pair: Option<Pair>,
+    pub pair: Option<KeyPairPaths>,
     /// Without trusted CAs, no client certificate is requested, and servers are not verified.
     pub trusted_ca: Option<PathBuf>,
     pub revoked: Option<PathBuf>,
@@ -107,13 +107,13 @@ pub struct TlsSettings {
     /// The host name to verify in servers' certificates, if it differs from the host in their URL.
     pub server_name: Option<String>,
     /// The host in etcd-syncer's advertised URL, for which the local certificate must be valid.
-    pub our_host: Option<String>,
+    pub advertised_host: Option<String>,
     pub min_version: MinVersion,
 }
 
 /// The paths of a certificate and its key. `cert` contains the certificate followed by its chain.
 #[derive(Clone, Debug)]
-pub struct Pair {
+pub struct KeyPairPaths {
     pub cert: PathBuf,
     pub key: PathBuf,
 }
@@ -137,7 +137,7 @@ impl TlsSettings {
             allowed_hosts: Vec::new(),
             verifies_client_address: false,
             server_name: None,
-            our_host: None,
+            advertised_host: None,
             min_version: MinVersion::default(),
         }
     }

@@ -15,7 +15,7 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
 use super::certificate::Certificate;
-use super::diagnose::Ends;
+use super::diagnose::ConnectionInfo;
 use super::error::ConnectionError;
 use super::protocol_probe::{ALERT, HANDSHAKE};
 use super::reload::Tls;
@@ -26,7 +26,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Stream {
     inner: Inner,
-    beginning: Beginning,
+    beginning: OpeningState,
     refusal: Refusal,
     /// The server's host and port, if the connection is for gRPC.
     grpc_server: Option<String>,
@@ -41,14 +41,14 @@ type Inner = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// The state of an outgoing connection until the first response, in place of which a rejection may
 /// arrive.
-enum Beginning {
-    Over,
-    Waiting(Box<Ends>),
-    Asking(Pin<Box<dyn Future<Output = ConnectionError> + Send>>),
+enum OpeningState {
+    Done,
+    Waiting(Box<ConnectionInfo>),
+    Diagnosing(Pin<Box<dyn Future<Output = ConnectionError> + Send>>),
 }
 
 impl Stream {
-    fn new(inner: Inner, beginning: Beginning, grpc_server: Option<String>) -> Self {
+    fn new(inner: Inner, beginning: OpeningState, grpc_server: Option<String>) -> Self {
         Self {
             inner,
             beginning,
@@ -88,16 +88,16 @@ impl Stream {
         set_up(&tcp).map_err(unreachable)?;
         let (inner, ends) = match (target.is_tls, tls) {
             (false, _) => {
-                let ends = Ends::new(who, None, None, &tcp);
+                let ends = ConnectionInfo::new(who, None, None, &tcp);
                 (Either::Left(tcp), ends)
             }
             (true, Some(tls)) => {
                 let (stream, ends) = tls.connect(tcp, &target.host, who, protocol).await?;
                 (Either::Right(Box::new(stream)), ends)
             }
-            (true, None) => return Err(ConnectionError::NotSetUp(who.to_owned())),
+            (true, None) => return Err(ConnectionError::TlsNotConfigured(who.to_owned())),
         };
-        let beginning = Beginning::Waiting(Box::new(ends));
+        let beginning = OpeningState::Waiting(Box::new(ends));
         let grpc_server = (protocol == Some(b"h2")).then(|| who.to_owned());
         Ok(Self::new(inner, beginning, grpc_server))
     }
@@ -138,7 +138,7 @@ impl Stream {
             }
             None => Either::Left(tcp),
         };
-        Ok(Some(Self::new(inner, Beginning::Over, None)))
+        Ok(Some(Self::new(inner, OpeningState::Done, None)))
     }
 }
 
@@ -158,8 +158,8 @@ impl Stream {
         cx: &mut Context<'_>,
         output: impl FnOnce(Pin<&mut Inner>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        if self.is_asking() {
-            return self.poll_asking(cx);
+        if self.is_diagnosing() {
+            return self.poll_diagnosis(cx);
         }
         let outcome = match output(Pin::new(&mut self.inner), cx) {
             Poll::Ready(Err(error)) => self.fail(cx, Some(error)),
@@ -186,32 +186,33 @@ impl Stream {
     /// Returns an error, or an unexpected end of the stream if `error` is None. Before the first
     /// response, diagnoses the cause first.
     fn fail<T>(&mut self, cx: &mut Context<'_>, error: Option<io::Error>) -> Poll<io::Result<T>> {
-        match std::mem::replace(&mut self.beginning, Beginning::Over) {
-            Beginning::Waiting(ends) => {
+        match std::mem::replace(&mut self.beginning, OpeningState::Done) {
+            OpeningState::Waiting(ends) => {
                 let is_grpc = self.grpc_server.is_some();
-                self.beginning = Beginning::Asking(Box::pin(ends.closed(error, is_grpc)));
-                self.poll_asking(cx)
+                self.beginning =
+                    OpeningState::Diagnosing(Box::pin(ends.explain_close(error, is_grpc)));
+                self.poll_diagnosis(cx)
             }
-            Beginning::Over | Beginning::Asking(_) => {
+            OpeningState::Done | OpeningState::Diagnosing(_) => {
                 let error = error.unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
                 Poll::Ready(Err(error))
             }
         }
     }
 
-    fn poll_asking<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
-        let Beginning::Asking(asking) = &mut self.beginning else {
+    fn poll_diagnosis<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        let OpeningState::Diagnosing(asking) = &mut self.beginning else {
             return Poll::Ready(Err(io::ErrorKind::ConnectionRefused.into()));
         };
         let error = ready!(asking.as_mut().poll(cx));
-        self.beginning = Beginning::Over;
+        self.beginning = OpeningState::Done;
         // The first reason wins.
         let _ = self.refusal.set(error.to_string());
         Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionRefused, error)))
     }
 
-    fn is_asking(&self) -> bool {
-        matches!(self.beginning, Beginning::Asking(_))
+    fn is_diagnosing(&self) -> bool {
+        matches!(self.beginning, OpeningState::Diagnosing(_))
     }
 }
 
@@ -222,11 +223,11 @@ impl AsyncRead for Stream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.is_asking() {
-            return this.poll_asking(cx);
+        if this.is_diagnosing() {
+            return this.poll_diagnosis(cx);
         }
         let before = buf.filled().len();
-        if matches!(this.beginning, Beginning::Over) || buf.remaining() == 0 {
+        if matches!(this.beginning, OpeningState::Done) || buf.remaining() == 0 {
             return Pin::new(&mut this.inner).poll_read(cx, buf);
         }
         let read = ready!(Pin::new(&mut this.inner).poll_read(cx, buf));
@@ -241,7 +242,7 @@ impl AsyncRead for Stream {
         }
         let is_alert = first == Some(ALERT) && matches!(this.inner, Either::Left(_));
         if first.is_some() && !is_alert {
-            this.beginning = Beginning::Over;
+            this.beginning = OpeningState::Done;
             return Poll::Ready(read);
         }
         buf.set_filled(before);

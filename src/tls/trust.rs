@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use rustls::pki_types::{CertificateDer, ServerName};
 
 use super::certificate::{Certificate, TlsRole};
-use super::certificate_error::Fault;
+use super::certificate_error::CertificateFault;
 use super::x509::{self, ChainRules, Parsed};
 use crate::text::Escape as _;
 
@@ -49,7 +49,7 @@ impl Trust {
         chain: &[CertificateDer<'_>],
         presenter: Presenter<'_>,
         now: SystemTime,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CertificateFault> {
         let chain: Option<Vec<_>> = chain.iter().map(|der| Parsed::new(der)).collect();
         let chain = chain.ok_or_else(malformed)?;
         let (leaf, intermediates) = chain.split_first().ok_or_else(malformed)?;
@@ -75,10 +75,10 @@ impl Trust {
                 .chain(intermediates)
                 .any(Parsed::constrains_names);
         if let Presenter::Server(host) = presenter
-            && !leaf.summary.is_for(&host.to_str())
-            && !(by_common_name && leaf.summary.is_only_named(&host.to_str()))
+            && !leaf.summary.matches_host(&host.to_str())
+            && !(by_common_name && leaf.summary.matches_common_name_only(&host.to_str()))
         {
-            return Err(Fault::WrongHost {
+            return Err(CertificateFault::WrongHost {
                 wanted: host.to_str().into_owned(),
                 named: leaf.summary.hosts.clone(),
             });
@@ -87,21 +87,21 @@ impl Trust {
         self.check_allowed(&leaf.summary)
     }
 
-    fn check_revoked(&self, chain: &[Parsed<'_>]) -> Result<(), Fault> {
+    fn check_revoked(&self, chain: &[Parsed<'_>]) -> Result<(), CertificateFault> {
         let mut serials = chain.iter().map(|link| &link.summary.serial);
         match serials.find(|serial| self.revoked.serials.contains(*serial)) {
             None => Ok(()),
-            Some(serial) => Err(Fault::Revoked {
+            Some(serial) => Err(CertificateFault::Revoked {
                 serial: serial.clone(),
                 list: self.revoked.list.clone(),
             }),
         }
     }
 
-    fn check_allowed(&self, certificate: &Certificate) -> Result<(), Fault> {
+    fn check_allowed(&self, certificate: &Certificate) -> Result<(), CertificateFault> {
         let refusal = |option, allowed: &[String], found| {
             let allowed = allowed.to_vec();
-            Fault::NotAllowed {
+            CertificateFault::NotAllowed {
                 option,
                 allowed,
                 found,
@@ -112,7 +112,7 @@ impl Trust {
             let (option, found) = ("--peer-cert-allowed-cn", name.in_quotes());
             return Err(refusal(option, &self.allowed_names, found));
         }
-        let is_for = |host: &String| certificate.is_for(host);
+        let is_for = |host: &String| certificate.matches_host(host);
         if !self.allowed_hosts.is_empty() && !self.allowed_hosts.iter().any(is_for) {
             let option = "--peer-cert-allowed-hostname";
             let found = super::certificate_error::list(&certificate.hosts);
@@ -122,6 +122,6 @@ impl Trust {
     }
 }
 
-fn malformed() -> Fault {
-    Fault::unusable("it is malformed")
+fn malformed() -> CertificateFault {
+    CertificateFault::unusable("it is malformed")
 }

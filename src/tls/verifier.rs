@@ -12,7 +12,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, ProtocolVersion, SignatureScheme,
 };
 
-use super::certificate_error::Fault;
+use super::certificate_error::CertificateFault;
 use super::pem_files::Material;
 use super::trust::{Presenter, Trust};
 use super::x509::signature::{schemes, verify_handshake};
@@ -21,7 +21,7 @@ use super::x509::signature::{schemes, verify_handshake};
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) material: Arc<Material>,
-    found: Mutex<Option<Fault>>,
+    found: Mutex<Option<CertificateFault>>,
 }
 
 impl Verifier {
@@ -31,7 +31,7 @@ impl Verifier {
         Arc::new(Self { material, found })
     }
 
-    pub(super) fn found(&self) -> Option<Fault> {
+    pub(super) fn found(&self) -> Option<CertificateFault> {
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         found.take()
     }
@@ -57,7 +57,7 @@ impl Verifier {
 
     /// Verifies the handshake signature, which proves that the remote end has its certificate's
     /// private key. Skipped without trusted CAs, since any certificate is accepted then.
-    fn signed(
+    fn verify_signature(
         &self,
         version: ProtocolVersion,
         message: &[u8],
@@ -66,29 +66,33 @@ impl Verifier {
     ) -> Signed {
         if self.trust().is_some() {
             verify_handshake(leaf, version, signed.scheme, message, signed.signature())
-                .map_err(|error| self.refuse(Fault::unusable(error)))?;
+                .map_err(|error| self.refuse(CertificateFault::unusable(error)))?;
         }
         Ok(HandshakeSignatureValid::assertion())
     }
 
-    fn refuse(&self, fault: Fault) -> rustls::Error {
-        let error = told(&fault);
+    fn refuse(&self, fault: CertificateFault) -> rustls::Error {
+        let error = alert_for(&fault);
         *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(fault);
         error.into()
     }
 }
 
 /// Selects the TLS alert that the remote end receives.
-fn told(fault: &Fault) -> CertificateError {
+fn alert_for(fault: &CertificateFault) -> CertificateError {
     match fault {
-        Fault::Expired { .. } => CertificateError::Expired,
-        Fault::NotYetValid { .. } => CertificateError::NotValidYet,
-        Fault::UnknownCa { .. } | Fault::Ca { .. } => CertificateError::UnknownIssuer,
-        Fault::WrongHost { .. } | Fault::WrongAddress { .. } => CertificateError::NotValidForName,
-        Fault::WrongUsage { .. } => CertificateError::InvalidPurpose,
-        Fault::Revoked { .. } => CertificateError::Revoked,
-        Fault::NotAllowed { .. } => CertificateError::ApplicationVerificationFailure,
-        Fault::Unusable(_) => CertificateError::BadEncoding,
+        CertificateFault::Expired { .. } => CertificateError::Expired,
+        CertificateFault::NotYetValid { .. } => CertificateError::NotValidYet,
+        CertificateFault::UnknownCa { .. } | CertificateFault::Ca { .. } => {
+            CertificateError::UnknownIssuer
+        }
+        CertificateFault::WrongHost { .. } | CertificateFault::WrongAddress { .. } => {
+            CertificateError::NotValidForName
+        }
+        CertificateFault::WrongUsage { .. } => CertificateError::InvalidPurpose,
+        CertificateFault::Revoked { .. } => CertificateError::Revoked,
+        CertificateFault::NotAllowed { .. } => CertificateError::ApplicationVerificationFailure,
+        CertificateFault::Unusable(_) => CertificateError::BadEncoding,
     }
 }
 
@@ -113,7 +117,7 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(ProtocolVersion::TLSv1_2, message, leaf, signature)
+        self.verify_signature(ProtocolVersion::TLSv1_2, message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -122,7 +126,7 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(ProtocolVersion::TLSv1_3, message, leaf, signature)
+        self.verify_signature(ProtocolVersion::TLSv1_3, message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -157,7 +161,7 @@ impl ClientCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(ProtocolVersion::TLSv1_2, message, leaf, signature)
+        self.verify_signature(ProtocolVersion::TLSv1_2, message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -166,7 +170,7 @@ impl ClientCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(ProtocolVersion::TLSv1_3, message, leaf, signature)
+        self.verify_signature(ProtocolVersion::TLSv1_3, message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -121,7 +121,7 @@ impl Request {
     }
 
     /// `watch` sets a one-shot watch, which fires at the next change.
-    pub fn read(aspect: Aspect, path: &[u8], watch: bool) -> Self {
+    pub fn read(aspect: NodePart, path: &[u8], watch: bool) -> Self {
         Self::new(aspect.op()).bytes(path).flag(watch)
     }
 
@@ -203,12 +203,12 @@ pub(super) fn frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<By
 
 /// The part of a node that is read or watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Aspect {
+pub enum NodePart {
     Data,
     Children,
 }
 
-impl Aspect {
+impl NodePart {
     fn op(self) -> i32 {
         match self {
             Self::Data => GET_DATA,
@@ -218,7 +218,7 @@ impl Aspect {
 }
 
 /// A pending read, or an event that requires that read.
-pub type Read = (Aspect, Bytes);
+pub type Read = (NodePart, Bytes);
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Znode {
@@ -250,8 +250,8 @@ impl ReadOutcome {
         }
     }
 
-    fn decode(aspect: Aspect, body: &mut Bytes) -> Result<Self, BadResponse> {
-        if aspect == Aspect::Children {
+    fn decode(aspect: NodePart, body: &mut Bytes) -> Result<Self, BadResponse> {
+        if aspect == NodePart::Children {
             let names = (0..body.try_get_i32()?).map(|_| buffer(body));
             return names.collect::<Result<_, _>>().map(Self::Children);
         }
@@ -299,7 +299,7 @@ impl Reply {
     }
 
     /// Decodes the reply to a single read.
-    pub fn outcome(mut self, aspect: Aspect) -> Result<ReadOutcome, BadResponse> {
+    pub fn outcome(mut self, aspect: NodePart) -> Result<ReadOutcome, BadResponse> {
         match self.code {
             0 => ReadOutcome::decode(aspect, &mut self.body),
             code => ReadOutcome::failed(code),
@@ -341,8 +341,8 @@ impl Incoming {
                 let (kind, _state) = (body.try_get_i32()?, body.try_get_i32()?);
                 let aspect = match kind {
                     // Created, deleted, data changed.
-                    1..=3 => Aspect::Data,
-                    4 => Aspect::Children,
+                    1..=3 => NodePart::Data,
+                    4 => NodePart::Children,
                     _ => return Err(BadResponse::Malformed),
                 };
                 // A slice would keep the whole receive buffer alive.
@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     fn outcomes(frame: &[u8]) -> Result<Vec<ReadOutcome>, BadResponse> {
-        let reads = [Aspect::Data, Aspect::Children].map(|aspect| (aspect, Bytes::new()));
+        let reads = [NodePart::Data, NodePart::Children].map(|aspect| (aspect, Bytes::new()));
         match Incoming::decode(Bytes::copy_from_slice(frame))? {
             Incoming::Reply(reply) => reply.outcomes(&reads),
             Incoming::Event(_) | Incoming::Pong => panic!("not a reply"),

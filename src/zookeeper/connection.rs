@@ -31,9 +31,9 @@ const EVENT_BYTES: usize = 64;
 /// Why a connection cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Disconnect {
-    #[error("{}", explained(.0))]
+    #[error("{}", describe_error(.0))]
     Connect(#[from] ConnectionError),
-    #[error("{}", .0.get_ref().and_then(|it| it.downcast_ref()).map_or(.0.to_string(), explained))]
+    #[error("{}", .0.get_ref().and_then(|it| it.downcast_ref()).map_or(.0.to_string(), describe_error))]
     Io(#[from] io::Error),
     #[error(transparent)]
     Response(#[from] BadResponse),
@@ -46,10 +46,12 @@ pub enum Disconnect {
 }
 
 /// Rewords the errors of the `tls` module, whose messages refer to URLs and etcd.
-fn explained(error: &ConnectionError) -> String {
+fn describe_error(error: &ConnectionError) -> String {
     if let ConnectionError::TlsServer { .. } = error {
         "the port speaks TLS: set --zookeeper-cacert".to_owned()
-    } else if let ConnectionError::HungUp { .. } | ConnectionError::HungUpOnOurs { .. } = error {
+    } else if let ConnectionError::HungUp { .. } | ConnectionError::HungUpAfterCertificate { .. } =
+        error
+    {
         "the server hung up: it is starting, has no quorum, is behind the last zxid seen, or does \
          not admit this client"
             .to_owned()

@@ -116,7 +116,10 @@ impl Tool {
             }
             Self::Mirror { process, .. } => {
                 if let Some(status) = process.exit_status()? {
-                    bail!("make-mirror ended with {status}:\n{}", process.log_ends());
+                    bail!(
+                        "make-mirror ended with {status}:\n{}",
+                        process.log_excerpt()
+                    );
                 }
                 (process.cpu_seconds()?, process.peak_rss_bytes()?)
             }
@@ -131,7 +134,7 @@ impl Tool {
     pub(crate) fn log(&self) -> Result<String> {
         match self {
             Self::Syncer(syncer) => syncer.log(),
-            Self::Mirror { process, .. } => Ok(process.log_ends()),
+            Self::Mirror { process, .. } => Ok(process.log_excerpt()),
         }
     }
 

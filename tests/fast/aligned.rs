@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{End, ReplayLimit, Revisions, resync};
+use etcd_syncer::replica::{FollowEnd, ReplayLimit, RevisionMode, resync};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::crash::connection::{Counted, Event, Way};
+use super::crash::connection::{Counted, Event, FaultyConnection};
 use super::crash::instance::{Process, STREAM, Setup};
 use super::crash::primary::Primary;
 use super::fake_standby::FakeStandby;
@@ -21,17 +21,17 @@ const STUCK: Duration = Duration::from_secs(3600);
 
 fn setup() -> Setup {
     Setup {
-        sizes: Sizes::default(),
+        sizes: LedgerSizes::default(),
         at_a_time: 10_000,
-        revisions: Revisions::Same,
+        revisions: RevisionMode::Same,
     }
 }
 
-fn way(events: &[(usize, Event)]) -> Way {
-    Way::new(FakeStandby::new(), Counted::Writes, events.iter().copied())
+fn way(events: &[(usize, Event)]) -> FaultyConnection {
+    FaultyConnection::new(FakeStandby::new(), Counted::Writes, events.iter().copied())
 }
 
-async fn merging(way: Way) -> Process {
+async fn merging(way: FaultyConnection) -> Process {
     Process::begin_merging(way, setup(), Duration::ZERO).await
 }
 
@@ -52,14 +52,20 @@ async fn only_writes_by_other_clients_end_the_alignment() {
     let mut process = Process::begin(way.clone(), setup()).await;
     process.stream(primary.entries(RaftIndex(0), SEEN)).await;
     drop(process);
-    let marked = resync::mark(&mut way.clone(), STREAM, None).await.unwrap();
+    let marked = resync::mark_for_resync(&mut way.clone(), STREAM, None)
+        .await
+        .unwrap();
     assert!(marked.is_aligned());
 
     let mut process = Process::begin(way.clone(), setup()).await;
     process.install(primary.database(DATABASE)).await;
     assert!(process.checkpoint().is_aligned());
     process.stream(Vec::new()).await;
-    assert_eq!(process.shown.follow.borrow().strayed, 2, "one and two");
+    assert_eq!(
+        process.shown.follow.borrow().misaligned_leased_keys,
+        2,
+        "one and two"
+    );
 
     for _ in 0..1_100 {
         way.keys.state().put(b"theirs", b"");
@@ -78,7 +84,7 @@ async fn oversized_revision_in_a_snapshot_shifts_no_other_revision() {
     let requests = puts(5, 5).chain([large]).chain(puts(60, 10));
     let primary = Primary::new(log(requests), &[DATABASE]);
     let standby = FakeStandby::new().request_bytes(1_500);
-    let way = Way::new(standby, Counted::Writes, []);
+    let way = FaultyConnection::new(standby, Counted::Writes, []);
     let mut process = Process::begin(way.clone(), setup()).await;
     process.stream(primary.entries(RaftIndex(0), SEEN)).await;
     process.install(primary.database(DATABASE)).await;
@@ -113,13 +119,13 @@ async fn snapshot_does_not_wait_for_padding_revisions() {
 async fn emptied_standby_records_its_previous_index() {
     let mut process = Process::begin(way(&[]), setup()).await;
     process.stream(log(puts(10, 10))).await;
-    process.replica.restart().await.unwrap();
+    process.replica.reset_to_log_start().await.unwrap();
     for (sent, held_before) in [(0..4, 10), (4..10, 0)] {
         let mut entries = log(puts(10, 10));
         process.stream(entries.drain(sent).collect()).await;
         let checkpoint = process.checkpoint();
         assert_eq!(
-            checkpoint.held_before,
+            checkpoint.index_before_reset,
             RaftIndex(held_before),
             "{checkpoint:?}"
         );
@@ -134,11 +140,11 @@ async fn keys_with_leases_are_merged_when_many_entries_wait() {
     process
         .stream(log([grant(1)].into_iter().chain(leased)))
         .await;
-    let writes = way.names();
+    let writes = way.call_names();
     let transactions = writes.iter().filter(|name| **name == "transaction");
     let transactions = transactions.count();
     assert!(transactions < 2_100, "{transactions}");
-    let strayed = process.shown.follow.borrow().strayed;
+    let strayed = process.shown.follow.borrow().misaligned_leased_keys;
     assert!((900..1_500).contains(&strayed), "{strayed}");
 }
 
@@ -148,19 +154,19 @@ async fn padding_can_be_stopped_while_the_standby_is_unresponsive() {
     let undisturbed = way(&[]);
     let mut process = merging(undisturbed.clone()).await;
     let end = process.stream_until(entries(), sleep(Duration::from_secs(1)));
-    assert!(matches!(end.await, End::Stopped));
-    let writes = undisturbed.names();
+    assert!(matches!(end.await, FollowEnd::Stopped));
+    let writes = undisturbed.call_names();
     let paying = writes.iter().position(|name| *name == "raise").unwrap();
 
     let way = way(&[(paying, Event::Crash(false))]);
-    let silent = way.dead();
+    let silent = way.crash_token();
     let mut process = merging(way).await;
     let end = process.stream_until(entries(), silent.cancelled());
     let end = timeout(STUCK, end).await.unwrap();
-    assert!(matches!(end, End::Stopped), "{end}");
+    assert!(matches!(end, FollowEnd::Stopped), "{end}");
 }
 
-fn ask_for_comparison(way: &Way) {
+fn ask_for_comparison(way: &FaultyConnection) {
     let key = reserved::repair_key(STREAM);
     way.keys.state().put(&key, b"");
 }
@@ -169,13 +175,13 @@ fn ask_for_comparison(way: &Way) {
 async fn repair_can_be_stopped_while_the_standby_is_unresponsive() {
     // Write 0 is the first contact.
     let way = way(&[(1, Event::Crash(false))]);
-    let silent = way.dead();
+    let silent = way.crash_token();
     let mut process = Process::begin_checking(way.clone(), setup()).await;
     way.keys.state().put(b"theirs", b"");
     ask_for_comparison(&way);
     let end = process.stream_until(Vec::new(), silent.cancelled());
     let end = timeout(STUCK, end).await.unwrap();
-    assert!(matches!(end, End::StoppedInFlight), "{end}");
+    assert!(matches!(end, FollowEnd::StoppedInFlight), "{end}");
 }
 
 /// Another client attached a key to a lease, which expires while the repair is detaching the key.
@@ -198,7 +204,7 @@ async fn key_that_expires_during_a_repair_is_restored() {
         sleep(Duration::from_secs(1)).await;
     };
     let end = process.stream_until(Vec::new(), ending).await;
-    assert!(matches!(end, End::Stopped), "{end}");
+    assert!(matches!(end, FollowEnd::Stopped), "{end}");
     let state = way.keys.state();
     let kept = &state.keys[&b"a"[..]];
     assert_eq!((&*kept.value, kept.lease), (&b"1"[..], LeaseId(0)));

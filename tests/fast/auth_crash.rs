@@ -11,17 +11,18 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, MemberId, Revision};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
 use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry;
 use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::{DigestKey, Password, Permission, Position, PrimaryState};
-use etcd_syncer::replica::Revisions;
+use etcd_syncer::replica::RevisionMode;
 use etcd_syncer::standby::{
-    About, Auth, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer,
+    Auth, ClusterHeader, Failure, GrantedLease, KeyValue, Leases, Standby, StoredValue,
+    Transaction, TxnOutcome,
 };
 
-use crate::fast::auth_model::Word;
+use crate::fast::auth_model::StoredPassword;
 use crate::fast::crash::instance::{self, Process, Setup, settings};
 use crate::fast::fake_auth::FakeAuth;
 use crate::fast::fake_standby::FakeStandby;
@@ -90,12 +91,12 @@ impl Both {
 }
 
 impl Standby for Both {
-    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
         self.through(async |this| this.keys.write(transaction).await)
             .await
     }
 
-    async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Failure> {
+    async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, Failure> {
         self.through(async |this| this.keys.read(key).await).await
     }
 
@@ -125,7 +126,7 @@ impl Standby for Both {
         self.keys.raise_revision(padding, record, to).await
     }
 
-    async fn about(&mut self) -> Result<About, Failure> {
+    async fn about(&mut self) -> Result<ClusterHeader, Failure> {
         self.keys.about().await
     }
 
@@ -149,12 +150,12 @@ impl Auth for Both {
         self.users.is_auth_enabled().await
     }
 
-    async fn takes_hashes(&mut self) -> Result<bool, Failure> {
-        self.users.takes_hashes().await
+    async fn supports_password_hashes(&mut self) -> Result<bool, Failure> {
+        self.users.supports_password_hashes().await
     }
 
-    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
-        self.users.root_takes_password().await
+    async fn root_has_password(&mut self) -> Result<bool, Failure> {
+        self.users.root_has_password().await
     }
 
     async fn users(&mut self) -> Result<Vec<String>, Failure> {
@@ -198,12 +199,15 @@ impl Leases for Both {
         self.keys.grant(leases).await
     }
 
-    async fn granted(&mut self) -> Result<Vec<LeaseId>, Failure> {
-        self.keys.granted().await
+    async fn list_leases(&mut self) -> Result<Vec<LeaseId>, Failure> {
+        self.keys.list_leases().await
     }
 
-    async fn look(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<Granted>>, Failure> {
-        self.keys.look(leases).await
+    async fn query_leases(
+        &mut self,
+        leases: &[LeaseId],
+    ) -> Result<Vec<Option<GrantedLease>>, Failure> {
+        self.keys.query_leases(leases).await
     }
 
     async fn renew(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
@@ -260,9 +264,9 @@ fn log() -> Vec<CommittedEntry> {
 /// Runs one instance until it has replicated the whole log.
 async fn live(standby: Both) -> Process<Both> {
     let setup = Setup {
-        sizes: Sizes::default(),
+        sizes: LedgerSizes::default(),
         at_a_time: usize::MAX,
-        revisions: Revisions::Any,
+        revisions: RevisionMode::Any,
     };
     let mut process = Process::begin(standby, setup).await;
     let done = process.checkpoint().index;
@@ -286,7 +290,7 @@ fn primary() -> PrimaryState {
 fn assert_same(standby: &Both, primary: &PrimaryState, what: &str) {
     let left = standby.users.state().model.differences(primary.auth());
     assert!(left.is_empty(), "{what}: {left:?}");
-    assert!(standby.users.state().model.lets_us_in(), "{what}");
+    assert!(standby.users.state().model.allows_syncer(), "{what}");
     assert_same_keys(standby, what);
 }
 
@@ -308,19 +312,19 @@ async fn listed(
 ) -> usize {
     let mut reader = standby.clone();
     reader.crash = None;
-    let mut next = instance::take(reader).await.unwrap();
-    let listed = next.ledger().not_carried().clone();
+    let mut next = instance::claim_standby(reader).await.unwrap();
+    let listed = next.ledger().unreplicated_passwords().clone();
     assert_eq!(&listed, process.replica.auth().not_carried(), "{what}");
     let mut model = standby.users.state().model.clone();
-    assert!(model.lets_us_in(), "{what}");
+    assert!(model.allows_syncer(), "{what}");
     for (name, wanted) in primary.auth().users() {
         let Password::Hash(hash) = &wanted.password else {
             panic!("{what}: {name} has no hash");
         };
-        let right = Word::Hash(hash.expose().clone());
+        let right = StoredPassword::Hash(hash.expose().clone());
         let user = model.users.get_mut(name).unwrap();
         let word = user.word.replace(right.clone());
-        let is_nobodys = listed.contains(name) && word == Some(Word::Random);
+        let is_nobodys = listed.contains(name) && word == Some(StoredPassword::Random);
         let is_right = word.as_ref() == Some(&right);
         assert!(
             is_right || is_nobodys,

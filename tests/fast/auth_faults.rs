@@ -1,18 +1,18 @@
-//! Tests that the auth `Reconciler` brings a fake standby's users and roles to the primary's state,
+//! Tests that the auth `AuthReconciler` brings a fake standby's users and roles to the primary's state,
 //! despite lost, late and rejected calls.
 
 use std::time::Duration;
 
 use etcd_syncer::etcd::secret::Secret;
-use etcd_syncer::pipeline::plan::auth::{Access, Given};
+use etcd_syncer::pipeline::plan::auth::{KnownPasswords, StandbyLogin};
 use etcd_syncer::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
-use etcd_syncer::replica::Reconciler;
+use etcd_syncer::replica::AuthReconciler;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::fast::auth_model::OURS;
+use crate::fast::auth_model::SYNCER_USER;
 use crate::fast::fake_auth::{FakeAuth, Fault};
 
 fn key() -> DigestKey {
@@ -59,20 +59,22 @@ fn history() -> Vec<AuthState> {
     ]
 }
 
-fn reconciler(given: Given) -> Reconciler {
+fn reconciler(given: KnownPasswords) -> AuthReconciler {
     let (view, trouble) = (watch::Sender::new(None), watch::Sender::new(None));
-    Reconciler::new(OURS, Access::Password, given, view, trouble)
+    AuthReconciler::new(SYNCER_USER, StandbyLogin::Password, given, view, trouble)
 }
 
 /// Reconciles each state of `history` in turn, and returns the number of calls.
 async fn live(standby: &FakeAuth) -> usize {
-    let mut reconciler = reconciler(Given::default());
+    let mut reconciler = reconciler(KnownPasswords::default());
     for state in history() {
-        let done = reconciler.bring(&mut standby.clone(), &state, &key()).await;
+        let done = reconciler
+            .reconcile_to(&mut standby.clone(), &state, &key())
+            .await;
         done.unwrap();
         let left = standby.state().model.differences(&state);
         assert!(left.is_empty(), "{left:?}");
-        assert!(standby.state().model.lets_us_in());
+        assert!(standby.state().model.allows_syncer());
     }
     standby.state().calls
 }
@@ -83,13 +85,13 @@ async fn single_and_consecutive_faults_are_survived() {
     println!("{count} calls");
     let faults = [
         Fault::LostRequest,
-        Fault::LostAnswer,
+        Fault::LostResponse,
         Fault::Late,
         Fault::NotApplied,
     ];
     for at in 0..count {
         for one in faults {
-            for two in [None, Some(Fault::LostAnswer), Some(Fault::Late)] {
+            for two in [None, Some(Fault::LostResponse), Some(Fault::Late)] {
                 let standby = FakeAuth::new(true);
                 standby.state().faults.insert(at, one);
                 if let Some(two) = two {
@@ -108,17 +110,21 @@ async fn user_deleted_by_another_client_is_recreated() {
     let count = live(&FakeAuth::new(true)).await;
     for at in 0..count {
         let standby = FakeAuth::new(true);
-        standby.state().faults.insert(at, Fault::Meddled);
-        let mut reconciler = reconciler(Given::default());
+        standby.state().faults.insert(at, Fault::UsersDeleted);
+        let mut reconciler = reconciler(KnownPasswords::default());
         for state in history() {
-            let done = reconciler.bring(&mut standby.clone(), &state, &key()).await;
+            let done = reconciler
+                .reconcile_to(&mut standby.clone(), &state, &key())
+                .await;
             done.unwrap();
         }
         let last = history().pop().unwrap();
         // A new instance reads the whole auth store.
-        let given = Given::restored(&last, &Default::default());
+        let given = KnownPasswords::restored(&last, &Default::default());
         let mut again = self::reconciler(given);
-        let done = again.bring(&mut standby.clone(), &last, &key()).await;
+        let done = again
+            .reconcile_to(&mut standby.clone(), &last, &key())
+            .await;
         done.unwrap();
         let left = standby.state().model.differences(&last);
         assert!(left.is_empty(), "{at}: {left:?}");
@@ -128,12 +134,14 @@ async fn user_deleted_by_another_client_is_recreated() {
 #[tokio::test(start_paused = true)]
 async fn known_auth_store_is_not_read_again() {
     let standby = FakeAuth::new(true);
-    let mut reconciler = reconciler(Given::default());
+    let mut reconciler = reconciler(KnownPasswords::default());
     let states = history();
     let mut calls = Vec::new();
     for state in [&states[0], &states[1], &states[1]] {
         let before = standby.state().calls;
-        let done = reconciler.bring(&mut standby.clone(), state, &key()).await;
+        let done = reconciler
+            .reconcile_to(&mut standby.clone(), state, &key())
+            .await;
         done.unwrap();
         calls.push(standby.state().calls - before);
     }
@@ -146,16 +154,16 @@ async fn unreplicated_passwords_are_reported_and_retried() {
     let standby = FakeAuth::new(false);
     let view = watch::Sender::new(None);
     let trouble = watch::Sender::new(None);
-    let mut reconciler = Reconciler::new(
-        OURS,
-        Access::NoPassword,
-        Given::default(),
+    let mut reconciler = AuthReconciler::new(
+        SYNCER_USER,
+        StandbyLogin::NoPassword,
+        KnownPasswords::default(),
         view.clone(),
         trouble,
     );
     let state = &history()[0];
     reconciler
-        .bring(&mut standby.clone(), state, &key())
+        .reconcile_to(&mut standby.clone(), state, &key())
         .await
         .unwrap();
     let shown = view.borrow().clone().unwrap();
@@ -171,7 +179,7 @@ async fn unreplicated_passwords_are_reported_and_retried() {
     assert!(reconciler.recheck_at().unwrap() <= upgraded_by);
     standby.state().model.takes_hashes = true;
     reconciler
-        .bring(&mut standby.clone(), state, &key())
+        .reconcile_to(&mut standby.clone(), state, &key())
         .await
         .unwrap();
     let shown = view.borrow().clone().unwrap();

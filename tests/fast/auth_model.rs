@@ -8,11 +8,11 @@ use etcd_syncer::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
 use etcd_syncer::pipeline::resolve::{AuthState, Login, Password, Permission};
 
 /// The user that etcd-syncer logs in as.
-pub(crate) const OURS: &str = "etcd-syncer";
+pub(crate) const SYNCER_USER: &str = "etcd-syncer";
 
 /// A user's password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Word {
+pub(crate) enum StoredPassword {
     /// A password that no one knows.
     Random,
     /// etcd-syncer's own password.
@@ -26,7 +26,7 @@ pub(crate) enum Word {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
     /// `None` for a user created without a password, which can never log in with one.
-    pub(crate) word: Option<Word>,
+    pub(crate) word: Option<StoredPassword>,
     pub(crate) roles: BTreeSet<String>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Model {
 impl Model {
     pub(crate) fn new(takes_hashes: bool) -> Self {
         Self {
-            ours: OURS,
+            ours: SYNCER_USER,
             enabled: false,
             takes_hashes,
             users: BTreeMap::new(),
@@ -52,11 +52,11 @@ impl Model {
     }
 
     /// Whether etcd-syncer's user can log in and has all permissions.
-    pub(crate) fn lets_us_in(&self) -> bool {
-        !self.enabled || self.is_root_with(self.ours, &Word::Ours)
+    pub(crate) fn allows_syncer(&self) -> bool {
+        !self.enabled || self.is_root_with(self.ours, &StoredPassword::Ours)
     }
 
-    fn is_root_with(&self, name: &str, word: &Word) -> bool {
+    fn is_root_with(&self, name: &str, word: &StoredPassword) -> bool {
         self.users
             .get(name)
             .is_some_and(|user| user.word.as_ref() == Some(word) && user.roles.contains("root"))
@@ -64,7 +64,7 @@ impl Model {
 
     /// Applies a call as etcd would, or returns etcd's error message.
     pub(crate) fn change(&mut self, call: &AuthCall) -> Result<(), &'static str> {
-        if !self.lets_us_in() {
+        if !self.allows_syncer() {
             return Err("authentication failed, invalid user ID or password");
         }
         match call {
@@ -135,9 +135,9 @@ impl Model {
             return Err("user name already exists");
         }
         let word = match first {
-            FirstPassword::Random => Some(Word::Random),
-            FirstPassword::Ours => Some(Word::Ours),
-            FirstPassword::Nothing => None,
+            FirstPassword::Random => Some(StoredPassword::Random),
+            FirstPassword::OwnUser => Some(StoredPassword::Ours),
+            FirstPassword::NoPassword => None,
         };
         let roles = BTreeSet::new();
         self.users.insert(name.to_owned(), User { word, roles });
@@ -147,13 +147,13 @@ impl Model {
     fn set_word(&mut self, name: &str, password: &NewPassword) -> Result<(), &'static str> {
         let user = self.users.get_mut(name).ok_or("user name not found")?;
         let word = match password {
-            NewPassword::Random => Word::Random,
-            NewPassword::Ours => Word::Ours,
+            NewPassword::Random => StoredPassword::Random,
+            NewPassword::OwnUser => StoredPassword::Ours,
             NewPassword::Hash(hash) => {
                 assert!(self.takes_hashes, "an empty password for {name}");
-                Word::Hash(hash.expose().clone())
+                StoredPassword::Hash(hash.expose().clone())
             }
-            NewPassword::Clear(clear) => Word::Clear(clear.expose().clone()),
+            NewPassword::Clear(clear) => StoredPassword::Clear(clear.expose().clone()),
         };
         // etcd never sets a password for a user that was created without one.
         user.word = user.word.is_some().then_some(word);
@@ -219,13 +219,13 @@ impl Model {
 }
 
 /// The password that the standby should have for this user of the primary.
-fn word(user: &etcd_syncer::pipeline::resolve::User) -> Option<Word> {
+fn word(user: &etcd_syncer::pipeline::resolve::User) -> Option<StoredPassword> {
     match (&user.login, &user.password) {
         (Login::NoPassword, _) => None,
-        (_, Password::None) => Some(Word::Random),
-        (_, Password::Hash(hash)) if hash.expose().is_empty() => Some(Word::Random),
-        (_, Password::Hash(hash)) => Some(Word::Hash(hash.expose().clone())),
-        (_, Password::Clear(clear)) => Some(Word::Clear(clear.expose().clone())),
+        (_, Password::None) => Some(StoredPassword::Random),
+        (_, Password::Hash(hash)) if hash.expose().is_empty() => Some(StoredPassword::Random),
+        (_, Password::Hash(hash)) => Some(StoredPassword::Hash(hash.expose().clone())),
+        (_, Password::Clear(clear)) => Some(StoredPassword::Clear(clear.expose().clone())),
         (_, Password::Digest(_)) => panic!("what is wanted holds passwords"),
     }
 }

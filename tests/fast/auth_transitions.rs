@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use etcd_syncer::etcd::secret::Secret;
 use etcd_syncer::pipeline::plan::auth::{
-    Access, AuthCall, FirstPassword, Given, NewPassword, Plan, Store, Terms, reconcile,
+    AuthCall, FirstPassword, KnownPasswords, NewPassword, Plan, ReconcileOptions, StandbyLogin,
+    Store, reconcile,
 };
 use etcd_syncer::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
 
-use crate::fast::auth_model::{Model, OURS, Word};
+use crate::fast::auth_model::{Model, SYNCER_USER, StoredPassword};
 
 fn key() -> DigestKey {
     DigestKey::new(&[7; 32])
@@ -157,7 +158,7 @@ fn store_of(model: &Model) -> Store {
     let users = model.users.iter();
     Store {
         enabled: model.enabled,
-        takes_hashes: model.takes_hashes,
+        accepts_hashes: model.takes_hashes,
         users: users
             .map(|(name, user)| (name.clone(), user.roles.clone()))
             .collect(),
@@ -165,10 +166,10 @@ fn store_of(model: &Model) -> Store {
     }
 }
 
-fn plan(wanted: &AuthState, given: &Given, model: &Model, access: Access) -> Plan {
+fn plan(wanted: &AuthState, given: &KnownPasswords, model: &Model, access: StandbyLogin) -> Plan {
     let digest_key = key();
-    let terms = Terms {
-        ours: model.ours,
+    let terms = ReconcileOptions {
+        own_user: model.ours,
         access,
         digest_key: &digest_key,
         is_outdated: false,
@@ -177,16 +178,16 @@ fn plan(wanted: &AuthState, given: &Given, model: &Model, access: Access) -> Pla
 }
 
 /// Applies up to `count` planned calls. Each must succeed, and none may lock etcd-syncer out.
-fn run(plan: &Plan, count: usize, model: &mut Model, given: &mut Given) {
+fn run(plan: &Plan, count: usize, model: &mut Model, given: &mut KnownPasswords) {
     let mut store = store_of(model);
     for call in plan.calls.iter().take(count) {
-        given.doubt(call);
+        given.note_uncertain(call);
         let answer = model.change(call);
         assert_eq!(answer, Ok(()), "{call:?} in {plan:?} on {model:?}");
         given.note(call);
         store.apply(call);
         assert_eq!(store, store_of(model), "{call:?}");
-        assert!(model.lets_us_in(), "{call:?} locks us out: {model:?}");
+        assert!(model.allows_syncer(), "{call:?} locks us out: {model:?}");
     }
 }
 
@@ -195,20 +196,20 @@ fn names(plan: &Plan) -> BTreeSet<String> {
     short.map(|(name, _)| name.clone()).collect()
 }
 
-fn bring(wanted: &AuthState, model: &mut Model, given: &mut Given) {
-    let there = plan(wanted, given, model, Access::Password);
+fn bring(wanted: &AuthState, model: &mut Model, given: &mut KnownPasswords) {
+    let there = plan(wanted, given, model, StandbyLogin::Password);
     run(&there, usize::MAX, model, given);
     assert_eq!(there.shortfall, Default::default());
     let left = model.differences(wanted);
     assert!(left.is_empty(), "{left:?} after {there:?}");
-    let again = plan(wanted, given, model, Access::Password);
+    let again = plan(wanted, given, model, StandbyLogin::Password);
     assert_eq!(again.calls, [], "{wanted:?} is reached");
 }
 
 fn every_pair(states: &[AuthState], takes_hashes: bool) {
     println!("{} stores", states.len());
     for from in states {
-        let (mut start, mut told) = (Model::new(takes_hashes), Given::default());
+        let (mut start, mut told) = (Model::new(takes_hashes), KnownPasswords::default());
         bring(from, &mut start, &mut told);
         for to in states {
             every_cut(from, to, &start, &told);
@@ -216,23 +217,23 @@ fn every_pair(states: &[AuthState], takes_hashes: bool) {
     }
 }
 
-fn every_cut(from: &AuthState, to: &AuthState, start: &Model, told: &Given) {
-    let way = plan(to, told, start, Access::Password);
+fn every_cut(from: &AuthState, to: &AuthState, start: &Model, told: &KnownPasswords) {
+    let way = plan(to, told, start, StandbyLogin::Password);
     for cut in 0..=way.calls.len() {
         let (mut model, mut given) = (start.clone(), told.clone());
         run(&way, cut, &mut model, &mut given);
         // The next request is lost, or it is applied and its response is lost.
         if let Some(lost) = way.calls.get(cut) {
-            given.doubt(lost);
+            given.note_uncertain(lost);
             bring(to, &mut model.clone(), &mut given.clone());
             let mut done = model.clone();
             assert_eq!(done.change(lost), Ok(()));
             bring(to, &mut done, &mut given);
         }
         // A new instance resumes from the last checkpoint.
-        let mut given = Given::restored(&digests(from), &Default::default());
+        let mut given = KnownPasswords::restored(&digests(from), &Default::default());
         let known = as_known(from, to);
-        let there = plan(&known, &given, &model, Access::Password);
+        let there = plan(&known, &given, &model, StandbyLogin::Password);
         run(&there, usize::MAX, &mut model, &mut given);
         let left = model.differences(to);
         assert!(
@@ -275,10 +276,10 @@ fn unreplicable_password_is_reported_and_randomized() {
         (Password::Digest([1; 16]), true),
         (Password::Digest([1; 16]), false),
     ] {
-        let (mut model, mut given) = (Model::new(takes_hashes), Given::default());
+        let (mut model, mut given) = (Model::new(takes_hashes), KnownPasswords::default());
         let wanted = enabled(password.clone());
         for _ in 0..2 {
-            let there = plan(&wanted, &given, &model, Access::Password);
+            let there = plan(&wanted, &given, &model, StandbyLogin::Password);
             run(&there, usize::MAX, &mut model, &mut given);
             let names: Vec<&str> = there
                 .shortfall
@@ -289,23 +290,27 @@ fn unreplicable_password_is_reported_and_randomized() {
             let expected: &[&str] = if takes_hashes { &["u"] } else { &["root", "u"] };
             assert_eq!(names, expected, "{password:?}");
         }
-        assert_eq!(model.users["u"].word, Some(Word::Random), "{password:?}");
+        assert_eq!(
+            model.users["u"].word,
+            Some(StoredPassword::Random),
+            "{password:?}"
+        );
         assert!(model.enabled);
-        let again = plan(&wanted, &given, &model, Access::Password);
+        let again = plan(&wanted, &given, &model, StandbyLogin::Password);
         assert_eq!(again.calls, [], "{password:?}");
     }
 }
 
 #[test]
 fn unreplicable_password_invalidates_the_previous_one() {
-    let (mut model, mut given) = (Model::new(false), Given::default());
+    let (mut model, mut given) = (Model::new(false), KnownPasswords::default());
     for (password, expected) in [
-        (clear("a"), Word::Clear("a".into())),
-        (hash("b"), Word::Random),
-        (clear("c"), Word::Clear("c".into())),
-        (hash(""), Word::Random),
+        (clear("a"), StoredPassword::Clear("a".into())),
+        (hash("b"), StoredPassword::Random),
+        (clear("c"), StoredPassword::Clear("c".into())),
+        (hash(""), StoredPassword::Random),
     ] {
-        let there = plan(&enabled(password), &given, &model, Access::Password);
+        let there = plan(&enabled(password), &given, &model, StandbyLogin::Password);
         run(&there, usize::MAX, &mut model, &mut given);
         assert_eq!(model.users["u"].word, Some(expected));
     }
@@ -313,9 +318,9 @@ fn unreplicable_password_invalidates_the_previous_one() {
 
 #[test]
 fn upgraded_standby_gets_the_missing_hashes() {
-    let (mut model, mut given) = (Model::new(false), Given::default());
+    let (mut model, mut given) = (Model::new(false), KnownPasswords::default());
     let wanted = enabled(hash("a"));
-    let there = plan(&wanted, &given, &model, Access::Password);
+    let there = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
     model.takes_hashes = true;
     bring(&wanted, &mut model, &mut given);
@@ -324,16 +329,16 @@ fn upgraded_standby_gets_the_missing_hashes() {
 /// A restarted instance knows no hashes, and must not assume that the password was replicated.
 #[test]
 fn missing_passwords_are_reported_after_upgrade_and_restart() {
-    let (mut model, mut given) = (Model::new(false), Given::default());
+    let (mut model, mut given) = (Model::new(false), KnownPasswords::default());
     let wanted = enabled(hash("a"));
-    let first = plan(&wanted, &given, &model, Access::Password);
+    let first = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&first, usize::MAX, &mut model, &mut given);
     let mut short = names(&first);
     for takes_hashes in [false, true, true] {
         model.takes_hashes = takes_hashes;
         let known = digests(&wanted);
-        given = Given::restored(&known, &short);
-        let there = plan(&known, &given, &model, Access::Password);
+        given = KnownPasswords::restored(&known, &short);
+        let there = plan(&known, &given, &model, StandbyLogin::Password);
         assert!(
             !there
                 .calls
@@ -345,7 +350,7 @@ fn missing_passwords_are_reported_after_upgrade_and_restart() {
     }
     // A password that the previous instance may have set just before it crashed is overwritten.
     let emptied = enabled(clear(""));
-    let there = plan(&emptied, &given, &model, Access::Password);
+    let there = plan(&emptied, &given, &model, StandbyLogin::Password);
     let random = AuthCall::SetPassword {
         name: "u".into(),
         password: NewPassword::Random,
@@ -357,7 +362,7 @@ fn missing_passwords_are_reported_after_upgrade_and_restart() {
 
 #[test]
 fn user_deleted_on_the_standby_is_recreated_and_reported() {
-    let (mut model, mut given) = (Model::new(true), Given::default());
+    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
     let wanted = enabled(hash("a"));
     bring(&wanted, &mut model, &mut given);
     model.users.remove("u");
@@ -365,47 +370,47 @@ fn user_deleted_on_the_standby_is_recreated_and_reported() {
     model.users.remove("u");
     let (known, mut given) = (
         digests(&wanted),
-        Given::restored(&digests(&wanted), &Default::default()),
+        KnownPasswords::restored(&digests(&wanted), &Default::default()),
     );
-    let there = plan(&known, &given, &model, Access::Password);
+    let there = plan(&known, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
     assert_eq!(there.shortfall.passwords[0].0, "u");
-    assert_eq!(model.users["u"].word, Some(Word::Random));
+    assert_eq!(model.users["u"].word, Some(StoredPassword::Random));
 }
 
 #[test]
 fn auth_stays_disabled_without_a_standby_password() {
-    let (mut model, mut given) = (Model::new(true), Given::default());
+    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
     let wanted = enabled(hash("a"));
-    let there = plan(&wanted, &given, &model, Access::NoPassword);
+    let there = plan(&wanted, &given, &model, StandbyLogin::NoPassword);
     run(&there, usize::MAX, &mut model, &mut given);
     assert!(there.shortfall.enable.is_some());
     assert_eq!(model.differences(&wanted), ["enabled: false"]);
-    assert!(!model.users.contains_key(OURS));
+    assert!(!model.users.contains_key(SYNCER_USER));
     bring(&wanted, &mut model, &mut given);
 }
 
 #[test]
 fn primary_user_with_the_syncers_name_is_reported_and_skipped() {
-    let (mut model, mut given) = (Model::new(true), Given::default());
+    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
     let mut wanted = enabled(hash("a"));
-    wanted.insert_user(OURS.into(), user(hash("theirs"), &[]));
-    let there = plan(&wanted, &given, &model, Access::Password);
+    wanted.insert_user(SYNCER_USER.into(), user(hash("theirs"), &[]));
+    let there = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
-    assert!(there.shortfall.is_ours_taken);
-    assert!(model.lets_us_in() && model.enabled);
+    assert!(there.shortfall.is_own_user_taken);
+    assert!(model.allows_syncer() && model.enabled);
     let none = AuthState::new(true, 3);
-    let there = plan(&none, &given, &model, Access::Password);
+    let there = plan(&none, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
     assert!(there.shortfall.enable.is_some(), "without root nobody can");
-    assert_eq!(model.users.keys().collect::<Vec<_>>(), [OURS]);
+    assert_eq!(model.users.keys().collect::<Vec<_>>(), [SYNCER_USER]);
 }
 
 #[test]
 fn existing_standby_users_are_replaced_by_the_primarys() {
     let mut model = Model::new(true);
-    for name in ["root", "u", OURS] {
-        let first = FirstPassword::Ours;
+    for name in ["root", "u", SYNCER_USER] {
+        let first = FirstPassword::OwnUser;
         model
             .change(&AuthCall::AddUser {
                 name: name.into(),
@@ -416,18 +421,22 @@ fn existing_standby_users_are_replaced_by_the_primarys() {
         model.change(&AuthCall::GrantRole { user, role }).unwrap();
     }
     model.change(&AuthCall::Enable).unwrap();
-    bring(&enabled(hash("a")), &mut model, &mut Given::default());
+    bring(
+        &enabled(hash("a")),
+        &mut model,
+        &mut KnownPasswords::default(),
+    );
 }
 
 #[test]
 fn permission_that_newer_etcd_rejects_is_reported() {
-    let (mut model, mut given) = (Model::new(true), Given::default());
+    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
     let odd = [permission(0, "", "z"), permission(1, "b", "a")];
     let mut wanted = AuthState::new(false, 2);
     let mut list = odd.to_vec();
     list.push(permission(2, "k", ""));
     wanted.insert_role("r".into(), Role::new(list));
-    let there = plan(&wanted, &given, &model, Access::Password);
+    let there = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
     let named: Vec<_> = there
         .shortfall
@@ -441,17 +450,17 @@ fn permission_that_newer_etcd_rejects_is_reported() {
 
 #[test]
 fn syncer_can_log_in_as_root() {
-    let (mut model, mut given) = (Model::new(true), Given::default());
+    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
     model.ours = "root";
     let wanted = enabled(hash("a"));
     let mut off = AuthState::new(false, 9);
     off.insert_role("root".into(), Role::default());
     for state in [&wanted, &off, &AuthState::new(false, 9), &wanted] {
-        let there = plan(state, &given, &model, Access::Password);
+        let there = plan(state, &given, &model, StandbyLogin::Password);
         run(&there, usize::MAX, &mut model, &mut given);
-        assert_eq!(there.shortfall.is_ours_taken, state == &wanted);
+        assert_eq!(there.shortfall.is_own_user_taken, state == &wanted);
         assert_eq!(model.differences(state), [""; 0]);
-        assert_eq!(model.users["root"].word, Some(Word::Ours));
+        assert_eq!(model.users["root"].word, Some(StoredPassword::Ours));
     }
 }
 
@@ -462,15 +471,15 @@ fn empty_password_is_reported_before_and_after_a_restart() {
         let mut wanted = AuthState::new(false, 2);
         wanted.insert_user("a".into(), user(clear(""), &[]));
         wanted.insert_user("b".into(), user(clear("b"), &[]));
-        let (mut model, mut given) = (Model::new(takes_hashes), Given::default());
-        let first = plan(&wanted, &given, &model, Access::Password);
+        let (mut model, mut given) = (Model::new(takes_hashes), KnownPasswords::default());
+        let first = plan(&wanted, &given, &model, StandbyLogin::Password);
         run(&first, usize::MAX, &mut model, &mut given);
         let known = digests(&wanted);
         let again = plan(
             &known,
-            &Given::restored(&known, &names(&first)),
+            &KnownPasswords::restored(&known, &names(&first)),
             &model,
-            Access::Password,
+            StandbyLogin::Password,
         );
         assert_eq!(again.calls, []);
         for there in [first, again] {

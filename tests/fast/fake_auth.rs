@@ -18,13 +18,13 @@ pub(crate) enum Fault {
     /// The request is silently lost.
     LostRequest,
     /// The request is applied, and the response is lost.
-    LostAnswer,
+    LostResponse,
     /// The request appears lost, but is applied just before the next call.
     Late,
     /// The standby responds that the request was not applied.
     NotApplied,
     /// Just before the call, another client deletes every user except root and etcd-syncer's.
-    Meddled,
+    UsersDeleted,
 }
 
 #[derive(Debug)]
@@ -56,10 +56,12 @@ impl FakeAuth {
     fn ask<T>(&self, answer: impl FnOnce(&Model) -> T) -> Result<T, Failure> {
         let mut state = self.state();
         match state.begin() {
-            Some(Fault::LostRequest | Fault::LostAnswer | Fault::Late) => Err(lost()),
+            Some(Fault::LostRequest | Fault::LostResponse | Fault::Late) => Err(lost()),
             Some(Fault::NotApplied) => Err(Failure::NotApplied("no leader".into())),
-            Some(Fault::Meddled) | None if state.model.lets_us_in() => Ok(answer(&state.model)),
-            Some(Fault::Meddled) | None => Err(Failure::Refused("locked out".into())),
+            Some(Fault::UsersDeleted) | None if state.model.allows_syncer() => {
+                Ok(answer(&state.model))
+            }
+            Some(Fault::UsersDeleted) | None => Err(Failure::Refused("locked out".into())),
         }
     }
 }
@@ -75,8 +77,8 @@ impl State {
         }
         let fault = self.faults.remove(&self.calls);
         self.calls += 1;
-        if fault == Some(Fault::Meddled) {
-            let keeps = ["root", crate::fast::auth_model::OURS];
+        if fault == Some(Fault::UsersDeleted) {
+            let keeps = ["root", crate::fast::auth_model::SYNCER_USER];
             self.model
                 .users
                 .retain(|name, _| keeps.contains(&name.as_str()));
@@ -109,11 +111,11 @@ impl Auth for FakeAuth {
         self.ask(|model| model.enabled)
     }
 
-    async fn takes_hashes(&mut self) -> Result<bool, Failure> {
+    async fn supports_password_hashes(&mut self) -> Result<bool, Failure> {
         self.ask(|model| model.takes_hashes)
     }
 
-    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
+    async fn root_has_password(&mut self) -> Result<bool, Failure> {
         self.ask(|model| {
             model
                 .users
@@ -163,9 +165,9 @@ impl FakeAuth {
     fn change(&self, call: &AuthCall) -> Result<(), Failure> {
         let mut state = self.state();
         match state.begin() {
-            None | Some(Fault::Meddled) => state.change(call),
+            None | Some(Fault::UsersDeleted) => state.change(call),
             Some(Fault::LostRequest) => Err(lost()),
-            Some(Fault::LostAnswer) => {
+            Some(Fault::LostResponse) => {
                 let _ = state.change(call);
                 Err(lost())
             }

@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 
 use etcd_syncer::etcd::ids::{LeaseId, MemberId};
-use etcd_syncer::standby::{Failure, Granted, Leases};
+use etcd_syncer::standby::{Failure, GrantedLease, Leases};
 
 use super::fake_standby::FakeStandby;
 
@@ -13,7 +13,7 @@ impl Leases for FakeStandby {
         let grants = leases
             .iter()
             .map(|(lease, ttl)| match state.leases.entry(*lease) {
-                Entry::Occupied(_) => Err(Failure::Already("it exists".to_owned())),
+                Entry::Occupied(_) => Err(Failure::AlreadyDone("it exists".to_owned())),
                 Entry::Vacant(free) => {
                     free.insert(*ttl);
                     Ok(())
@@ -22,14 +22,17 @@ impl Leases for FakeStandby {
         grants.collect()
     }
 
-    async fn granted(&mut self) -> Result<Vec<LeaseId>, Failure> {
+    async fn list_leases(&mut self) -> Result<Vec<LeaseId>, Failure> {
         Ok(self.state().leases.keys().copied().collect())
     }
 
-    async fn look(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<Granted>>, Failure> {
+    async fn query_leases(
+        &mut self,
+        leases: &[LeaseId],
+    ) -> Result<Vec<Option<GrantedLease>>, Failure> {
         let state = self.state();
         let look = |lease: &LeaseId| {
-            state.leases.get(lease).map(|ttl| Granted {
+            state.leases.get(lease).map(|ttl| GrantedLease {
                 ttl: *ttl,
                 has_keys: state.keys.values().any(|kept| kept.lease == *lease),
             })

@@ -15,7 +15,7 @@ use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::standby::{
-    About, Failure, Guard, KeyValue, Standby, Stored, Transaction, TxnAnswer,
+    ClusterHeader, Failure, Guard, KeyValue, Standby, StoredValue, Transaction, TxnOutcome,
 };
 
 /// A fault injected at one call. On a read, each has the closest effect that makes sense.
@@ -24,16 +24,16 @@ pub(crate) enum Fault {
     /// The request is silently lost.
     LostRequest,
     /// The request is applied, and the response is lost.
-    LostAnswer,
+    LostResponse,
     /// The request appears lost, but is applied just before the call that comes this many calls
     /// later.
     Late(usize),
     /// The request succeeds, and a duplicate arrives just before the call that comes this many
     /// calls later.
-    Copied(usize),
+    Duplicated(usize),
     /// The request is applied, the response is lost, and a duplicate arrives as with
-    /// [`Fault::Copied`].
-    LostAnswerCopied(usize),
+    /// [`Fault::Duplicated`].
+    LostResponseDuplicated(usize),
     /// The request is applied, but the response reports that the database is out of space.
     NoSpaceApplied,
     /// The request is not applied, and fails with this error.
@@ -53,7 +53,7 @@ pub(crate) enum Fault {
 
 /// The value and metadata of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct StoredKey {
     pub(crate) value: Bytes,
     pub(crate) created: i64,
     pub(crate) modified: i64,
@@ -63,22 +63,22 @@ pub(crate) struct Kept {
 
 /// The standby's contents at one revision.
 #[derive(Clone, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct RecordedState {
     /// The last checkpoint that was written.
     pub(crate) checkpoint: Bytes,
     pub(crate) revision: i64,
-    pub(crate) keys: BTreeMap<Bytes, Kept>,
+    pub(crate) keys: BTreeMap<Bytes, StoredKey>,
 }
 
 /// The standby's true state, regardless of the responses that its callers received.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) revision: i64,
-    pub(crate) keys: BTreeMap<Bytes, Kept>,
+    pub(crate) keys: BTreeMap<Bytes, StoredKey>,
     /// The checkpoint of each applied transaction, in order.
     pub(crate) history: Vec<Bytes>,
-    /// The contents after each of a stream's changes, in order. Recorded only after `remembering`.
-    pub(crate) moments: Option<Vec<Moment>>,
+    /// The contents after each of a stream's changes, in order. Recorded only after `recording_states`.
+    pub(crate) moments: Option<Vec<RecordedState>>,
     /// The number of calls so far.
     pub(crate) calls: usize,
     /// How often the caller has switched to another endpoint.
@@ -134,7 +134,7 @@ impl FakeStandby {
     }
 
     /// Records the contents after every change from now on.
-    pub(crate) fn remembering(self) -> Self {
+    pub(crate) fn recording_states(self) -> Self {
         self.state().moments = Some(Vec::new());
         self
     }
@@ -160,7 +160,7 @@ impl FakeStandby {
     }
 
     /// Applies all delayed requests that are still in flight.
-    pub(crate) fn let_all_arrive(&self) {
+    pub(crate) fn deliver_delayed(&self) {
         self.state().arrive(usize::MAX);
     }
 }
@@ -228,14 +228,14 @@ impl State {
     }
 
     /// Applies the transactions of a chain in order, up to the first that the standby rejects.
-    fn apply(&mut self, chain: &Transaction) -> Result<TxnAnswer, Failure> {
+    fn apply(&mut self, chain: &Transaction) -> Result<TxnOutcome, Failure> {
         let mut answer = self.apply_one(chain)?;
         for (count, (before, link)) in (1..).zip(chain.records().zip(&chain.links)) {
             let stored = self.keys.get(&chain.checkpoint_key);
             let Some(stored) = stored.filter(|stored| stored.value == before) else {
                 answer = match answer {
-                    TxnAnswer::GuardFailed => answer,
-                    _ => TxnAnswer::Unconfirmed,
+                    TxnOutcome::GuardFailed => answer,
+                    _ => TxnOutcome::Unconfirmed,
                 };
                 continue;
             };
@@ -249,13 +249,13 @@ impl State {
             });
             match applied {
                 Ok(applied) => answer = applied,
-                Err(_) => return Ok(TxnAnswer::Partial { count, revision }),
+                Err(_) => return Ok(TxnOutcome::Partial { count, revision }),
             }
         }
         Ok(answer)
     }
 
-    fn apply_one(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
+    fn apply_one(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
         let writes = flat(&transaction.writes);
         if writes.iter().map(write_bytes).sum::<usize>() > self.request_bytes_max {
             let what = "etcdserver: request is too large";
@@ -263,7 +263,7 @@ impl State {
         }
         self.check(transaction, &writes)?;
         if !self.holds(transaction) {
-            return Ok(TxnAnswer::GuardFailed);
+            return Ok(TxnOutcome::GuardFailed);
         }
         for write in &writes {
             if let Write::Put(put) = write
@@ -298,7 +298,7 @@ impl State {
         }
         self.history.push(transaction.checkpoint.clone());
         self.remember();
-        Ok(TxnAnswer::Applied(self.revision))
+        Ok(TxnOutcome::Applied(self.revision))
     }
 
     /// Revokes a lease, and deletes its keys in one revision.
@@ -315,7 +315,7 @@ impl State {
 
     fn remember(&mut self) {
         if let (Some(moments), Some(checkpoint)) = (&mut self.moments, self.history.last()) {
-            moments.push(Moment {
+            moments.push(RecordedState {
                 checkpoint: checkpoint.clone(),
                 revision: self.revision,
                 keys: self.keys.clone(),
@@ -331,7 +331,7 @@ impl State {
         let compares = match transaction.guard {
             Guard::WrittenAt(_) | Guard::SeparatePromotion(_) => 1,
             Guard::NoRecord => 2,
-            Guard::NothingThere => 2 + self.scope.standby_ranges().len(),
+            Guard::EmptyScope => 2 + self.scope.standby_ranges().len(),
         };
         let limit = self.txn_ops_max;
         let fits = outermost.max(compares) <= limit
@@ -369,7 +369,7 @@ impl State {
         match transaction.guard {
             Guard::SeparatePromotion(at) => promotion.is_some_and(|kept| kept.modified == at),
             Guard::WrittenAt(revision) => checkpoint.is_some_and(|kept| kept.modified == revision),
-            Guard::NothingThere | Guard::NoRecord => {
+            Guard::EmptyScope | Guard::NoRecord => {
                 let may_have_keys = transaction.guard == Guard::NoRecord;
                 let is_empty = may_have_keys || self.foreign().next().is_none();
                 checkpoint.or(promotion).is_none() && is_empty
@@ -390,7 +390,7 @@ impl State {
             (Value::Kept, Some(old)) => old.value.clone(),
             (Value::Kept, None) => panic!("a value of nothing was kept"),
         };
-        let kept = Kept {
+        let kept = StoredKey {
             value,
             created: old.map_or(self.revision, |old| old.created),
             modified: self.revision,
@@ -442,13 +442,13 @@ fn write_course(
     state: &mut State,
     fault: Option<Fault>,
     transaction: &Transaction,
-) -> (Course, Option<Result<TxnAnswer, Failure>>) {
+) -> (Course, Option<Result<TxnOutcome, Failure>>) {
     let Some(fault) = fault else {
         return (Course::Answered, Some(state.apply(transaction)));
     };
     match fault {
         Fault::LostRequest => (Course::Unanswered(no_answer()), None),
-        Fault::LostAnswer => {
+        Fault::LostResponse => {
             let answer = state.apply(transaction);
             (Course::Unanswered(no_answer()), Some(answer))
         }
@@ -456,11 +456,11 @@ fn write_course(
             state.send_later(calls, transaction);
             (Course::Unanswered(no_answer()), None)
         }
-        Fault::Copied(calls) => {
+        Fault::Duplicated(calls) => {
             state.send_later(calls, transaction);
             (Course::Answered, Some(state.apply(transaction)))
         }
-        Fault::LostAnswerCopied(calls) => {
+        Fault::LostResponseDuplicated(calls) => {
             state.send_later(calls, transaction);
             let answer = state.apply(transaction);
             (Course::Unanswered(no_answer()), Some(answer))
@@ -492,7 +492,7 @@ impl FakeStandby {
             let mut state = self.state();
             match state.begin(key) {
                 None => return Ok(answer(&state)),
-                Some(Fault::Copied(_) | Fault::OtherWriter | Fault::Deleted) => {
+                Some(Fault::Duplicated(_) | Fault::OtherWriter | Fault::Deleted) => {
                     return Ok(answer(&state));
                 }
                 Some(Fault::Fails(failure)) => Course::Unanswered(failure),
@@ -501,9 +501,9 @@ impl FakeStandby {
                 }
                 Some(
                     Fault::LostRequest
-                    | Fault::LostAnswer
+                    | Fault::LostResponse
                     | Fault::Late(_)
-                    | Fault::LostAnswerCopied(_)
+                    | Fault::LostResponseDuplicated(_)
                     | Fault::NoSpaceApplied,
                 ) => Course::Unanswered(no_answer()),
             }
@@ -520,7 +520,7 @@ impl Standby for FakeStandby {
         8
     }
 
-    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
         let (course, answer) = {
             let mut state = self.state();
             let fault = state.begin(Some(&transaction.checkpoint_key));
@@ -533,9 +533,9 @@ impl Standby for FakeStandby {
         }
     }
 
-    async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Failure> {
+    async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, Failure> {
         let read = |state: &State| {
-            state.keys.get(key).map(|kept| Stored {
+            state.keys.get(key).map(|kept| StoredValue {
                 value: kept.value.clone(),
                 mod_revision: kept.modified,
             })
@@ -561,8 +561,8 @@ impl Standby for FakeStandby {
         .await
     }
 
-    async fn about(&mut self) -> Result<About, Failure> {
-        let about = |state: &State| About {
+    async fn about(&mut self) -> Result<ClusterHeader, Failure> {
+        let about = |state: &State| ClusterHeader {
             cluster: CLUSTER,
             revision: state.revision,
         };

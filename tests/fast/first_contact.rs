@@ -29,7 +29,7 @@ fn checkpoint(scope: Prefixes) -> Vec<u8> {
         term: Term(1),
         writer: 7,
         batch: 1,
-        ..Checkpoint::beginning(PRIMARY, [0; 32], scope)
+        ..Checkpoint::initial(PRIMARY, [0; 32], scope)
     };
     checkpoint.encode()
 }
@@ -93,7 +93,7 @@ async fn streams_in_one_standby_must_not_overlap() {
             scope(&["one/"], &["one/=uno/"]),
         ] {
             let contact = ask(&standby, &ours).await.unwrap();
-            assert_eq!(contact.guard, Guard::NothingThere);
+            assert_eq!(contact.guard, Guard::EmptyScope);
         }
         for (ours, shared) in [
             (Scope::all(), "b/"),

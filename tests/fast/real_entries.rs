@@ -97,9 +97,9 @@ fn replay(pipeline: &mut Pipeline) -> Result<BTreeMap<Bytes, Bytes>> {
                     .into_iter()
                     .map(|key| (key.clone(), standby.get(&key).cloned()))
                     .collect();
-                pipeline.resolver.provide(values);
+                pipeline.resolver.provide_values(values);
             }
-            Polled::Ask(write) => panic!("there is no primary to ask about {write:?}"),
+            Polled::LookUp(write) => panic!("there is no primary to ask about {write:?}"),
             Polled::Batch(batch) => {
                 for write in batch.writes() {
                     match write {

@@ -68,7 +68,7 @@ fn checkpoint(process: u64, batch: usize) -> Checkpoint {
         term: Term(1),
         writer: process,
         batch: number,
-        ..Checkpoint::beginning(PRIMARY, [0; 32], Prefixes::default())
+        ..Checkpoint::initial(PRIMARY, [0; 32], Prefixes::default())
     }
 }
 
@@ -155,7 +155,7 @@ fn contents_after(count: usize) -> BTreeMap<Bytes, (Bytes, i64)> {
 /// Returns the numbers of the applied batches in order. Checks that the standby contains exactly
 /// their writes.
 fn applied(standby: &FakeStandby) -> Vec<u64> {
-    standby.let_all_arrive();
+    standby.deliver_delayed();
     let state = standby.state();
     let decoded = state.history.iter().map(|c| Checkpoint::decode(c).unwrap());
     let batches: Vec<u64> = decoded.map(|checkpoint| checkpoint.index.0).collect();
@@ -178,14 +178,14 @@ fn temporary() -> Vec<Fault> {
     let failed = |kind: fn(String) -> Failure| Fault::Fails(kind("told to".to_owned()));
     vec![
         Fault::LostRequest,
-        Fault::LostAnswer,
+        Fault::LostResponse,
         Fault::Late(1),
         Fault::Late(2),
         Fault::Late(3),
         Fault::Late(5),
-        Fault::Copied(1),
-        Fault::LostAnswerCopied(1),
-        Fault::LostAnswerCopied(3),
+        Fault::Duplicated(1),
+        Fault::LostResponseDuplicated(1),
+        Fault::LostResponseDuplicated(3),
         Fault::NoSpaceApplied,
         failed(Failure::NotApplied),
         failed(Failure::NoSpace),
@@ -318,7 +318,7 @@ async fn rejected_batch_fails_and_the_next_can_succeed() {
         Failure::Refused("told to".into()),
     ] {
         let standby = FakeStandby::with_faults([(0, Fault::Fails(failure.clone()))]);
-        let mut writer = writer(&standby, Guard::NothingThere);
+        let mut writer = writer(&standby, Guard::EmptyScope);
         let refused = writer.write(vec![], checkpoint(7, 0).encode()).await;
         let expected = match failure {
             Failure::TooLarge(why) => {
@@ -340,7 +340,7 @@ async fn rejected_batch_fails_and_the_next_can_succeed() {
 async fn keys_that_appear_after_first_contact_are_not_written_over() {
     let standby = FakeStandby::new();
     standby.state().put(b"a", b"somebody's");
-    let mut writer = writer(&standby, Guard::NothingThere);
+    let mut writer = writer(&standby, Guard::EmptyScope);
     let error = writer
         .write(vec![], checkpoint(7, 0).encode())
         .await
@@ -359,7 +359,7 @@ async fn error_is_reported_while_a_write_is_retried() {
         let faults = (0..1_000).map(|call| (call, Fault::Fails(failure.clone())));
         let standby = FakeStandby::with_faults(faults);
         let (trouble, seen) = watch::channel(None);
-        let guard = Guard::NothingThere;
+        let guard = Guard::EmptyScope;
         let mut writer = StreamWriter::new(standby.clone(), key(), guard, trouble);
         let first = checkpoint(7, 0);
         {
@@ -388,18 +388,18 @@ async fn first_contact_rejects_a_standby_that_is_the_primary() {
 #[tokio::test(start_paused = true)]
 async fn checkpoint_check_retries_and_detects_another_writer() {
     let faults = [
-        (1, Fault::LostAnswer),
+        (1, Fault::LostResponse),
         (2, Fault::Fails(Failure::NotApplied("no leader".to_owned()))),
     ];
     let standby = FakeStandby::with_faults(faults);
-    let mut writer = writer(&standby, Guard::NothingThere);
+    let mut writer = writer(&standby, Guard::EmptyScope);
     writer
         .write(vec![], checkpoint(7, 0).encode())
         .await
         .unwrap();
-    assert_eq!(writer.check().await, Ok(()));
+    assert_eq!(writer.check_fence().await, Ok(()));
     standby.state().put(&key(), THEIRS);
-    let fenced = writer.check().await;
+    let fenced = writer.check_fence().await;
     assert!(
         matches!(
             fenced,
@@ -408,7 +408,7 @@ async fn checkpoint_check_retries_and_detects_another_writer() {
         "{fenced:?}"
     );
     standby.state().clear();
-    let fenced = writer.check().await;
+    let fenced = writer.check_fence().await;
     assert!(
         matches!(
             fenced,

@@ -70,7 +70,7 @@ impl Load {
     }
 
     /// Sends each of the restricted user's requests twice, ignoring rejections.
-    pub async fn dare_all(primary: &Cluster) -> Result<()> {
+    pub async fn send_version_dependent_requests(primary: &Cluster) -> Result<()> {
         let security = primary.security().context("a primary without auth")?;
         let options = ConnectOptions::new().with_tls(security.as_user(WRITER)?);
         let client = Client::connect(primary.client_endpoints(), Some(options)).await?;

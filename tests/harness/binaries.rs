@@ -96,7 +96,7 @@ impl Version {
 impl Binaries {
     /// Copies this etcd into `folder` and edits the copy to report patch version 99 (or 9, if the
     /// original has one digit).
-    pub fn of_unknown_patch(mut self, folder: &std::path::Path) -> Result<Self> {
+    pub fn with_unknown_patch_version(mut self, folder: &std::path::Path) -> Result<Self> {
         let (minor, patch) = self.version.rsplit_once('.').context("no patch release")?;
         let unknown = format!("{minor}.{}", "9".repeat(patch.len()));
         let copy = folder.join("etcd");

@@ -20,7 +20,7 @@ pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 /// The contents of a certificate to issue. By default it is valid from yesterday until tomorrow,
 /// for both client and server authentication.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct CertificateSpec {
     pub common_name: String,
     /// DNS names and IP addresses for the subject alternative name.
     pub hosts: Vec<String>,
@@ -38,7 +38,7 @@ pub struct Files {
     pub key: PathBuf,
 }
 
-impl Wanted {
+impl CertificateSpec {
     pub fn new(common_name: &str, hosts: &[&str]) -> Self {
         Self {
             common_name: common_name.to_owned(),
@@ -76,7 +76,7 @@ impl Authority {
 
     /// Signs a certificate, and writes it and its new key to `<name>.crt` and `<name>.key`. Each
     /// file is replaced atomically.
-    pub fn issue(&self, wanted: &Wanted, folder: &Path, name: &str) -> Result<Files> {
+    pub fn issue(&self, wanted: &CertificateSpec, folder: &Path, name: &str) -> Result<Files> {
         let mut params = CertificateParams::default();
         let common_name = wanted.common_name.as_str();
         params

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use etcd_client::{Client, ConnectOptions, Error};
 use etcd_syncer::client::{ClusterOptions, Role};
 use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::standby::Etcd;
+use etcd_syncer::standby::EtcdStandby;
 use tonic::Code;
 
 use super::secured_cluster::Access;
@@ -18,15 +18,15 @@ pub const REQUEST_WITHIN: Duration = Duration::from_secs(5);
 
 /// Creates etcd-syncer's own standby client, for tests that call the library directly.
 #[must_use]
-pub fn standby(endpoints: Vec<String>, session: AuthSession) -> Etcd {
+pub fn standby(endpoints: Vec<String>, session: AuthSession) -> EtcdStandby {
     let options = ClusterOptions {
         role: Role::STANDBY,
         endpoints,
         timeout: REQUEST_WITHIN,
-        patience: Duration::ZERO,
+        retry_timeout: Duration::ZERO,
         needs_leader: true,
     };
-    Etcd::new(etcd_syncer::client::Cluster::new(options, session))
+    EtcdStandby::new(etcd_syncer::client::Cluster::new(options, session))
 }
 
 /// The harness's credentials for each secured cluster, by endpoint.

@@ -15,7 +15,7 @@ use super::member::{Flags, Member, READY_WITHIN};
 use super::poll::eventually;
 use super::process::Process;
 use super::secured_cluster::{Login, Security};
-use super::test_dir::Folder;
+use super::test_dir::TestDir;
 
 const START_ATTEMPTS: usize = 3;
 const LEADER_WITHIN: Duration = Duration::from_secs(20);
@@ -146,7 +146,7 @@ impl ClusterBuilder {
     }
 
     fn prepare(&self, binaries: &Binaries) -> Result<Cluster> {
-        let folder = Folder::new("cluster")?;
+        let folder = TestDir::new("cluster")?;
         let security = self
             .login
             .map(|login| Security::new(folder.path(), login, self.ca.clone()));
@@ -182,7 +182,7 @@ pub struct Cluster {
     pub(super) flags: Flags,
     pub(super) initial_cluster: String,
     pub(super) security: Option<Box<Security>>,
-    pub(super) folder: Folder,
+    pub(super) folder: TestDir,
 }
 
 impl Cluster {
@@ -228,7 +228,7 @@ impl Cluster {
     }
 
     /// Registers the harness's credentials for another URL of this cluster, such as a proxy's.
-    pub fn admit_at(&self, url: &str) -> Result<()> {
+    pub fn register_credentials_at(&self, url: &str) -> Result<()> {
         if let Some(security) = &self.security {
             remember_access(url.to_owned(), security.access(true)?);
         }
@@ -413,7 +413,7 @@ impl Cluster {
 
     /// Like [`Cluster::restart_as`], with a patch version such as `3.5.27` of the same minor
     /// version.
-    pub async fn restart_release(&mut self, i: usize, release: &str) -> Result<()> {
+    pub async fn restart_as_patch_version(&mut self, i: usize, release: &str) -> Result<()> {
         let version = self.member(i)?.version;
         self.spawn_release(i, version, release).await?;
         self.member_mut(i)?.wait_ready(READY_WITHIN).await
@@ -459,7 +459,7 @@ impl Cluster {
     }
 
     /// The full etcd version of member `i`, such as `3.6.14`.
-    pub fn release(&self, i: usize) -> Result<&str> {
+    pub fn full_version(&self, i: usize) -> Result<&str> {
         Ok(&self.member(i)?.binaries.version)
     }
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, LeaseTimeToLiveOptions};
 use etcd_syncer::pipeline::liveness_probe;
 use etcd_syncer::replica::Signal;
-use etcd_syncer::replica::lock::lease_of;
+use etcd_syncer::replica::lock::lock_lease_id;
 
 use super::cluster::Cluster;
 use super::ledger::ledger;
@@ -114,9 +114,9 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
 /// the leader contact signal, and its replies to probes of whether the stream has caught up.
 pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     let mut leases = read_leases(client).await?;
-    leases.remove(&lease_of("test").0);
+    leases.remove(&lock_lease_id("test").0);
     leases.remove(&Signal::LeaderContact.lease("test").0);
-    let first_answer = liveness_probe::answer(liveness_probe::member(0)).0;
+    let first_answer = liveness_probe::ack_lease(liveness_probe::member(0)).0;
     leases.retain(|id, _| id >> 32 != first_answer >> 32);
     Ok(leases)
 }

@@ -15,7 +15,7 @@ use super::poll::eventually;
 use super::ports::free_port;
 use super::process::{Process, read_log};
 use super::subcommand::STREAM;
-use super::test_dir::Folder;
+use super::test_dir::TestDir;
 
 const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/haproxy");
 const USER: &str = "haproxy";
@@ -24,7 +24,7 @@ const SOON: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Haproxy {
     process: Option<Process>,
-    folder: Folder,
+    folder: TestDir,
     etcdctl: PathBuf,
     address: String,
 }
@@ -35,7 +35,7 @@ impl Haproxy {
     pub async fn configure(a: &Cluster, b: &Cluster) -> Result<Self> {
         let haproxy = Self {
             process: None,
-            folder: Folder::new("haproxy")?,
+            folder: TestDir::new("haproxy")?,
             etcdctl: a.binaries()?.etcdctl.clone(),
             address: format!("127.0.0.1:{}", free_port()?),
         };

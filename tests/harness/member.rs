@@ -245,14 +245,14 @@ impl Member {
             "member {} ({}) is not ready; its log:\n{}\n",
             self.name,
             self.binaries.version,
-            process.log_ends()
+            process.log_excerpt()
         ))
     }
 
     /// Whether the process exited because one of its ports was in use.
     pub fn lost_its_port(&mut self) -> bool {
         let ended = !self.is_running().unwrap_or(true);
-        let log = self.process.as_ref().map(Process::log_ends);
+        let log = self.process.as_ref().map(Process::log_excerpt);
         ended && log.is_some_and(|log| log.contains("address already in use"))
     }
 

@@ -59,7 +59,7 @@ pub mod zookeeper;
 pub use aligned::{assert_aligned, at_one_revision, merged};
 pub use auth_load::Load;
 pub use binaries::{Binaries, Version, cases, on};
-pub use certificates::{Authority, Files, Wanted};
+pub use certificates::{Authority, CertificateSpec, Files};
 pub use client::{connect, is_unavailable, standby};
 pub use cluster::{Cluster, ClusterBuilder};
 pub use compare::{
@@ -71,13 +71,13 @@ pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};
 pub use interrupt::unless_interrupted;
 pub use ledger::ledger;
-pub use observer::{Observer, Seen};
+pub use observer::{Observations, Observer};
 pub use poll::{Fatal, eventually};
 pub use ports::free_port;
-pub use prefix_check::{Moment, look};
+pub use prefix_check::{PrefixCheck, compare_at_checkpoint};
 pub use process::Process;
 pub use proxies::{GrpcProxy, SlowLink};
-pub use scene::{End, Scene};
+pub use scene::{Scene, SceneOutcome};
 pub use secured_cluster::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
 pub use sites::Sites;
 pub use source::Source;
@@ -86,7 +86,8 @@ pub use start_replication::{
     wait_in_sync, wait_phase,
 };
 pub use subcommand::{
-    STREAM, command, halfway, halfway_with, interrupted, paste, report, report_via,
+    STREAM, command, report, report_via, run_killed_at_each_step, run_quoted_commands,
+    run_until_step, run_until_step_with,
 };
 pub use syncer::{Host, Syncer, SyncerBuilder};
 pub use terminal::Terminal;

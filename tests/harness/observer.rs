@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
 use super::http;
-use super::prefix_check::{Moment, look};
+use super::prefix_check::{PrefixCheck, compare_at_checkpoint};
 use super::syncer::Syncer;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -24,19 +24,19 @@ const STALE_MAX: Duration = Duration::from_secs(6);
 pub struct Observer {
     primary: Arc<Mutex<Vec<String>>>,
     stop: CancellationToken,
-    watching: JoinHandle<Result<Seen>>,
+    watching: JoinHandle<Result<Observations>>,
 }
 
 /// The number of samples, about one per second, with each result.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct Observations {
     pub in_sync: usize,
     pub not_in_sync: usize,
     pub equal: usize,
     pub different: usize,
     pub unknown: usize,
     /// A timeline of the samples whose result differed from the previous one.
-    pub story: String,
+    pub timeline: String,
 }
 
 impl Observer {
@@ -68,7 +68,7 @@ impl Observer {
     /// # Errors
     /// If etcd-syncer reported "in sync" while the standby differed. The error includes the
     /// timeline.
-    pub async fn finish(self) -> Result<Seen> {
+    pub async fn finish(self) -> Result<Observations> {
         self.stop.cancel();
         self.watching.await.context("the observer panicked")?
     }
@@ -79,14 +79,14 @@ async fn watch(
     standby: Vec<String>,
     status: String,
     stop: CancellationToken,
-) -> Result<Seen> {
+) -> Result<Observations> {
     let mut judge = Judge::new();
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         let primary = primary.lock().map_err(|_| anyhow!("poisoned"))?.clone();
         let began = Instant::now();
-        let moment = look(&primary, &standby).await;
+        let moment = compare_at_checkpoint(&primary, &standby).await;
         let (claim, said) = ask(&status).await;
         judge.note((began, Instant::now()), &moment, claim, &said)?;
     }
@@ -121,7 +121,7 @@ struct Judge {
     /// The verification time that the instance reported after the previous comparison.
     claim: Option<Instant>,
     told: String,
-    seen: Seen,
+    seen: Observations,
 }
 
 impl Judge {
@@ -131,23 +131,23 @@ impl Judge {
             different_since: None,
             claim: None,
             told: String::new(),
-            seen: Seen::default(),
+            seen: Observations::default(),
         }
     }
 
     fn note(
         &mut self,
         (began, now): (Instant, Instant),
-        moment: &Moment,
+        moment: &PrefixCheck,
         claim: Option<Instant>,
         said: &str,
     ) -> Result<()> {
         self.tell(moment, claim.is_some(), said);
         let before = std::mem::replace(&mut self.claim, claim);
         match moment {
-            Moment::Equal(_) => self.seen.equal += 1,
-            Moment::Unknown(_) => self.seen.unknown += 1,
-            Moment::Different(_) => {
+            PrefixCheck::Equal(_) => self.seen.equal += 1,
+            PrefixCheck::Unknown(_) => self.seen.unknown += 1,
+            PrefixCheck::Different(_) => {
                 self.seen.different += 1;
                 let since = *self.different_since.get_or_insert(now);
                 // The clusters differed both before and after the reported verification.
@@ -155,7 +155,7 @@ impl Judge {
                 let is_stale =
                     before.is_some() && began.saturating_duration_since(since) > STALE_MAX;
                 if is_false || is_stale {
-                    bail!("in sync and different:\n{}", self.seen.story);
+                    bail!("in sync and different:\n{}", self.seen.timeline);
                 }
                 return Ok(());
             }
@@ -164,21 +164,21 @@ impl Judge {
         Ok(())
     }
 
-    fn tell(&mut self, moment: &Moment, in_sync: bool, said: &str) {
+    fn tell(&mut self, moment: &PrefixCheck, in_sync: bool, said: &str) {
         self.seen.in_sync += usize::from(in_sync);
         self.seen.not_in_sync += usize::from(!in_sync);
         // Leave out the numbers, which change with every sample.
         let kind = match moment {
-            Moment::Equal(_) => "equal",
-            Moment::Different(_) => "different",
-            Moment::Unknown(_) => "unknown",
+            PrefixCheck::Equal(_) => "equal",
+            PrefixCheck::Different(_) => "different",
+            PrefixCheck::Unknown(_) => "unknown",
         };
         let without_figures = said.split(|c: char| c.is_ascii_digit()).next();
         let told = format!("{kind} {}", without_figures.unwrap_or_default());
         if self.told != told {
             let seconds = self.began.elapsed().as_secs_f64();
             let _in_memory = writeln!(
-                self.seen.story,
+                self.seen.timeline,
                 "{seconds:6.1} s  {moment:?}\n          {said}"
             );
             self.told = told;

@@ -11,7 +11,7 @@ use super::subcommand::STREAM;
 
 /// The result of one comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum PrefixCheck {
     /// The clusters are equal at this revision of the primary.
     Equal(i64),
     Different(String),
@@ -20,21 +20,21 @@ pub enum Moment {
 }
 
 /// Compares the clusters at these client URLs.
-pub async fn look(primary: &[String], standby: &[String]) -> Moment {
+pub async fn compare_at_checkpoint(primary: &[String], standby: &[String]) -> PrefixCheck {
     match compare(primary, standby).await {
         Ok(moment) => moment,
-        Err(error) => Moment::Unknown(format!("{error:#}")),
+        Err(error) => PrefixCheck::Unknown(format!("{error:#}")),
     }
 }
 
-async fn compare(primary: &[String], standby: &[String]) -> Result<Moment> {
+async fn compare(primary: &[String], standby: &[String]) -> Result<PrefixCheck> {
     let (_, here) = read_keys(&connect(standby).await?).await?;
     let key = reserved::checkpoint_key(STREAM);
     let record = here.get(&key[..]);
     let checkpoint = Checkpoint::decode(&record.context("no checkpoint")?.value)?;
     if checkpoint.phase != Phase::Streaming {
         let between = "the standby is between two states".to_owned();
-        return Ok(Moment::Different(between));
+        return Ok(PrefixCheck::Different(between));
     }
     let revision = checkpoint.revision.0;
     let there = read_keys_at(&connect(primary).await?, revision).await;
@@ -43,14 +43,14 @@ async fn compare(primary: &[String], standby: &[String]) -> Result<Moment> {
         // revision that the standby got from it.
         Err(error) if format!("{error:#}").contains("future revision") => {
             let missing = format!("the primary has not reached revision {revision}");
-            return Ok(Moment::Different(missing));
+            return Ok(PrefixCheck::Different(missing));
         }
         there => there?,
     };
     let differences = key_differences(&there, &here);
     Ok(match differences.first() {
-        None => Moment::Equal(revision),
-        Some(first) => Moment::Different(format!(
+        None => PrefixCheck::Equal(revision),
+        Some(first) => PrefixCheck::Different(format!(
             "{} keys at revision {revision}: {first}",
             differences.len()
         )),

@@ -115,7 +115,7 @@ impl Process {
 
     /// The first 5 and last 25 lines of this process's output. The first lines matter because some
     /// programs print an error followed by a long usage text.
-    pub fn log_ends(&self) -> String {
+    pub fn log_excerpt(&self) -> String {
         let own = match fs::read(&self.log) {
             Ok(bytes) => {
                 let start = usize::try_from(self.log_start).unwrap_or(usize::MAX);

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::test_dir::Folder;
+use super::test_dir::TestDir;
 use super::{Cluster, Process, connect, eventually, free_port};
 
 /// `etcd grpc-proxy`, which distributes requests round-robin over its endpoints.
@@ -20,13 +20,16 @@ pub struct GrpcProxy {
     pub url: String,
     // Dropped before the directory.
     _process: Process,
-    _folder: Folder,
+    _folder: TestDir,
 }
 
 impl GrpcProxy {
     /// Starts a proxy in front of all members of a cluster without TLS.
     pub async fn start(cluster: &Cluster, args: &[&str]) -> Result<Self> {
-        let (folder, address) = (Folder::new("proxy")?, format!("127.0.0.1:{}", free_port()?));
+        let (folder, address) = (
+            TestDir::new("proxy")?,
+            format!("127.0.0.1:{}", free_port()?),
+        );
         let mut command = Self::command(cluster, &address, folder.path())?;
         command.args(args);
         let process = Process::spawn("grpc-proxy", command, &folder.path().join("log"))?;

@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Replaces the data directory of the stopped member `i` with a copy from `copy_files`.
-    pub fn put_back(&self, i: usize, from: &Path) -> Result<()> {
+    pub fn restore_files(&self, i: usize, from: &Path) -> Result<()> {
         let files = self.data_dir(i)?;
         std::fs::remove_dir_all(files)?;
         copy(from, files)

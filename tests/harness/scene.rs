@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::auth_load::Load;
 use super::cluster::{Cluster, ClusterBuilder};
 use super::compare::assert_same_leases;
-use super::observer::{Observer, Seen};
+use super::observer::{Observations, Observer};
 use super::poll::eventually;
 use super::secured_cluster::Login;
 use super::start_replication::{attach_within, primary_args};
@@ -29,10 +29,10 @@ pub struct Scene {
 
 /// The outcome of a test. In both cases the clusters are equal at the end.
 #[derive(Debug)]
-pub enum End {
-    Equal(Seen),
+pub enum SceneOutcome {
+    Equal(Observations),
     /// The stream halted or the instance exited with this message, and the suggested remedy worked.
-    Halted(String, Seen),
+    Halted(String, Observations),
 }
 
 impl Scene {
@@ -75,19 +75,19 @@ impl Scene {
     }
 
     /// Stops the load.
-    pub fn rest(&mut self) {
+    pub fn stop_load(&mut self) {
         self.load = None;
     }
 
     /// Restarts the load on the primary's current members.
-    pub async fn work(&mut self) -> Result<()> {
+    pub async fn start_load(&mut self) -> Result<()> {
         self.observer.follow(&self.primary);
         self.load = Some(Load::start(&self.primary).await?);
         Ok(())
     }
 
     /// Stops the instance with SIGTERM, so that a backlog builds up.
-    pub async fn leave(&mut self) -> Result<()> {
+    pub async fn stop_instance(&mut self) -> Result<()> {
         self.syncer.terminate()?;
         self.syncer.wait_exit(Duration::from_secs(20)).await?;
         Ok(())
@@ -95,7 +95,7 @@ impl Scene {
 
     /// Adds the learner again if it is no longer a member of the primary, and restarts the
     /// instance.
-    pub async fn add_again(&mut self) -> Result<()> {
+    pub async fn readd_learner_and_restart(&mut self) -> Result<()> {
         let url = self.syncer.peer_url();
         let members = self.primary.member_list().await?;
         if !members.iter().any(|m| m.peer_urls().contains(&url)) {
@@ -110,13 +110,13 @@ impl Scene {
     /// # Errors
     /// If the clusters do not become equal, a halt suggests no remedy, or the observer saw "in
     /// sync" while the standby differed.
-    pub async fn end(mut self) -> Result<End> {
-        self.rest();
+    pub async fn end(mut self) -> Result<SceneOutcome> {
+        self.stop_load();
         self.observer.follow(&self.primary);
         let halted = match Box::pin(self.settle()).await? {
             None => None,
             Some(reason) => {
-                Box::pin(self.obey(&reason))
+                Box::pin(self.apply_remedy(&reason))
                     .await
                     .with_context(|| reason.clone())?;
                 Some(reason)
@@ -125,8 +125,8 @@ impl Scene {
         let seen = self.observer.finish().await;
         let seen = seen.with_context(|| self.syncer.log().unwrap_or_default())?;
         Ok(match halted {
-            None => End::Equal(seen),
-            Some(reason) => End::Halted(reason, seen),
+            None => SceneOutcome::Equal(seen),
+            Some(reason) => SceneOutcome::Halted(reason, seen),
         })
     }
 
@@ -159,7 +159,7 @@ impl Scene {
     }
 
     /// Applies the remedy that the halt message suggests.
-    async fn obey(&mut self, reason: &str) -> Result<()> {
+    async fn apply_remedy(&mut self, reason: &str) -> Result<()> {
         self.syncer.kill()?;
         let is_resync = reason.contains("`etcd-syncer resync");
         if is_resync {
@@ -178,7 +178,7 @@ impl Scene {
         } else if !reason.contains("member add") && !reason.contains("start it") {
             bail!("no remedy");
         }
-        self.add_again().await?;
+        self.readd_learner_and_restart().await?;
         match Box::pin(self.settle()).await? {
             None => Ok(()),
             Some(again) => bail!("it halts again: {again}"),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use etcd_client::{Certificate, Client, Identity, TlsOptions};
 
-use super::certificates::{Authority, Files, Wanted};
+use super::certificates::{Authority, CertificateSpec, Files};
 
 /// How clients authenticate to a secured cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +62,12 @@ impl Security {
     /// Issues a certificate for the loopback address. `name` is both the common name and the base
     /// name of the files.
     pub fn issue(&self, name: &str) -> Result<Files> {
-        let wanted = Wanted::new(name, &["127.0.0.1", "localhost"]);
+        let wanted = CertificateSpec::new(name, &["127.0.0.1", "localhost"]);
         self.ca.issue(&wanted, &self.folder, name)
     }
 
     /// Issues a custom certificate. `name` is the base name of the files.
-    pub fn issue_like(&self, wanted: &Wanted, name: &str) -> Result<Files> {
+    pub fn issue_like(&self, wanted: &CertificateSpec, name: &str) -> Result<Files> {
         self.ca.issue(wanted, &self.folder, name)
     }
 

@@ -15,7 +15,7 @@ use super::secured_cluster::Login;
 use super::start_replication::{attach_within, primary_args, seed, wait_in_sync};
 use super::subcommand::report;
 use super::syncer::Syncer;
-use super::test_dir::Folder;
+use super::test_dir::TestDir;
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(90);
 
@@ -84,9 +84,9 @@ impl Sites {
     }
 
     /// Makes the old primary the standby of the promoted cluster, and waits until it is in sync.
-    pub async fn turn_around(&mut self) -> Result<()> {
+    pub async fn reverse_direction(&mut self) -> Result<()> {
         std::mem::swap(&mut self.primary, &mut self.standby);
-        let folder = Folder::new("back")?;
+        let folder = TestDir::new("back")?;
         let dir = format!("--dir={}", folder.path().display());
         self.run("switch", &["--back", &dir]).await?;
         self.syncer.kill()?;
@@ -107,7 +107,7 @@ impl Cluster {
     }
 
     /// Starts every member after [`Cluster::kill_all`], and waits until they respond.
-    pub async fn revive(&mut self) -> Result<()> {
+    pub async fn restart_all(&mut self) -> Result<()> {
         (0..self.size()).try_for_each(|i| self.spawn(i))?;
         self.wait_ready().await
     }

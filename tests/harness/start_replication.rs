@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 use super::source::Source;
 use super::subcommand::STREAM;
 use super::syncer::{Syncer, SyncerBuilder};
-use super::test_dir::Folder;
+use super::test_dir::TestDir;
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(30);
 
@@ -61,7 +61,7 @@ impl Cluster {
 
 /// Runs `etcd-syncer seed` with `args` and restores the standby from the resulting file.
 pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<()> {
-    let folder = Folder::new("seed")?;
+    let folder = TestDir::new("seed")?;
     let file = folder.path().join("seed.db");
     let mut seed = tokio::process::Command::new(super::syncer::binary());
     seed.args(["seed", "--stream", STREAM])

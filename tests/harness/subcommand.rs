@@ -55,7 +55,7 @@ pub async fn command(subcommand: &str, standby: &Cluster, args: &[&str]) -> Resu
 ///
 /// # Errors
 /// If the subcommand fails. The error includes its stderr.
-pub async fn interrupted(
+pub async fn run_killed_at_each_step(
     subcommand: &str,
     standby: &Cluster,
     args: &[&str],
@@ -90,36 +90,36 @@ pub async fn interrupted(
 
 /// A running switchover subcommand that blocks on its stderr until the test reads the next step.
 #[derive(Debug)]
-pub struct Halfway {
+pub struct BlockedCommand {
     running: Child,
     lines: Lines<BufReader<pipe::Receiver>>,
     said: String,
 }
 
 /// Starts a subcommand and reads its stderr up to `step`. Fails if the subcommand exits earlier.
-pub async fn halfway(
+pub async fn run_until_step(
     subcommand: &str,
     standby: &Cluster,
     args: &[&str],
     step: &str,
-) -> Result<Halfway> {
-    halfway_with(subcommand, standby, args, &[], step).await
+) -> Result<BlockedCommand> {
+    run_until_step_with(subcommand, standby, args, &[], step).await
 }
 
 /// Like `halfway`, with additional environment variables.
-pub async fn halfway_with(
+pub async fn run_until_step_with(
     subcommand: &str,
     standby: &Cluster,
     args: &[&str],
     envs: &[(&str, &std::ffi::OsStr)],
     step: &str,
-) -> Result<Halfway> {
+) -> Result<BlockedCommand> {
     let (heard, said) = narrow_pipe()?;
     let mut program = program(subcommand, standby, args)?;
     program.envs(envs.iter().copied());
     let running = program.stdout(Stdio::null()).stderr(said).spawn()?;
     drop(program);
-    let mut halfway = Halfway {
+    let mut halfway = BlockedCommand {
         running,
         lines: BufReader::new(heard).lines(),
         said: String::new(),
@@ -132,7 +132,7 @@ pub async fn halfway_with(
     Ok(halfway)
 }
 
-impl Halfway {
+impl BlockedCommand {
     /// Lets the subcommand run to its end. Returns whether it succeeded, and its complete stderr.
     pub async fn finish(mut self) -> Result<(bool, String)> {
         while let Some(line) = self.lines.next_line().await? {
@@ -166,7 +166,7 @@ pub async fn report_via(
 ///
 /// # Errors
 /// If the message contains no command, or a command fails.
-pub async fn paste(message: &str) -> Result<()> {
+pub async fn run_quoted_commands(message: &str) -> Result<()> {
     let commands = message.split('`').skip(1).step_by(2);
     let commands: Vec<&str> = commands.filter(|named| named.starts_with("etcd")).collect();
     ensure!(!commands.is_empty(), "no command in {message:?}");

@@ -17,7 +17,7 @@ use super::ports::free_port;
 use super::process::Process;
 use super::source::{Source, watch_variables};
 use super::subcommand::STREAM;
-use super::test_dir::Folder;
+use super::test_dir::TestDir;
 
 const REPLAY_LIMIT: &str = "ETCD_SYNCER_EXACT_REPLAY_MAX";
 
@@ -79,7 +79,7 @@ pub struct SyncerBuilder {
     data_dir: PathBuf,
     args: Vec<OsString>,
     envs: Vec<(OsString, OsString)>,
-    folder: Folder,
+    folder: TestDir,
 }
 
 impl SyncerBuilder {
@@ -221,7 +221,7 @@ pub struct Syncer {
 impl Syncer {
     /// Returns a builder for an instance that replicates `primary` into `standby`.
     pub fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
-        let folder = Folder::new("syncer")?;
+        let folder = TestDir::new("syncer")?;
         let mut security = Vec::new();
         // With the default, a busy test machine would decide which revisions are merged.
         let mut envs = vec![(REPLAY_LIMIT.into(), "30s".into())];
@@ -310,7 +310,7 @@ impl Syncer {
     /// excerpt of the log.
     pub async fn get(&self, path: &str) -> Result<http::Response> {
         let answer = http::get(&self.settings.status_address(), path).await;
-        answer.with_context(|| format!("etcd-syncer's log:\n{}\n", self.process.log_ends()))
+        answer.with_context(|| format!("etcd-syncer's log:\n{}\n", self.process.log_excerpt()))
     }
 
     /// Fetches and parses `/status`. Fails unless the status code is 200.
@@ -363,7 +363,7 @@ impl Syncer {
             Ok(status)
         });
         status.await.map_err(|error| {
-            let log = self.process.log_ends();
+            let log = self.process.log_excerpt();
             error.context(format!("etcd-syncer's log:\n{log}\n"))
         })
     }
@@ -377,7 +377,7 @@ impl Syncer {
     pub async fn wait_exit(&mut self, within: Duration) -> Result<Option<i32>> {
         let status = self.process.wait_exit(within).await;
         let status = status.with_context(|| {
-            let log = self.process.log_ends();
+            let log = self.process.log_excerpt();
             format!("etcd-syncer's log:\n{log}\n")
         })?;
         Ok(status.code())

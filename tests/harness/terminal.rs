@@ -10,13 +10,13 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::binaries::Binaries;
 use super::process::Process;
-use super::test_dir::Folder;
+use super::test_dir::TestDir;
 
 /// A terminal with its own working directory, and with `etcd-syncer` and one version of etcd in its
 /// `PATH`.
 #[derive(Debug)]
 pub struct Terminal {
-    folder: Folder,
+    folder: TestDir,
     path: OsString,
     variables: Vec<(String, String)>,
 }
@@ -31,7 +31,7 @@ impl Terminal {
             .map(PathBuf::from)
             .chain(std::env::split_paths(&path));
         Ok(Self {
-            folder: Folder::new("terminal")?,
+            folder: TestDir::new("terminal")?,
             path: std::env::join_paths(folders)?,
             variables: Vec::new(),
         })

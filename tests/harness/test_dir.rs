@@ -8,9 +8,9 @@ use tempfile::TempDir;
 /// A temporary directory that is deleted on drop. With `ETCD_SYNCER_KEEP=1` it is kept and its path
 /// is printed.
 #[derive(Debug)]
-pub struct Folder(TempDir);
+pub struct TestDir(TempDir);
 
-impl Folder {
+impl TestDir {
     /// Creates an empty directory whose name starts with `etcd-syncer-<kind>-`.
     #[allow(clippy::print_stderr, reason = "whoever keeps it looks for it")]
     pub fn new(kind: &str) -> Result<Self> {

@@ -11,8 +11,8 @@ use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
 use etcd_syncer::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
 use etcd_syncer::pipeline::resolve::Permission;
-use etcd_syncer::standby::{Auth, Etcd, Failure, Leases, Standby, read_store};
-use etcd_syncer::tls::{Link, Pair, Tls, TlsSettings};
+use etcd_syncer::standby::{Auth, EtcdStandby, Failure, Leases, Standby, read_store};
+use etcd_syncer::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
 use crate::fast::auth_model::{OURS, Word};
 use crate::fast::fake_auth::FakeAuth;
@@ -35,7 +35,7 @@ trait Bench {
 
 struct Real(Cluster);
 
-fn logged_in(cluster: &Cluster, credentials: Option<Credentials>) -> Etcd {
+fn logged_in(cluster: &Cluster, credentials: Option<Credentials>) -> EtcdStandby {
     standby(cluster.client_endpoints(), AuthSession::new(credentials))
 }
 
@@ -47,9 +47,9 @@ fn ours() -> Option<Credentials> {
 }
 
 impl Bench for Real {
-    type Standby = Etcd;
+    type Standby = EtcdStandby;
 
-    fn standby(&self) -> Etcd {
+    fn standby(&self) -> EtcdStandby {
         logged_in(&self.0, ours())
     }
 
@@ -226,7 +226,7 @@ async fn keeps_users_and_roles(bench: &impl Bench) -> Result<()> {
     all_done(&mut standby, &gone).await?;
     let calls = [
         add("u", FirstPassword::Random),
-        add("cert", FirstPassword::Nothing),
+        add("cert", FirstPassword::NoPassword),
         set("u", NewPassword::Random),
         add_role("r"),
         grant("u", "r"),
@@ -303,7 +303,7 @@ async fn replaces_permissions_as_is_known(bench: &impl Bench) -> Result<()> {
 async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
     let mut standby = bench.standby();
     clear(&mut standby).await?;
-    let takes_hashes = standby.takes_hashes().await?;
+    let takes_hashes = standby.supports_password_hashes().await?;
     let secret = || Secret::new(WORD);
     let known = if takes_hashes {
         NewPassword::Hash(Secret::new(HASH))
@@ -311,13 +311,13 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
         NewPassword::Clear(secret())
     };
     let calls = [
-        add(OURS, FirstPassword::Ours),
+        add(OURS, FirstPassword::OwnUser),
         grant(OURS, "root"),
         add("root", FirstPassword::Random),
         grant("root", "root"),
         set("root", known.clone()),
         add("random", FirstPassword::Random),
-        add("cert", FirstPassword::Nothing),
+        add("cert", FirstPassword::NoPassword),
         set("cert", known.clone()),
         add("clear", FirstPassword::Random),
         set("clear", NewPassword::Clear(secret())),
@@ -355,22 +355,16 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
         bench.lets_in("root", WORD).await? == Some(false),
         "it has another one"
     );
-    ensure!(
-        standby.root_takes_password().await?,
-        "it was added with one"
-    );
+    ensure!(standby.root_has_password().await?, "it was added with one");
     all_done(&mut standby, &[AuthCall::Disable]).await?;
     ensure!(!standby.is_auth_enabled().await?, "disabled");
     // The token from before auth was disabled must not make later calls fail.
     all_done(&mut standby, &[delete("root"), AuthCall::Disable]).await?;
-    let without = add("root", FirstPassword::Nothing);
+    let without = add("root", FirstPassword::NoPassword);
     for call in [without, grant("root", "root"), AuthCall::Enable] {
         all_done(&mut standby, &[call]).await?;
     }
-    ensure!(
-        !standby.root_takes_password().await?,
-        "it was added without"
-    );
+    ensure!(!standby.root_has_password().await?, "it was added without");
     all_done(&mut standby, &[AuthCall::Disable]).await
 }
 
@@ -384,7 +378,7 @@ async fn does_several_at_once(bench: &impl Bench) -> Result<()> {
         .map(|name| add(name, FirstPassword::Random))
         .collect();
     ensure!(
-        adds.chunk_by(AuthCall::goes_with).count() == 1,
+        adds.chunk_by(AuthCall::can_run_with).count() == 1,
         "they go together"
     );
     let answers = standby.change_auth(&adds).await;
@@ -423,7 +417,7 @@ async fn fake_auth_passes_the_auth_suite() -> Result<()> {
 async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     let mut standby = logged_in(cluster, ours());
     for call in [
-        add(OURS, FirstPassword::Ours),
+        add(OURS, FirstPassword::OwnUser),
         grant(OURS, "root"),
         add("root", FirstPassword::Random),
         grant("root", "root"),
@@ -439,7 +433,7 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     change(&mut standby, &AuthCall::Enable).await?;
     idle.about().await.context("with an old token")?;
     // Setting a password, even the same one, invalidates the user's tokens.
-    change(&mut standby, &set(OURS, NewPassword::Ours)).await?;
+    change(&mut standby, &set(OURS, NewPassword::OwnUser)).await?;
     standby
         .about()
         .await
@@ -486,7 +480,7 @@ async fn start(version: Version, args: &[&str]) -> Result<Cluster> {
 async fn wait_takes_hashes(cluster: &Cluster, expected: bool) -> Result<()> {
     let mut standby = logged_in(cluster, ours());
     eventually("hashes", Duration::from_secs(20), async || {
-        let takes = standby.takes_hashes().await?;
+        let takes = standby.supports_password_hashes().await?;
         ensure!(takes == expected, "takes hashes: {takes}");
         Ok(())
     })
@@ -514,7 +508,7 @@ async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
     let cluster = cluster.secured(Login::Certificates).start().await?;
     let files = cluster.security().context("secured")?.issue(SYNCER)?;
     let tls = Tls::load(TlsSettings {
-        pair: Some(Pair {
+        pair: Some(KeyPairPaths {
             cert: files.cert,
             key: files.key,
         }),
@@ -523,7 +517,7 @@ async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
     })?;
     let mut standby = standby(
         cluster.client_endpoints(),
-        AuthSession::new(None).over(Some(tls)),
+        AuthSession::new(None).with_tls(Some(tls)),
     );
     let mut auth = cluster.client().await?.auth_client();
     let changing = async {
@@ -572,7 +566,7 @@ async fn login_is_repeated_when_a_simple_token_expires() -> Result<()> {
 async fn outlives_its_token(cluster: &Cluster) -> Result<()> {
     let mut standby = logged_in(cluster, ours());
     for call in [
-        add(OURS, FirstPassword::Ours),
+        add(OURS, FirstPassword::OwnUser),
         grant(OURS, "root"),
         add("root", FirstPassword::Random),
         grant("root", "root"),
@@ -597,7 +591,10 @@ async fn standby_partly_upgraded_from_3_4_accepts_no_password_hashes() -> Result
     cluster.restart_as(0, Version::V3_5).await?;
     let first = vec![cluster.client_endpoints()[0].clone()];
     let mut upgraded = standby(first, AuthSession::new(None));
-    ensure!(!upgraded.takes_hashes().await?, "one member is of 3.4");
+    ensure!(
+        !upgraded.supports_password_hashes().await?,
+        "one member is of 3.4"
+    );
     cluster.restart_as(1, Version::V3_5).await?;
     wait_takes_hashes(&cluster, true).await
 }

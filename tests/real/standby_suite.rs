@@ -15,7 +15,7 @@ use etcd_syncer::pipeline::resolve::{Change, Digest, KeyMeta, Row, Value};
 use etcd_syncer::pipeline::scope::{Scope, parse};
 use etcd_syncer::replica::{StreamWriter, WriteError, Written};
 use etcd_syncer::standby::{
-    Etcd, Failure, Guard, Link, PeerPort, Standby, Stored, Transaction, TxnAnswer,
+    EtcdStandby, Failure, Guard, Link, PeerPort, Standby, StoredValue, Transaction, TxnOutcome,
 };
 
 use crate::fast::fake_standby::{CLUSTER, FakeStandby};
@@ -67,9 +67,9 @@ impl Real {
 }
 
 impl Bench for Real {
-    type Standby = Etcd;
+    type Standby = EtcdStandby;
 
-    fn standby_for(&self, scope: Scope) -> Etcd {
+    fn standby_for(&self, scope: Scope) -> EtcdStandby {
         let standby = standby(self.cluster.client_endpoints(), AuthSession::new(None));
         let mut standby = standby.with_peer_port(self.peer_port.clone());
         standby.set_scope("test", &scope);
@@ -202,15 +202,15 @@ fn delete(range: KeyRange) -> Nested<Write> {
 pub(crate) async fn claimed<B: Bench>(bench: &B) -> Result<(B::Standby, Guard)> {
     bench.clear().await?;
     let mut standby = bench.standby();
-    let claim = transaction(Guard::NothingThere, "claim", vec![]);
+    let claim = transaction(Guard::EmptyScope, "claim", vec![]);
     let guard = applied(standby.write(&claim).await)?;
     Ok((standby, guard))
 }
 
 /// Requires that the transaction was applied, and returns the guard for the next one.
-pub(crate) fn applied(answer: Result<TxnAnswer, Failure>) -> Result<Guard> {
+pub(crate) fn applied(answer: Result<TxnOutcome, Failure>) -> Result<Guard> {
     match answer? {
-        TxnAnswer::Applied(revision) => Ok(Guard::WrittenAt(revision)),
+        TxnOutcome::Applied(revision) => Ok(Guard::WrittenAt(revision)),
         other => anyhow::bail!("{other:?}"),
     }
 }
@@ -220,7 +220,7 @@ pub(crate) async fn refused<B: Bench>(
     bench: &B,
     standby: &mut B::Standby,
     transaction: &Transaction,
-) -> Result<Result<TxnAnswer, Failure>> {
+) -> Result<Result<TxnOutcome, Failure>> {
     let before = bench.contents().await?;
     let revision = standby.about().await?.revision;
     let answer = standby.write(transaction).await;
@@ -235,7 +235,7 @@ async fn fails_guard<B: Bench>(
     transaction: &Transaction,
 ) -> Result<()> {
     let answer = refused(bench, standby, transaction).await?;
-    ensure!(answer == Ok(TxnAnswer::GuardFailed), "{answer:?}");
+    ensure!(answer == Ok(TxnOutcome::GuardFailed), "{answer:?}");
     Ok(())
 }
 
@@ -260,7 +260,7 @@ async fn reads_one_key(bench: &impl Bench) -> Result<()> {
         anyhow::bail!("no revision");
     };
     for (key, value) in [("a".into(), "value"), (checkpoint_key(), "1")] {
-        let stored = Stored {
+        let stored = StoredValue {
             value: value.into(),
             mod_revision,
         };
@@ -276,7 +276,7 @@ async fn guards_each_transaction(bench: &impl Bench) -> Result<()> {
     // The guard rejects a repeat of the transaction, whose revision is now stale, and a second
     // claim.
     fails_guard(bench, &mut standby, &second).await?;
-    let claim = transaction(Guard::NothingThere, "claim", vec![put("a", "0")]);
+    let claim = transaction(Guard::EmptyScope, "claim", vec![put("a", "0")]);
     fails_guard(bench, &mut standby, &claim).await?;
     // The guard ignores other clients' writes to keys other than the checkpoint.
     bench.put(b"a", b"foreign").await?;
@@ -297,7 +297,7 @@ async fn guards_each_transaction(bench: &impl Bench) -> Result<()> {
 
 async fn tells_an_empty_standby(bench: &impl Bench) -> Result<()> {
     let mut standby = bench.standby();
-    let claim = transaction(Guard::NothingThere, "claim", vec![put("z", "1")]);
+    let claim = transaction(Guard::EmptyScope, "claim", vec![put("z", "1")]);
     let last = [0xff_u8; 4];
     for (key, is_empty) in [
         (&b"\0"[..], false),
@@ -317,7 +317,7 @@ async fn tells_an_empty_standby(bench: &impl Bench) -> Result<()> {
             applied(standby.write(&claim).await).with_context(|| format!("{shown}"))?;
         } else {
             let answer = refused(bench, &mut standby, &claim).await?;
-            ensure!(answer == Ok(TxnAnswer::GuardFailed), "{shown}: {answer:?}");
+            ensure!(answer == Ok(TxnOutcome::GuardFailed), "{shown}: {answer:?}");
         }
     }
     Ok(())
@@ -488,7 +488,7 @@ async fn looks_at_its_scope_only(bench: &impl Bench) -> Result<()> {
     }
     let none: Vec<Bytes> = Vec::new();
     ensure!(standby.foreign_keys(9).await? == none, "keys out of scope");
-    let claim = transaction(Guard::NothingThere, "claim", vec![put("z", "1")]);
+    let claim = transaction(Guard::EmptyScope, "claim", vec![put("z", "1")]);
     for key in ["a/", "a/w", "a/x0", "b/1"] {
         bench.put(key.as_bytes(), b"1").await?;
         let found = standby.foreign_keys(9).await?;
@@ -555,7 +555,7 @@ async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
             }
         }
         let again = refused(bench, writer.standby(), &chain(guard, 7)).await??;
-        let is_unapplied = matches!(again, TxnAnswer::GuardFailed | TxnAnswer::Unconfirmed);
+        let is_unapplied = matches!(again, TxnOutcome::GuardFailed | TxnOutcome::Unconfirmed);
         ensure!(is_unapplied, "{again:?}");
     }
     // The chain stops before a transaction that the standby rejects.

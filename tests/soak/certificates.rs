@@ -8,7 +8,7 @@ use crate::harness::{
     Cluster, LEARNER, Login, SYNCER, Security, Syncer, Version, Wanted, attach, eventually,
     wait_phase,
 };
-use crate::steady_load::World;
+use crate::steady_load::SteadyLoad;
 
 const RENEWALS: usize = 20;
 const SOON: Duration = Duration::from_secs(60);
@@ -59,7 +59,7 @@ async fn taken(syncer: &mut Syncer, until: u64) -> Result<()> {
 async fn certificates_are_renewed_under_load() -> Result<()> {
     let (primary, standby) = clusters().await?;
     let mut syncer = attach(&primary, &standby, &["--history=keep"]).await?;
-    let world = World::new(primary, standby).await?;
+    let world = SteadyLoad::new(primary, standby).await?;
     let round = world.begin(0).await?;
     let before = syncer.log()?.len();
     for renewal in 1..=RENEWALS {

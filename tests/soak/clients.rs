@@ -4,14 +4,14 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::go_client::{ANSWERS_WITHIN, Program};
+use crate::go_client::{ANSWERS_WITHIN, GoClient};
 use crate::harness::{Cluster, Login, PASSWORD, Syncer, Version, attach, cases, report};
 
 /// Large enough that revisions are merged, and small enough for the standby to catch up quickly.
 const BURST: &str = "burst 3000";
 const COMPACTED: &str = "required revision has been compacted";
 
-struct Clients(Program);
+struct Clients(GoClient);
 
 impl Clients {
     /// Returns once every client is established on the primary.
@@ -22,11 +22,11 @@ impl Clients {
             args.push(format!("-cacert={},{}", one.ca_file(), other.ca_file()));
         }
         args.push(primary.client_address(0)?);
-        Program::start("clients", &args).await.map(Self)
+        GoClient::start("clients", &args).await.map(Self)
     }
 
     async fn ask(&mut self, order: &str) -> Result<Value> {
-        self.0.ask(order).await
+        self.0.send_command(order).await
     }
 
     /// Moves the clients to the standby, lets them release their locks, and returns their

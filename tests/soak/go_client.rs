@@ -33,13 +33,13 @@ pub(crate) async fn go(folder: &str, args: &[&str]) -> Result<()> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Program {
+pub(crate) struct GoClient {
     _child: Child,
     orders: ChildStdin,
     answers: Lines<BufReader<ChildStdout>>,
 }
 
-impl Program {
+impl GoClient {
     /// Builds the Go module in this directory below `tests/soak`, starts it, and waits until it is
     /// ready.
     pub(crate) async fn start(module: &str, args: &[String]) -> Result<Self> {
@@ -68,7 +68,7 @@ impl Program {
         Ok(serde_json::from_str(&line.context("the clients ended")?)?)
     }
 
-    pub(crate) async fn ask(&mut self, order: &str) -> Result<Value> {
+    pub(crate) async fn send_command(&mut self, order: &str) -> Result<Value> {
         self.orders
             .write_all(format!("{order}\n").as_bytes())
             .await?;

@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 
 use self::api_server::ApiServer;
 use self::forwarder::Forwarder;
-use crate::go_client::{ANSWERS_WITHIN, Program};
+use crate::go_client::{ANSWERS_WITHIN, GoClient};
 use crate::harness::{Cluster, Syncer, Version, attach_seeded, eventually, read_keys, report};
 
 const BURST: &str = "burst 3000";
@@ -45,7 +45,7 @@ struct World {
     syncer: Syncer,
     api: ApiServer,
     etcd: Forwarder,
-    clients: Program,
+    clients: GoClient,
 }
 
 impl World {
@@ -58,7 +58,7 @@ impl World {
         let api = ApiServer::start(vec![servers]).await?;
         let mut args = api.access("-cacert");
         args.push(format!("-lease={lease}"));
-        let clients = Program::start("kubernetes/clients", &args).await?;
+        let clients = GoClient::start("kubernetes/clients", &args).await?;
         let syncer = attach_seeded(&primary, &mut standby).await?;
         Ok(Self {
             primary,
@@ -74,13 +74,13 @@ impl World {
     /// ready.
     async fn move_to_standby(&mut self, server: Server) -> Result<()> {
         let to = self.standby.client_address(0)?;
-        self.clients.ask("moved").await?;
+        self.clients.send_command("moved").await?;
         if server == Server::StartsAnew {
             self.api.kill()?;
-            self.etcd.lead_to(to);
+            self.etcd.redirect_to(to);
             self.api.restart().await?;
         } else {
-            self.etcd.lead_to(to);
+            self.etcd.redirect_to(to);
         }
         Ok(())
     }
@@ -112,11 +112,11 @@ impl World {
     /// backoff.
     async fn informed(&mut self) -> Result<Duration> {
         let stored = self.stored().await?;
-        self.clients.ask("list").await?;
+        self.clients.send_command("list").await?;
         let began = Instant::now();
         eventually("informers and lists are right", RIGHT_WITHIN, async || {
             for order in ["seen", "list"] {
-                let found = self.clients.ask(order).await?;
+                let found = self.clients.send_command(order).await?;
                 let wrong = differences(&stored, &found);
                 ensure!(
                     wrong.is_empty(),
@@ -134,10 +134,10 @@ impl World {
     /// started.
     async fn check(&mut self, server: Server) -> Result<Value> {
         tokio::time::sleep(WORK).await;
-        self.clients.ask("touch").await?;
-        self.clients.ask("pause").await?;
+        self.clients.send_command("touch").await?;
+        self.clients.send_command("pause").await?;
         self.informed().await?;
-        let seen = self.clients.ask("report").await?;
+        let seen = self.clients.send_command("report").await?;
         println!("{server:?}: {seen:#}");
         let controller = &seen["controller"];
         ensure!(controller["lost"] == 0, "{controller}");
@@ -181,7 +181,7 @@ async fn switched(server: Server, is_busy: bool) -> Result<()> {
     let mut world = World::start(lease).await?;
     if is_busy {
         world.standby.pause(0)?;
-        world.clients.ask(BACKLOG).await?;
+        world.clients.send_command(BACKLOG).await?;
         world.standby.resume(0)?;
     } else {
         tokio::time::sleep(WORK).await;
@@ -214,8 +214,8 @@ async fn kubernetes_only_pauses_during_a_switchover() -> Result<()> {
 async fn promoted(server: Server) -> Result<()> {
     println!("promote, the API server {server:?}");
     let mut world = World::start(LONG_LEASE).await?;
-    world.clients.ask(BURST).await?;
-    world.clients.ask("pause").await?;
+    world.clients.send_command(BURST).await?;
+    world.clients.send_command("pause").await?;
     let revision = world
         .primary
         .status(0)
@@ -228,7 +228,7 @@ async fn promoted(server: Server) -> Result<()> {
         .wait_status("the burst", ANSWERS_WITHIN, has_it);
     waiting.await?;
     world.syncer.kill()?;
-    world.clients.ask(LOST).await?;
+    world.clients.send_command(LOST).await?;
     world.primary.kill(0)?;
     let done = report("promote", &world.standby, &["--yes"]).await?;
     println!("{:#}", done["steps"]);
@@ -238,7 +238,7 @@ async fn promoted(server: Server) -> Result<()> {
     let right = world.informed().await?;
     let all = moved.elapsed();
     println!("informers were right after {right:?}, and {all:?} after the move");
-    world.clients.ask("go").await?;
+    world.clients.send_command("go").await?;
     world.check(server).await.map(drop)
 }
 

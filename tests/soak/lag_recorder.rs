@@ -13,9 +13,9 @@ type Event = (Vec<u8>, bool);
 
 /// The time of the latest put and the latest delete of each key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen(Arc<Mutex<BTreeMap<Event, Instant>>>);
+pub(crate) struct EventTimes(Arc<Mutex<BTreeMap<Event, Instant>>>);
 
-impl Seen {
+impl EventTimes {
     fn all(&self) -> MutexGuard<'_, BTreeMap<Event, Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -33,8 +33,8 @@ impl Seen {
 }
 
 /// Records the events below `prefix` in the background, starting now.
-pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<Seen> {
-    let seen = Seen::default();
+pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTimes> {
+    let seen = EventTimes::default();
     let options = WatchOptions::new().with_prefix();
     let mut stream = client.watch(prefix, Some(options.clone())).await?;
     let (noted, prefix) = (seen.clone(), prefix.to_owned());
@@ -58,7 +58,7 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<Seen> {
 
 /// The sorted delays, in milliseconds, from the primary's events to the standby's. Covers puts if
 /// `came` is true, otherwise deletes.
-pub(crate) fn delays(primary: &Seen, standby: &Seen, came: bool) -> Vec<u128> {
+pub(crate) fn delays(primary: &EventTimes, standby: &EventTimes, came: bool) -> Vec<u128> {
     let (primary, standby) = (primary.all(), standby.all());
     let mut delays: Vec<u128> = primary
         .iter()

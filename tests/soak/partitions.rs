@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Cluster, Syncer, Version, attach_both, eventually, wait_phase};
 use crate::network_namespaces::{Network, To};
-use crate::steady_load::World;
+use crate::steady_load::SteadyLoad;
 
 const SOON: Duration = Duration::from_secs(60);
 /// Longer than the lock's TTL, and longer than the active instance waits for an unreachable
@@ -100,7 +100,7 @@ async fn partitions(network: &Network, from: Version, to: Version) -> Result<()>
         replicas,
         holder: 0,
     };
-    let mut world = World::new(primary, standby).await?;
+    let mut world = SteadyLoad::new(primary, standby).await?;
     let cuts: [&[To]; 4] = [
         &[To::Standby],
         &[To::Primary],

@@ -10,7 +10,7 @@ use etcd_client::Client;
 use tokio::task::JoinSet;
 
 use crate::harness::{Cluster, META_PREFIX, eventually, read_keys, wait_same_keys_and_values};
-use crate::lag_recorder::{Seen, delays, observe};
+use crate::lag_recorder::{EventTimes, delays, observe};
 
 const PUTS_PER_SECOND: u32 = 1_000;
 const WRITERS: u32 = 20;
@@ -19,7 +19,7 @@ const SOON: Duration = Duration::from_secs(60);
 /// The round number that stops the writers.
 const OVER: usize = usize::MAX;
 
-pub(crate) struct World {
+pub(crate) struct SteadyLoad {
     pub(crate) primary: Cluster,
     pub(crate) standby: Cluster,
     round: Arc<AtomicUsize>,
@@ -29,8 +29,8 @@ pub(crate) struct World {
 /// The events seen on both clusters since the round started.
 pub(crate) struct Round {
     prefix: String,
-    there: Seen,
-    here: Seen,
+    there: EventTimes,
+    here: EventTimes,
 }
 
 /// Puts new keys, prefixed with the current round's number.
@@ -49,7 +49,7 @@ async fn write(client: Client, writer: u32, round: Arc<AtomicUsize>) -> Result<u
     Ok(0)
 }
 
-impl World {
+impl SteadyLoad {
     /// Starts writing to the primary.
     pub(crate) async fn new(primary: Cluster, standby: Cluster) -> Result<Self> {
         let round = Arc::<AtomicUsize>::default();

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Cluster, Login, Syncer, Version, attach_pair, wait_phase};
 use crate::lag_recorder::show;
-use crate::steady_load::World;
+use crate::steady_load::SteadyLoad;
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -54,7 +54,7 @@ async fn takeovers(from: Version, to: Version, how: End, rounds: usize) -> Resul
     };
     let (primary, standby) = tokio::try_join!(cluster(from), cluster(to))?;
     let [mut holder, mut other] = attach_pair(&primary, &standby, &["--history=keep"]).await?;
-    let world = World::new(primary, standby).await?;
+    let world = SteadyLoad::new(primary, standby).await?;
     let mut took = Vec::new();
     for next in 0..rounds {
         let round = world.begin(next).await?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::Stop;
-use super::items::{self, Fields, HIDDEN, Item, Opened, Show};
+use super::items::{self, Database, Fields, HIDDEN, Item, Show};
 use crate::pipeline::resolve::{Digest, DigestKey};
 use crate::snapshot::{self, LiveKey};
 use crate::text::printable;
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Args {
 }
 
 pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
-    let read = |path| Opened::read(path, args.skip_hash_check).map_err(Stop::CannotTell);
+    let read = |path| Database::read(path, args.skip_hash_check).map_err(Stop::CannotTell);
     let [first, second] = [read(&args.first)?, read(&args.second)?];
     let mut lines = Lines {
         out,
@@ -46,8 +46,8 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
 
 /// Compares everything except the keys.
 fn compare_items(
-    first: &Opened,
-    second: &Opened,
+    first: &Database,
+    second: &Database,
     show: Show,
     lines: &mut Lines<'_, impl Write>,
 ) -> Result<(), Stop> {
@@ -71,8 +71,8 @@ fn compare_items(
 }
 
 fn compare_keys(
-    first: &Opened,
-    second: &Opened,
+    first: &Database,
+    second: &Database,
     show: Show,
     lines: &mut Lines<'_, impl Write>,
 ) -> Result<(), Stop> {
@@ -106,12 +106,12 @@ fn is_same(a: &LiveKey<'_>, b: &LiveKey<'_>) -> bool {
 
 /// One of the two databases.
 struct Side<'a> {
-    opened: &'a Opened,
+    opened: &'a Database,
     digests: Vec<Digest>,
 }
 
 impl<'a> Side<'a> {
-    fn of(opened: &'a Opened, key: &DigestKey) -> Result<Self, Stop> {
+    fn of(opened: &'a Database, key: &DigestKey) -> Result<Self, Stop> {
         let digests = snapshot::digests(&opened.file, &opened.contents.keys, key);
         Ok(Self {
             opened,

@@ -42,14 +42,14 @@ pub(super) struct Item {
 
 /// A database file and its contents.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct Database {
     pub(super) path: PathBuf,
     pub(super) file: DbFile,
     pub(super) form: FileForm,
     pub(super) contents: Contents,
 }
 
-impl Opened {
+impl Database {
     /// Opens and reads a database. `path` is a file or a member's data directory.
     pub(super) fn read(path: &Path, skip_hash_check: bool) -> Result<Self, String> {
         let path = if path.is_dir() {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::Stop;
-use super::items::{self, Fields, Opened, Show};
+use super::items::{self, Database, Fields, Show};
 use crate::snapshot::{self, FileForm};
 use crate::text::printable;
 
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Args {
 }
 
 pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
-    let opened = Opened::read(&args.path, args.skip_hash_check).map_err(Stop::Input)?;
+    let opened = Database::read(&args.path, args.skip_hash_check).map_err(Stop::Input)?;
     let contents = &opened.contents;
     let mut print = |kind: &str, name: &str, shown: Fields| line(out, args.json, kind, name, shown);
     print("file", "", file(&opened, args.skip_hash_check))?;
@@ -47,7 +47,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
 }
 
 /// The fields that describe the file itself.
-fn file(opened: &Opened, hash_was_skipped: bool) -> Fields {
+fn file(opened: &Database, hash_was_skipped: bool) -> Fields {
     let meta = &opened.contents.database;
     let size = snapshot::bbolt::PageSource::size(&opened.file);
     let after = opened.form.content_bytes(size) - meta.database_bytes();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::Stop;
-use super::items::Opened;
+use super::items::Database;
 use super::wal_entries::{Lines, Listing};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::version::Version;
@@ -15,7 +15,7 @@ use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
 use crate::snapshot;
-use crate::source::files::offline::{self, Compared, Effects, committed};
+use crate::source::files::offline::{self, ComparedKeys, OfflineResolver, committed};
 use crate::source::raft::learner::{Membership, conf_state_to_raft};
 
 /// Options of `dump wal`.
@@ -26,7 +26,7 @@ pub(in crate::cli) struct Args {
     dir: PathBuf,
     /// Work out what each entry did, as this release of etcd applies it, such as 3.5.33: from the
     /// first entry on, or from --state. A captured log knows the release.
-    #[arg(long, value_name = "VERSION", value_parser = release)]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     etcd_version: Option<Version>,
     /// Work out what the entries after this database did: a saved snapshot, a database file, or the
     /// data directory of a stopped member.
@@ -46,7 +46,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
             writeln!(out, "{name:<13} {value}")?;
         }
     }
-    let release_of = |index| args.etcd_version.or_else(|| wal.release_of(index));
+    let release_of = |index| args.etcd_version.or_else(|| wal.etcd_version_at(index));
     let mut release = release_of(wal.first());
     let effects = match release {
         Some(release) => effects(&wal, args, rules(release)?)?,
@@ -77,7 +77,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     }
 }
 
-fn release(text: &str) -> Result<Version, String> {
+fn parse_version(text: &str) -> Result<Version, String> {
     Version::parse(text).ok_or_else(|| "not a release of etcd, such as 3.5.33".to_owned())
 }
 
@@ -95,7 +95,11 @@ fn membership(wal: &Wal<Directory>) -> Membership {
 
 /// Creates the evaluator of effects, starting from an empty state at the first entry or from
 /// `--state`. `None` for a captured log that needs a `--state` and has none.
-fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Effects>, Stop> {
+fn effects(
+    wal: &Wal<Directory>,
+    args: &Args,
+    rules: Rules,
+) -> Result<Option<OfflineResolver>, Stop> {
     let first = wal.first();
     let restored = offline::restored_at(wal).map_err(Stop::input)?;
     if let (None, Some(restored)) = (&args.state, restored) {
@@ -104,9 +108,9 @@ fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Eff
              not hold; give that snapshot or the member's database with --state"
         )));
     }
-    let mut compared = Compared::default();
+    let mut compared = ComparedKeys::default();
     for entry in wal.all_entries() {
-        compared.look_at(&committed(entry.map_err(Stop::input)?));
+        compared.scan(&committed(entry.map_err(Stop::input)?));
     }
     let settings = ResolverSettings {
         digest_key: DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..))),
@@ -117,7 +121,7 @@ fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Eff
     let Some(path) = &args.state else {
         if first == RaftIndex(1) {
             let state = PrimaryState::new(settings, Position::START);
-            return Ok(Some(Effects::new(state, compared)));
+            return Ok(Some(OfflineResolver::new(state, compared)));
         }
         if args.etcd_version.is_none() {
             return Ok(None);
@@ -141,9 +145,9 @@ fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Eff
 fn from_database(
     path: &Path,
     mut settings: ResolverSettings,
-    compared: Compared,
-) -> Result<Effects, String> {
-    let Opened { file, contents, .. } = Opened::read(path, false)?;
+    compared: ComparedKeys,
+) -> Result<OfflineResolver, String> {
+    let Database { file, contents, .. } = Database::read(path, false)?;
     let failed = |error: snapshot::bbolt::BboltError| format!("{}: {error}", path.display());
     settings.voters = match &contents.raft.conf_state {
         Some(state) => state.voters.len(),
@@ -160,7 +164,7 @@ fn from_database(
     });
     let kept = contents.keys.iter();
     let kept: Vec<_> = kept.filter(|key| compared.contains(key.key)).collect();
-    let mut effects = Effects::new(state, compared);
+    let mut effects = OfflineResolver::new(state, compared);
     for key in kept {
         let value = snapshot::value(&file, key.value).map_err(failed)?;
         effects.set_value(key.key, value);
@@ -187,7 +191,7 @@ fn summary(wal: &Wal<Directory>) -> Vec<(&'static str, Value)> {
         ("overwritten", wal.overwritten().into()),
         ("undetermined", state.commit.distance_to(last).into()),
     ];
-    if let Some(release) = wal.release_of(last) {
+    if let Some(release) = wal.etcd_version_at(last) {
         summary.push(("etcd_version", release.to_string().into()));
     }
     if let Some(start) = wal.start() {

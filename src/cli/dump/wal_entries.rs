@@ -11,7 +11,7 @@ use super::request_fields;
 use crate::etcd::ids::RaftIndex;
 use crate::pipeline::entry::{self, Committed};
 use crate::pipeline::resolve::{EntryOutcome, Resolved};
-use crate::source::files::offline::{self, Effects};
+use crate::source::files::offline::{self, OfflineResolver};
 use crate::source::raft::learner::Membership;
 
 /// Which entries are printed, and how.
@@ -36,9 +36,9 @@ pub(super) struct Lines<'a, W> {
     out: &'a mut W,
     options: &'a Listing,
     /// `None` if there is no initial state, or after an entry could not be evaluated.
-    effects: Option<Effects>,
+    effects: Option<OfflineResolver>,
     /// The last index that is known to be committed.
-    known: RaftIndex,
+    commit_index: RaftIndex,
     /// For each kind of entry: the total count, and the count of those that had an effect.
     totals: BTreeMap<&'static str, (u64, u64)>,
 }
@@ -47,20 +47,20 @@ impl<'a, W: Write> Lines<'a, W> {
     pub(super) fn new(
         out: &'a mut W,
         options: &'a Listing,
-        effects: Option<Effects>,
+        effects: Option<OfflineResolver>,
         known: RaftIndex,
     ) -> Self {
         Self {
             out,
             options,
             effects,
-            known,
+            commit_index: known,
             totals: BTreeMap::new(),
         }
     }
 
     /// The evaluator of effects, for as long as they can be evaluated.
-    pub(super) fn effects(&mut self) -> Option<&mut Effects> {
+    pub(super) fn effects(&mut self) -> Option<&mut OfflineResolver> {
         self.effects.as_mut()
     }
 
@@ -78,12 +78,12 @@ impl<'a, W: Write> Lines<'a, W> {
                     line.insert("user".to_owned(), entry.header.username.as_str().into());
                 }
                 let kind = entry.op.kind();
-                self.work_out(&entry, &mut line);
+                self.evaluate(&entry, &mut line);
                 kind
             }
             Err(error) => {
                 line.insert("error".to_owned(), error.to_string().into());
-                self.give_up(&error.to_string(), &mut line);
+                self.stop_evaluating(&error.to_string(), &mut line);
                 "unreadable"
             }
         };
@@ -97,7 +97,7 @@ impl<'a, W: Write> Lines<'a, W> {
         let total = self.totals.entry(kind).or_default();
         total.0 += 1;
         total.1 += u64::from(had_effect);
-        if committed.index > self.known {
+        if committed.index > self.commit_index {
             line.insert("undetermined".to_owned(), true.into());
         }
         let index = committed.index.0;
@@ -107,7 +107,7 @@ impl<'a, W: Write> Lines<'a, W> {
         self.print(&committed, kind, line)
     }
 
-    fn work_out(&mut self, entry: &entry::Entry, line: &mut Fields) {
+    fn evaluate(&mut self, entry: &entry::Entry, line: &mut Fields) {
         let Some(effects) = &mut self.effects else {
             return;
         };
@@ -125,12 +125,12 @@ impl<'a, W: Write> Lines<'a, W> {
                     line.insert("members_may_disagree".to_owned(), true.into());
                 }
             }
-            Err(error) => self.give_up(&error.to_string(), line),
+            Err(error) => self.stop_evaluating(&error.to_string(), line),
         }
     }
 
     /// Stops evaluating effects from this entry on.
-    fn give_up(&mut self, why: &str, line: &mut Fields) {
+    fn stop_evaluating(&mut self, why: &str, line: &mut Fields) {
         if self.effects.take().is_some() {
             line.insert("effects_unknown_from_here".to_owned(), why.into());
         }

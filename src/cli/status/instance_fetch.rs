@@ -8,10 +8,10 @@ use super::Args;
 use crate::exit::{Exit, Fatal};
 use crate::status::Page;
 use crate::tls::http_client::{HttpCall, HttpError};
-use crate::tls::{Link, Pair, Tls, TlsSettings};
+use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
-const PATIENCE: Duration = Duration::from_secs(5);
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the page both raw and parsed.
 pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), Fatal> {
@@ -21,7 +21,7 @@ pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), F
         );
         Fatal::new(Exit::CannotTell, message)
     };
-    let body = ask(args, address).await;
+    let body = get_status(args, address).await;
     let body = body.map_err(|error| failed(format!("{error:#}")))?;
     let page = serde_json::from_slice(&body);
     let page = page.map_err(|error| {
@@ -32,14 +32,14 @@ pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), F
     Ok((body, page))
 }
 
-async fn ask(args: &Args, address: &str) -> anyhow::Result<Bytes> {
+async fn get_status(args: &Args, address: &str) -> anyhow::Result<Bytes> {
     let tls = match &args.cacert {
         Some(cacert) => Some(Tls::load(TlsSettings {
             pair: args
                 .cert
                 .clone()
                 .zip(args.key.clone())
-                .map(|(cert, key)| Pair { cert, key }),
+                .map(|(cert, key)| KeyPairPaths { cert, key }),
             trusted_ca: Some(cacert.clone()),
             ..TlsSettings::new(Link::Status)
         })?),
@@ -47,7 +47,8 @@ async fn ask(args: &Args, address: &str) -> anyhow::Result<Bytes> {
     };
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{address}");
-    let sending = HttpCall::get("/status").send(tls.as_ref(), &url, PATIENCE, ANSWER_BYTES_MAX);
+    let sending =
+        HttpCall::get("/status").send(tls.as_ref(), &url, RESPONSE_TIMEOUT, RESPONSE_BYTES_MAX);
     match sending.await {
         Ok(reply) if reply.status.is_success() => Ok(reply.body),
         Ok(reply) => anyhow::bail!("it answers {}", reply.status),

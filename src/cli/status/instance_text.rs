@@ -6,7 +6,7 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
 use crate::cli::terminal::Screen;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::etcd::url::canonical;
 use crate::status::{CheckPage, EventPage, KeysPage, Page, SnapshotPage};
 use crate::text::Escape as _;
@@ -27,11 +27,11 @@ pub(super) fn of(page: &Page, screen: Screen) -> String {
     };
     lines.extend(alarms(page).iter().map(|alarm| {
         let text = screen.wrapped(alarm, INDENT);
-        format!("{}     {text}", screen.doubtful("WARNING"))
+        format!("{}     {text}", screen.warning("WARNING"))
     }));
     for (number, event) in page.events.iter().take(EVENTS).enumerate() {
         let label = if number == 0 { "events" } else { "" };
-        lines.push(line(label, &happened(event)));
+        lines.push(line(label, &event_line(event)));
     }
     lines.join("\n")
 }
@@ -67,7 +67,7 @@ pub(super) fn line(screen: Screen, label: &str, text: &str) -> String {
 }
 
 fn in_sync(page: &Page, screen: Screen) -> String {
-    let text = page.sync_of_keys();
+    let text = page.sync_summary_with_warning();
     match (text.strip_prefix("yes"), text.strip_prefix("no")) {
         (Some(rest), _) => screen.good("yes") + rest,
         (None, Some(rest)) => screen.bad("no") + rest,
@@ -103,7 +103,7 @@ fn progress(snapshot: &SnapshotPage) -> String {
         format!(
             "{} of {}",
             count(snapshot.keys_compared),
-            counted(count(snapshot.keys), "key")
+            pluralize(count(snapshot.keys), "key")
         )
     };
     let left = snapshot
@@ -129,7 +129,7 @@ fn loss(page: &Page) -> String {
             format!(
                 "{} would be lost with the primary{}, written in the last {}, unless this \
                  process has received them and keeps running",
-                counted(HumanCount(entries), "entry"),
+                pluralize(HumanCount(entries), "entry"),
                 bytes.unwrap_or_default(),
                 time(seconds.unwrap_or_default())
             )
@@ -152,7 +152,7 @@ fn headroom(page: &Page) -> String {
                 may need a snapshot"
             .to_owned();
     }
-    let entries = counted(HumanCount(headroom.entries), "entry");
+    let entries = pluralize(HumanCount(headroom.entries), "entry");
     match headroom.seconds {
         Some(seconds) => format!(
             "the primary's would wait {} for this process, or {entries}",
@@ -215,7 +215,7 @@ fn revisions(page: &Page) -> String {
         }
         Some(_) => text += ": watches go on after a move; keys of merged revisions get a new one",
         // Do not promise a seamless move while the standby is behind or the scope has no keys.
-        None if owed > 0 || page.scope_keys.is_of_nothing() => {}
+        None if owed > 0 || page.scope_keys.is_empty_scope() => {}
         None if owed < 0 && !page.is_frozen => {
             text += &format!(", and {} ahead: the next ones will be merged", -owed)
         }
@@ -249,15 +249,15 @@ fn standby(page: &Page) -> String {
             standby: Some(standby),
         } => format!(
             "{} in scope, {} on the primary",
-            counted(HumanCount(standby), "key"),
+            pluralize(HumanCount(standby), "key"),
             HumanCount(primary)
         ),
         KeysPage {
             standby: Some(standby),
             ..
-        } => format!("{} in scope", counted(HumanCount(standby), "key")),
+        } => format!("{} in scope", pluralize(HumanCount(standby), "key")),
         KeysPage { standby: None, .. } => {
-            format!("{} of the primary", counted(count(state.keys), "key"))
+            format!("{} of the primary", pluralize(count(state.keys), "key"))
         }
     };
     if page.source.is_zookeeper() {
@@ -265,7 +265,7 @@ fn standby(page: &Page) -> String {
     }
     format!(
         "{cluster}: {keys}{age}, {}, {revisions}",
-        counted(count(state.leases), "lease")
+        pluralize(count(state.leases), "lease")
     )
 }
 
@@ -274,7 +274,7 @@ pub(super) fn checked(check: Option<&CheckPage>) -> String {
     let Some(check) = check else {
         return "not finished yet".to_owned();
     };
-    let (ago, keys) = (time(check.seconds_ago), counted(count(check.keys), "key"));
+    let (ago, keys) = (time(check.seconds_ago), pluralize(count(check.keys), "key"));
     match (check.differed, check.left) {
         (0, _) => format!("{ago} ago: {keys}, no difference"),
         (differed, 0) => {
@@ -286,7 +286,7 @@ pub(super) fn checked(check: Option<&CheckPage>) -> String {
     }
 }
 
-fn happened(event: &EventPage) -> String {
+fn event_line(event: &EventPage) -> String {
     let clock = event.time.split_once('T').map_or("", |(_, clock)| clock);
     let times = match event.times {
         1 => String::new(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 
-use super::output::{unless_closed, unwritten};
+use super::output::{ignore_broken_pipe, output_error};
 use super::parse::Sources;
 use super::terminal::Screen;
 use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs};
@@ -65,29 +65,29 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     let clusters = clusters.transpose()?;
     let (runtime, mut out) = (super::runtime()?, io::stdout());
     loop {
-        let answer = runtime.block_on(Box::pin(look(args, clusters.as_ref())));
+        let answer = runtime.block_on(Box::pin(render(args, clusters.as_ref())));
         if !args.watch {
             let (text, exit) = answer?;
-            unless_closed(writeln!(out, "{text}"))?;
+            ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
         let text = answer.map_or_else(|fatal| fatal.to_string(), |(text, _)| text);
         let clear = if out.is_terminal() { CLEAR } else { "" };
         let written = writeln!(out, "{clear}{text}");
         if written.is_err() {
-            return unless_closed(written).map(|()| Exit::Ok);
+            return ignore_broken_pipe(written).map(|()| Exit::Ok);
         }
         std::thread::sleep(REFRESH);
     }
 }
 
 /// The text to print, and the exit code.
-async fn look(args: &Args, clusters: Option<&Clusters>) -> Result<(String, Exit), Fatal> {
+async fn render(args: &Args, clusters: Option<&Clusters>) -> Result<(String, Exit), Fatal> {
     let screen = Screen::of_stdout();
     if let Some(clusters) = clusters {
         let overview = Box::pin(clusters.overview(args)).await?;
         let text = if args.json {
-            serde_json::to_string_pretty(&overview).map_err(|error| unwritten(error.into()))?
+            serde_json::to_string_pretty(&overview).map_err(|error| output_error(error.into()))?
         } else {
             overview.lines(screen)
         };

@@ -8,7 +8,7 @@ use futures_util::future::{join_all, select_ok};
 
 use super::overview_text::{Overview, Stream, WriterStatus};
 use super::{Args, instance_fetch};
-use crate::client::{About, Cluster, Failure, Role};
+use crate::client::{Cluster, ClusterHeader, Failure, Role};
 use crate::config;
 use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
@@ -37,7 +37,7 @@ impl Clusters {
         };
         let standby = self
             .standby
-            .reach()
+            .find_reachable_endpoint()
             .await
             .map_err(failed)?
             .cluster
@@ -45,7 +45,7 @@ impl Clusters {
         // Read the primary before the checkpoints, so that later writes do not count as lag.
         let primary = match &self.primary {
             Some(primary) => primary
-                .reach()
+                .find_reachable_endpoint()
                 .await
                 .map_err(|failure| primary.fatal("ask", &failure).to_string()),
             None => Err("give --primary-endpoints".to_owned()),
@@ -69,7 +69,10 @@ impl Clusters {
     }
 }
 
-fn revisions_behind(stream: &StoredStream, primary: &Result<About, String>) -> Result<i64, String> {
+fn revisions_behind(
+    stream: &StoredStream,
+    primary: &Result<ClusterHeader, String>,
+) -> Result<i64, String> {
     let checkpoint = stream
         .checkpoint
         .as_ref()

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::instance_text::{checked, line, time};
 use crate::cli::terminal::Screen;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::Exit;
 use crate::status::{CheckPage, StoredState, StoredStream};
 
@@ -57,7 +57,7 @@ impl Overview {
     }
 
     pub(super) fn lines(&self, screen: Screen) -> String {
-        let count = counted(self.streams.len(), "stream");
+        let count = pluralize(self.streams.len(), "stream");
         let head = format!("{}, with {count}", self.standby_cluster_id);
         let mut lines = vec![line(screen, "standby", &head)];
         for stream in &self.streams {
@@ -90,7 +90,7 @@ impl Stream {
     fn rows(&self, screen: Screen) -> Vec<(&'static str, String)> {
         let in_sync = match self.in_sync() {
             InSync::Yes => screen.good("yes"),
-            InSync::Unknown(why) => format!("{}: {why}", screen.doubtful("unknown")),
+            InSync::Unknown(why) => format!("{}: {why}", screen.warning("unknown")),
             InSync::No(why) => format!("{}: {why}", screen.bad("no")),
         };
         let mut rows = vec![
@@ -138,8 +138,8 @@ impl Stream {
     fn lag(&self) -> String {
         let entries = self.writer.as_ref().and_then(|writer| writer.lag_entries);
         match (self.lag_revisions, entries) {
-            (Some(revisions), _) => counted(revisions, "revision"),
-            (None, Some(entries)) => counted(entries, "entry"),
+            (Some(revisions), _) => pluralize(revisions, "revision"),
+            (None, Some(entries)) => pluralize(entries, "entry"),
             (None, None) => format!(
                 "unknown: {}",
                 self.lag_unknown.as_deref().unwrap_or_default()

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use super::{Common, show};
 use crate::cli::confirm::confirm;
 use crate::cli::output;
-use crate::client::aloud;
-use crate::command::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
+use crate::client::log_if_slow;
+use crate::command::switchover::back::{LostWrites, OldPrimary, RejoinOptions, RejoinReport};
 use crate::command::switchover::steps::Steps;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Escape as _, message, printable};
 
@@ -27,7 +27,7 @@ pub(super) fn main(args: &Common, folder: PathBuf) -> Result<Exit, Fatal> {
         standby: args.standby.clone().check()?,
         primary: primary.ok_or_else(missing)?,
         stream: args.stream.name.clone(),
-        folder,
+        dir: folder,
     };
     let connections = options
         .standby
@@ -40,10 +40,10 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     let mut show = show;
     let found = {
         let mut steps = Steps::new(&mut show);
-        let looking = Box::pin(options.look(args.dry_run, &mut steps));
-        runtime.block_on(aloud("comparing both clusters", looking))?
+        let looking = Box::pin(options.inspect(args.dry_run, &mut steps));
+        runtime.block_on(log_if_slow("comparing both clusters", looking))?
     };
-    describe(&found, &mut io::stderr()).map_err(output::unwritten)?;
+    describe(&found, &mut io::stderr()).map_err(output::output_error)?;
     if args.dry_run {
         return Ok(Exit::Ok);
     }
@@ -55,7 +55,7 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     }
     let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
     let what = "bringing the old primary to what the new one has";
-    let report = runtime.block_on(aloud(what, rejoining))?;
+    let report = runtime.block_on(log_if_slow(what, rejoining))?;
     output::print(&report, args.json, print)?;
     Ok(Exit::Ok)
 }
@@ -72,13 +72,13 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
         "new primary  cluster {new}, revision {}",
         found.new_revision
     )?;
-    let Surplus {
+    let LostWrites {
         written,
         deleted,
         expired,
         users,
-    } = &found.surplus;
-    if found.surplus.is_empty() {
+    } = &found.lost_writes;
+    if found.lost_writes.is_empty() {
         writeln!(out, "only there   nothing that the new primary lacks")?;
     }
     for (names, what) in [
@@ -92,7 +92,7 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
             writeln!(
                 out,
                 "only there   {}: {}{more}",
-                counted(names.len(), what),
+                pluralize(names.len(), what),
                 printable(&some.join(", "))
             )?;
         }
@@ -101,7 +101,7 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
         writeln!(
             out,
             "             {} ran out there with a lease",
-            counted(expired, "key")
+            pluralize(expired, "key")
         )?;
     }
     if let Some(file) = &found.saved {

@@ -4,17 +4,17 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use crate::command::switchover::{
-    Assessment, Clusters, PromotionReport, SurveyAnswer, replay_unfinished,
+    Assessment, Clusters, MemberResponse, PromotionReport, replay_unfinished,
 };
-use crate::etcd::command_hints::Reached;
-use crate::etcd::plural::counted;
+use crate::etcd::command_hints::ConnectionFlags;
+use crate::etcd::plural::pluralize;
 use crate::replica::unix_now;
 use crate::text::{Command, Escape as _, Side, ToMessage as _, message, printable};
 
 pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
     // The index of a watch source cannot be compared with the members' raft indexes.
-    let index = match checkpoint.is_watched() {
+    let index = match checkpoint.is_from_watch() {
         true => String::new(),
         false => format!("index {}, ", checkpoint.index),
     };
@@ -79,7 +79,7 @@ pub(super) fn describe_missing(
     clusters: &Clusters,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let remains = &clusters.remains;
+    let remains = &clusters.recovery;
     if known.promotion.is_some() || known.checkpoint.frozen.is_some() {
         return Ok(());
     }
@@ -90,20 +90,20 @@ pub(super) fn describe_missing(
         )?;
     }
     describe_backlog(known, clusters, out)?;
-    let keeps_out = |answer: &SurveyAnswer| answer.status.is_none();
+    let keeps_out = |answer: &MemberResponse| answer.status.is_none();
     let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
     match known.missing() {
-        Some(0) if known.checkpoint.is_watched() => {
+        Some(0) if known.checkpoint.is_from_watch() => {
             writeln!(out, "missing  no revision that a surviving member knows of")
         }
         Some(0) => writeln!(out, "missing  nothing that a surviving member knows of"),
-        Some(missing) if remains.accepts_loss || known.primary.takes_writes() => writeln!(
+        Some(missing) if remains.accepts_loss || known.primary.accepts_writes() => writeln!(
             out,
             "missing  at least {} that a surviving member has WILL BE LOST",
-            counted(missing, "entry")
+            pluralize(missing, "entry")
         ),
         Some(missing) => {
-            let missing = counted(missing, "entry");
+            let missing = pluralize(missing, "entry");
             let database = known.primary.furthest();
             let bytes = database.map_or(0, |(_, status)| status.database_bytes);
             writeln!(
@@ -134,7 +134,7 @@ fn describe_backlog(
             out,
             "backlog  the primary was at least {} ahead. A running syncer first writes those that \
              it has; the disk of a stopped member has them all (--data-dir)",
-            counted(backlog, "entry")
+            pluralize(backlog, "entry")
         )?;
         if known.has_unfinished_snapshot() {
             writeln!(
@@ -162,7 +162,7 @@ fn ago(time: u64) -> String {
 
 pub(super) fn print(
     report: &PromotionReport,
-    cluster: &Reached,
+    cluster: &ConnectionFlags,
     out: &mut impl Write,
 ) -> io::Result<()> {
     writeln!(
@@ -176,7 +176,7 @@ pub(super) fn print(
         Some(missing) => writeln!(
             out,
             "Data loss: unknown, at least {}.",
-            counted(missing, "entry")
+            pluralize(missing, "entry")
         )?,
         None => writeln!(
             out,
@@ -187,7 +187,7 @@ pub(super) fn print(
         writeln!(
             out,
             "It lacks {} whose lease ran out.",
-            counted(report.leases.missing, "key")
+            pluralize(report.leases.missing, "key")
         )?;
     }
     if let Some(seconds) = report.seconds_without_writes {
@@ -203,7 +203,7 @@ pub(super) fn print(
 /// Prints the problems with access: disabled auth, users that cannot log in, and alarms.
 fn print_access(
     report: &PromotionReport,
-    cluster: &Reached,
+    cluster: &ConnectionFlags,
     out: &mut impl Write,
 ) -> io::Result<()> {
     let is_root_locked_out = report

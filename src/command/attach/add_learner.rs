@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use itertools::Itertools as _;
 
-use super::primary::PATIENCE;
-use super::{Attaching, Preflight};
+use super::primary::RESPONSE_TIMEOUT;
+use super::{AttachOptions, Preflight};
 use crate::etcd::ids::{MemberId, as_text};
 use crate::exit::{Exit, Fatal};
 use crate::peer::member_lookup::{self, Lookup};
@@ -21,7 +21,7 @@ pub struct Added {
     pub unreached_by: Vec<String>,
 }
 
-impl Attaching {
+impl AttachOptions {
     /// The learner's peer URLs: those of this instance and of all other instances of the stream.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
@@ -34,21 +34,21 @@ impl Attaching {
     /// # Errors
     /// If the primary rejects the request, or its outcome cannot be determined.
     pub async fn add(&self, known: &Preflight) -> Result<Added, Fatal> {
-        let (Some(primary), Some(open)) = (&known.primary, &known.open) else {
+        let (Some(primary), Some(open)) = (&known.primary, &known.connection) else {
             return Err(Fatal::new(Exit::Failed, "the primary cannot be changed"));
         };
         let (urls, since) = (self.urls(), Instant::now());
         let member = match open.cluster.add_learner(&urls).await {
-            Ok(None) => self.listed().await,
+            Ok(None) => self.find_learner().await,
             Ok(member) => member,
             // The response may have been lost although the learner was added.
-            Err(fatal) => Some(self.listed().await.ok_or(fatal)?),
+            Err(fatal) => Some(self.find_learner().await.ok_or(fatal)?),
         };
         let no_id = || Fatal::new(Exit::Failed, "the primary does not list the new learner");
         let member = member.ok_or_else(no_id)?;
         let voters = primary.voters.iter().map(|voter| voter.member.id);
         let voters: Vec<MemberId> = voters.collect();
-        let missing = match &known.door {
+        let missing = match &known.listener {
             Some(door) => door.wait_for(&voters, since).await,
             None => Vec::new(),
         };
@@ -62,10 +62,14 @@ impl Attaching {
     }
 
     /// The id of the learner that has this instance's advertised URL, if the primary lists one.
-    async fn listed(&self) -> Option<MemberId> {
+    async fn find_learner(&self) -> Option<MemberId> {
         let peers = &self.peers;
-        let looking =
-            member_lookup::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
+        let looking = member_lookup::find_self(
+            peers.tls.as_ref(),
+            &peers.urls,
+            &peers.advertise,
+            RESPONSE_TIMEOUT,
+        );
         match Box::pin(looking).await {
             Ok(Lookup::Found(found)) => Some(found.identity.us),
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
@@ -73,8 +77,8 @@ impl Attaching {
     }
 
     /// Removes the learner that `add` has added.
-    pub async fn take_back(&self, known: &Preflight, added: &Added) -> Result<(), Fatal> {
-        let Some(open) = &known.open else {
+    pub async fn remove_added(&self, known: &Preflight, added: &Added) -> Result<(), Fatal> {
+        let Some(open) = &known.connection else {
             return Ok(());
         };
         open.cluster.remove_member(added.member).await

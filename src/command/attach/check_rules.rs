@@ -14,13 +14,13 @@ pub(super) const QUOTA_BYTES: u64 = 2 << 30;
 pub(super) const TXN_OPS: usize = 128;
 
 /// The time that a restart or replacement of an instance should be allowed to take.
-const BACK_WITHIN: Duration = Duration::from_secs(60);
+const RESTART_TIME: Duration = Duration::from_secs(60);
 /// The recommended log retention.
 const ADVISED: Duration = Duration::from_secs(600);
 
 /// How long the primary retains its raft log at the current write rate.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Window {
+pub(super) struct LogRetention {
     /// `None` if the primary is idle.
     pub(super) lasts: Option<Duration>,
     /// The remedy, if the retention is too short.
@@ -29,15 +29,20 @@ pub(super) struct Window {
 
 /// `kept` is the number of entries that the primary retains. `written` is the number of entries
 /// that it wrote during `within`.
-pub(super) fn window(release: Version, kept: u64, written: u64, within: Duration) -> Window {
+pub(super) fn log_retention(
+    release: Version,
+    kept: u64,
+    written: u64,
+    within: Duration,
+) -> LogRetention {
     let lasts = within.checked_mul(u32::try_from(kept).unwrap_or(u32::MAX));
     let lasts = lasts.zip(u32::try_from(written).ok());
     let lasts = lasts.and_then(|(all, written)| all.checked_div(written));
-    let is_short = lasts.is_some_and(|lasts| lasts < BACK_WITHIN);
+    let is_short = lasts.is_some_and(|lasts| lasts < RESTART_TIME);
     let remedy = is_short.then(|| {
         let advised = u128::from(written) * ADVISED.as_millis() / within.as_millis().max(1);
         let advised = advised.next_multiple_of(10_000);
-        let flag = match release.line() {
+        let flag = match release.major_minor() {
             (3, ..=4) => None,
             (3, 5) if release.patch < 14 => None,
             (3, 5) => Some("--experimental-snapshot-catchup-entries"),
@@ -50,7 +55,7 @@ pub(super) fn window(release: Version, kept: u64, written: u64, within: Duration
             ),
         }
     });
-    Window { lasts, remedy }
+    LogRetention { lasts, remedy }
 }
 
 /// True if this etcd version adds a member only while all voters are connected, not just a
@@ -59,7 +64,7 @@ pub(super) fn window(release: Version, kept: u64, written: u64, within: Duration
 /// # Source
 /// etcd `server/etcdserver/server.go` mayAddMember.
 pub(super) fn needs_all_voters(release: Version) -> bool {
-    match release.line() {
+    match release.major_minor() {
         (3, 5) => release.patch < 30,
         (3, 6) => release.patch < 11,
         line => line < (3, 5),
@@ -76,7 +81,7 @@ pub(super) fn malformed(url: &str) -> Option<&'static str> {
 
 /// The remedy for a standby's alarms. The alarms of a switchover must not be cleared, because they
 /// keep clients from writing to an old primary.
-pub(super) fn about_alarms(is_frozen: bool, kinds: &[AlarmType]) -> Message {
+pub(super) fn alarm_remedy(is_frozen: bool, kinds: &[AlarmType]) -> Message {
     let disarm = Command::etcdctl(Side::Standby, "alarm disarm");
     if is_frozen {
         message![
@@ -114,12 +119,12 @@ const RECORD_BYTES: u64 = 64 << 10;
 /// The minimum `--max-request-bytes` of a standby whose primary accepts requests of this size. The
 /// same transaction also contains a checkpoint and a ledger record that repeats every key, and keys
 /// may make up most of a request.
-pub(super) fn enough(primary_bytes: u64) -> u64 {
+pub(super) fn required_request_bytes(primary_bytes: u64) -> u64 {
     primary_bytes.saturating_mul(2).saturating_add(RECORD_BYTES)
 }
 
 pub(super) fn fit(primary_bytes: u64, standby_bytes: u64) -> Fit {
-    if standby_bytes >= enough(primary_bytes) {
+    if standby_bytes >= required_request_bytes(primary_bytes) {
         Fit::All
     } else if standby_bytes >= primary_bytes {
         Fit::AlmostAll
@@ -145,7 +150,11 @@ mod tests {
             (u64::MAX, MB, Fit::NotAll),
         ] {
             assert_eq!(fit(primary, standby), expected, "{primary} {standby}");
-            assert_eq!(fit(primary, enough(primary)), Fit::All, "{primary}");
+            assert_eq!(
+                fit(primary, required_request_bytes(primary)),
+                Fit::All,
+                "{primary}"
+            );
         }
     }
 
@@ -153,7 +162,7 @@ mod tests {
     fn short_log_retention_suggests_the_flag_for_the_etcd_version() {
         let second = Duration::from_secs(1);
         let of = |release: &str, written| {
-            window(Version::parse(release).unwrap(), 5_000, written, second)
+            log_retention(Version::parse(release).unwrap(), 5_000, written, second)
         };
         assert_eq!(of("3.6.14", 0).lasts, None);
         assert_eq!(of("3.6.14", 0).remedy, None);
@@ -180,7 +189,7 @@ mod tests {
             (false, &[full, damaged], "replace it"),
             (false, &[full], "--quota-backend-bytes"),
         ] {
-            let remedy = about_alarms(is_frozen, kinds);
+            let remedy = alarm_remedy(is_frozen, kinds);
             assert!(remedy.contains(words), "{kinds:?}: {remedy}");
         }
     }

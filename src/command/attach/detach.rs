@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::client::Role;
-use crate::config::Client;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, as_text};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
@@ -17,8 +17,8 @@ use crate::tls::Target;
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
-pub struct Detaching {
-    pub primary: Client,
+pub struct DetachOptions {
+    pub primary: ClusterConfig,
     /// The learner's id, if `--member` is set.
     pub member: Option<MemberId>,
     /// The learner's advertised peer URL, if it is configured.
@@ -26,7 +26,7 @@ pub struct Detaching {
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Leftover {
+pub struct FoundLearner {
     #[serde(serialize_with = "as_text")]
     pub member: MemberId,
     pub peer_urls: Vec<String>,
@@ -36,9 +36,9 @@ pub struct Leftover {
     pub is_alive: bool,
 }
 
-impl Detaching {
+impl DetachOptions {
     /// Finds the learner, or returns `None` if the primary has none.
-    pub async fn look(&self) -> Result<Option<Leftover>, Fatal> {
+    pub async fn find(&self) -> Result<Option<FoundLearner>, Fatal> {
         let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let members = cluster.member_list().await?;
         let chosen = choose(&members, self.member, self.url.as_deref());
@@ -50,7 +50,7 @@ impl Detaching {
         for url in &member.peer_urls {
             is_alive = is_alive || listens(url).await;
         }
-        Ok(Some(Leftover {
+        Ok(Some(FoundLearner {
             member: member.id,
             peer_urls: member.peer_urls.clone(),
             is_certain,
@@ -62,7 +62,7 @@ impl Detaching {
     ///
     /// # Errors
     /// If the learner has become a voter in the meantime, or the primary rejects the request.
-    pub async fn remove(&self, found: &Leftover) -> Result<(), Fatal> {
+    pub async fn remove(&self, found: &FoundLearner) -> Result<(), Fatal> {
         let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let members = cluster.member_list().await?;
         // The learner may have been promoted since it was found.

@@ -2,9 +2,9 @@
 //! existing learner is usable for this stream. Pure.
 
 use super::checklist::Checklist;
-use super::primary::SurveyedPrimary;
+use super::primary::PrimaryMembers;
 use crate::config::Config;
-use crate::etcd::command_hints::Reached;
+use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::member::Member;
 use crate::text::{Command, Escape as _, message};
@@ -13,14 +13,14 @@ use crate::text::{Command, Escape as _, message};
 /// etcd versions that requires removing it, which makes the running instance exit.
 pub(super) fn check(
     config: &Config,
-    primary: &SurveyedPrimary,
+    primary: &PrimaryMembers,
     urls: &[String],
     report: &mut Checklist<'_>,
 ) {
     let mut learners = primary.members.iter().filter(|member| member.is_learner);
     let of_replica = learners.find(|learner| urls.iter().any(|url| learner.has_peer_url(url)));
-    let Some(learner) = ours(primary).or(of_replica) else {
-        return check_place(primary, report);
+    let Some(learner) = own_learner(primary).or(of_replica) else {
+        return check_free_slot(primary, report);
     };
     let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
     let (id, missing) = (learner.id, missing.cloned().collect::<Vec<_>>().join(","));
@@ -31,9 +31,9 @@ pub(super) fn check(
         "{id} was added before, without {missing}: a replica there cannot take over, and attach \
          does not add URLs to an existing learner"
     );
-    let (reached, stream) = (reached(config, primary), &config.replica.stream);
-    let remedy = reached.add_urls(primary.release(), learner, stream, &missing);
-    match primary.us {
+    let (reached, stream) = (etcdctl_flags(config, primary), &config.replica.stream);
+    let remedy = reached.add_urls(primary.lowest_version(), learner, stream, &missing);
+    match primary.learner_id {
         Some(_) => report.warning("learner", found, Some(remedy)),
         None => report.error("learner", found, Some(remedy)),
     }
@@ -44,15 +44,15 @@ pub(super) fn check(
 /// members were queried, so that a running instance cannot appear to be behind.
 pub(super) fn check_acknowledged(
     config: &Config,
-    primary: &SurveyedPrimary,
+    primary: &PrimaryMembers,
     held: RaftIndex,
     report: &mut Checklist<'_>,
 ) {
-    let Some(learner) = ours(primary) else {
+    let Some(learner) = own_learner(primary) else {
         return;
     };
     let (id, urls) = (learner.id, learner.peer_urls.join(","));
-    let again = reached(config, primary).add_again(id, &config.replica.stream, &urls);
+    let again = etcdctl_flags(config, primary).add_again(id, &config.replica.stream, &urls);
     let voters = primary.voters.iter();
     match voters
         .filter_map(|voter| voter.flags.acknowledged_by(id))
@@ -76,29 +76,29 @@ pub(super) fn check_acknowledged(
     }
 }
 
-fn ours(primary: &SurveyedPrimary) -> Option<&Member> {
+fn own_learner(primary: &PrimaryMembers) -> Option<&Member> {
     let mut members = primary.members.iter();
-    members.find(|member| Some(member.id) == primary.us)
+    members.find(|member| Some(member.id) == primary.learner_id)
 }
 
 /// The etcdctl connection options for the primary.
-fn reached(config: &Config, primary: &SurveyedPrimary) -> Reached {
+fn etcdctl_flags(config: &Config, primary: &PrimaryMembers) -> ConnectionFlags {
     let urls = primary
         .members
         .iter()
         .flat_map(|member| &member.client_urls);
     match &config.primary {
-        Some(client) => client.reached.clone(),
-        None => Reached {
+        Some(client) => client.connection_flags.clone(),
+        None => ConnectionFlags {
             endpoints: urls.cloned().collect(),
-            ..Reached::default()
+            ..ConnectionFlags::default()
         },
     }
 }
 
-fn check_place(primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
+fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
     let learners: Vec<&Member> = primary.members.iter().filter(|m| m.is_learner).collect();
-    let places = usize::try_from(primary.least("max-learners", 1)).unwrap_or(usize::MAX);
+    let places = usize::try_from(primary.lowest_flag("max-learners", 1)).unwrap_or(usize::MAX);
     let Some(other) = learners.last().filter(|_| learners.len() >= places) else {
         return report.ok("learner", "there is a place for one");
     };

@@ -23,36 +23,36 @@ mod reachability;
 mod standby;
 mod watch_source;
 
-use crate::config::{Config, Peers};
+use crate::config::{Config, RaftSettings};
 use crate::etcd::ids::{ClusterId, MemberId};
 use checklist::Checklist;
-use primary::{Open, SurveyedPrimary};
-use reachability::Door;
+use primary::{PrimaryConnection, PrimaryMembers};
+use reachability::TestListener;
 
 pub use add_learner::Added;
 pub use checklist::{Check, CheckOutcome};
-pub use detach::{Detaching, Leftover};
-pub use watch_source::look as look_for_watch;
+pub use detach::{DetachOptions, FoundLearner};
+pub use watch_source::preflight as look_for_watch;
 
 #[derive(Clone, Debug)]
-pub struct Attaching {
+pub struct AttachOptions {
     /// The configuration of `run`.
     pub config: Config,
-    pub peers: Peers,
+    pub peers: RaftSettings,
     /// The advertised peer URLs of the stream's other instances.
     pub replicas: Vec<String>,
 }
 
 pub struct Preflight {
     pub checks: Vec<Check>,
-    primary: Option<SurveyedPrimary>,
-    open: Option<Open>,
-    door: Option<Door>,
+    primary: Option<PrimaryMembers>,
+    connection: Option<PrimaryConnection>,
+    listener: Option<TestListener>,
 }
 
-impl Attaching {
+impl AttachOptions {
     /// Runs all preflight checks. `show` is called with each result.
-    pub async fn look(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
+    pub async fn preflight(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
         let (config, mut report) = (
             &self.config,
             Checklist::new(self.config.connections(), show),
@@ -63,19 +63,19 @@ impl Attaching {
                 report.error("our URL", found, None);
             }
         }
-        let met = Box::pin(SurveyedPrimary::meet(config, &self.peers, &mut report)).await;
+        let met = Box::pin(PrimaryMembers::query(config, &self.peers, &mut report)).await;
         let primary = report.passed(met);
         let (mut open, mut door) = (None, None);
         if let Some(primary) = &primary {
             learner_checks::check(config, primary, &self.urls(), &mut report);
-            let opened = Box::pin(Open::to(config, primary, &mut report)).await;
+            let opened = Box::pin(PrimaryConnection::connect(config, primary, &mut report)).await;
             open = report.passed(opened);
             if let Some(open) = &open {
                 watch_source::check_distribution(&open.cluster, &primary.members, &mut report)
                     .await;
             }
             // Reachability is tested only if the learner has not been added yet.
-            if primary.us.is_none() {
+            if primary.learner_id.is_none() {
                 let checked =
                     Box::pin(reachability::check(&self.peers, primary, &mut report)).await;
                 door = report.passed(checked).flatten();
@@ -93,8 +93,8 @@ impl Attaching {
         Preflight {
             checks: report.into_checks(),
             primary,
-            open,
-            door,
+            connection: open,
+            listener: door,
         }
     }
 }
@@ -102,7 +102,7 @@ impl Attaching {
 impl Preflight {
     /// True if no check reported an error.
     #[must_use]
-    pub fn is_good(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         !self.checks.iter().any(Check::is_error)
     }
 
@@ -114,6 +114,6 @@ impl Preflight {
     /// The id of the learner that already has this instance's advertised URL.
     #[must_use]
     pub fn member(&self) -> Option<MemberId> {
-        self.primary.as_ref().and_then(|primary| primary.us)
+        self.primary.as_ref().and_then(|primary| primary.learner_id)
     }
 }

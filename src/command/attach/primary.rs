@@ -11,23 +11,23 @@ use itertools::Itertools as _;
 
 use super::check_rules;
 use super::checklist::{Check, Checklist};
-use crate::client::{Cluster, Members, Role};
-use crate::config::{Client, Config, Peers};
+use crate::client::{Cluster, MemberClients, Role};
+use crate::config::{ClusterConfig, Config, RaftSettings};
 use crate::etcd::auth_session::AuthSession;
-use crate::etcd::command_hints::Reached;
+use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::etcd::version::Version;
 use crate::peer::member_flags::Flags;
 use crate::peer::member_lookup::{self, Lookup};
 use crate::peer::member_queries;
-use crate::pipeline::plan::auth::Access;
+use crate::pipeline::plan::auth::StandbyLogin;
 use crate::pipeline::resolve::Rules;
 use crate::text::{Command, Escape as _, Side, message};
 
 /// The timeout for a member's response.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The tolerated clock difference. etcd warns at the same threshold.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
 /// The minimum time over which the write rate is measured.
@@ -35,11 +35,11 @@ const MEASURED: Duration = Duration::from_secs(2);
 
 /// The primary, as its members report it at their peer URLs.
 #[derive(Debug)]
-pub(super) struct SurveyedPrimary {
+pub(super) struct PrimaryMembers {
     pub(super) cluster: ClusterId,
     pub(super) members: Vec<Member>,
     /// The id of the learner that already has this instance's advertised URL.
-    pub(super) us: Option<MemberId>,
+    pub(super) learner_id: Option<MemberId>,
     /// The voters that responded.
     pub(super) voters: Vec<Voter>,
 }
@@ -49,21 +49,25 @@ pub(super) struct Voter {
     pub(super) member: Member,
     /// The peer URL at which the voter responded.
     pub(super) url: String,
-    pub(super) release: Version,
-    clock_is_off: Option<Duration>,
+    pub(super) version: Version,
+    clock_skew: Option<Duration>,
     /// The voter's command-line flags, as far as it exposes them.
     pub(super) flags: Flags,
 }
 
-impl SurveyedPrimary {
+impl PrimaryMembers {
     /// Queries the members. Fails if they are unreachable or belong to different clusters.
-    pub(super) async fn meet(
+    pub(super) async fn query(
         config: &Config,
-        peers: &Peers,
+        peers: &RaftSettings,
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
-        let asking =
-            member_lookup::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
+        let asking = member_lookup::find_self(
+            peers.tls.as_ref(),
+            &peers.urls,
+            &peers.advertise,
+            RESPONSE_TIMEOUT,
+        );
         let (cluster, members, us) = match Box::pin(asking).await {
             Ok(Lookup::Found(found)) => {
                 let identity = found.identity;
@@ -75,29 +79,29 @@ impl SurveyedPrimary {
             }
         };
         let voters = members.iter().filter(|member| !member.is_learner);
-        let asked = join_all(voters.map(|member| ask(config, peers, member))).await;
+        let asked = join_all(voters.map(|member| query_voter(config, peers, member))).await;
         let (voters, silent): (_, Vec<_>) = asked.into_iter().partition_result();
         let primary = Self {
             cluster,
             members,
-            us,
+            learner_id: us,
             voters,
         };
         primary.check_members(&silent, report);
-        primary.check_releases(report);
+        primary.check_versions(report);
         primary.check_clocks(report);
         Ok(primary)
     }
 
     /// The lowest etcd version that a voter runs.
-    pub(super) fn release(&self) -> Option<Version> {
-        self.voters.iter().map(|voter| voter.release).min()
+    pub(super) fn lowest_version(&self) -> Option<Version> {
+        self.voters.iter().map(|voter| voter.version).min()
     }
 
     fn check_members(&self, silent: &[String], report: &mut Checklist<'_>) {
         let (cluster, count) = (self.cluster, self.voters.len());
         if silent.is_empty() {
-            let voters = counted(count, "voter");
+            let voters = pluralize(count, "voter");
             return report.ok(
                 "members",
                 format!("reached {voters} of {cluster}, none is missing"),
@@ -106,7 +110,9 @@ impl SurveyedPrimary {
         let found = format!("of {cluster} not all answer: {}", silent.join("; "));
         let remedy =
             "bring them back first: a cluster that lacks a member is in no state to be changed";
-        let needs_all = self.release().is_none_or(check_rules::needs_all_voters);
+        let needs_all = self
+            .lowest_version()
+            .is_none_or(check_rules::needs_all_voters);
         if needs_all || count <= silent.len() {
             report.error("members", found, Some(remedy.into()));
         } else {
@@ -114,8 +120,8 @@ impl SurveyedPrimary {
         }
     }
 
-    fn check_releases(&self, report: &mut Checklist<'_>) {
-        let releases: BTreeSet<Version> = self.voters.iter().map(|voter| voter.release).collect();
+    fn check_versions(&self, report: &mut Checklist<'_>) {
+        let releases: BTreeSet<Version> = self.voters.iter().map(|voter| voter.version).collect();
         let names = format!("etcd {}", releases.iter().join(", "));
         let unknown = releases
             .iter()
@@ -136,8 +142,8 @@ impl SurveyedPrimary {
     }
 
     fn check_clocks(&self, report: &mut Checklist<'_>) {
-        let worst = self.voters.iter().max_by_key(|voter| voter.clock_is_off);
-        let Some((worst, off)) = worst.and_then(|voter| Some((voter, voter.clock_is_off?))) else {
+        let worst = self.voters.iter().max_by_key(|voter| voter.clock_skew);
+        let Some((worst, off)) = worst.and_then(|voter| Some((voter, voter.clock_skew?))) else {
             return;
         };
         if off <= CLOCKS_DIFFER {
@@ -154,7 +160,7 @@ impl SurveyedPrimary {
     }
 
     /// The lowest value of a flag among the voters.
-    pub(super) fn least(&self, flag: &str, default: u64) -> u64 {
+    pub(super) fn lowest_flag(&self, flag: &str, default: u64) -> u64 {
         let values = self.voters.iter().map(|voter| voter.flags.number(flag));
         values
             .map(|value| value.unwrap_or(default))
@@ -170,20 +176,24 @@ impl SurveyedPrimary {
     }
 }
 
-async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, String> {
+async fn query_voter(
+    config: &Config,
+    peers: &RaftSettings,
+    member: &Member,
+) -> Result<Voter, String> {
     let tls = peers.tls.as_ref();
     let mut why = "it has no URL".to_owned();
     for url in &member.peer_urls {
         let began = Instant::now();
-        let clock = member_queries::fetch_clock(tls, url, PATIENCE).await;
+        let clock = member_queries::fetch_clock(tls, url, RESPONSE_TIMEOUT).await;
         // The member read its clock at about the midpoint of the request.
         let ours = SystemTime::now() - began.elapsed() / 2;
-        match member_queries::fetch_version(tls, url, PATIENCE).await {
+        match member_queries::fetch_version(tls, url, RESPONSE_TIMEOUT).await {
             Ok(versions) => {
                 let client = config.primary.as_ref();
                 let client = client.and_then(|client| client.session.tls());
                 let flags = match member.client_urls.first() {
-                    Some(url) => Flags::fetch(client, url, PATIENCE)
+                    Some(url) => Flags::fetch(client, url, RESPONSE_TIMEOUT)
                         .await
                         .unwrap_or_default(),
                     None => Flags::default(),
@@ -195,8 +205,8 @@ async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, S
                 return Ok(Voter {
                     member: member.clone(),
                     url: url.clone(),
-                    release: versions.server,
-                    clock_is_off: off,
+                    version: versions.server,
+                    clock_skew: off,
                     flags,
                 });
             }
@@ -207,7 +217,7 @@ async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, S
 }
 
 /// A connection to the primary's client API.
-pub(super) struct Open {
+pub(super) struct PrimaryConnection {
     pub(super) cluster: Cluster,
     /// The used size of the primary's database.
     pub(super) used_bytes: u64,
@@ -215,16 +225,16 @@ pub(super) struct Open {
     index: u64,
 }
 
-impl Open {
+impl PrimaryConnection {
     /// Connects as the user that will add the learner, and checks its permissions and the alarms.
-    pub(super) async fn to(
+    pub(super) async fn connect(
         config: &Config,
-        primary: &SurveyedPrimary,
+        primary: &PrimaryMembers,
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
         let client = client(config, primary, report)?;
-        let members = Members::new(client.endpoints.clone(), &client.session);
-        for (endpoint, cluster) in members.clusters(PATIENCE).await {
+        let members = MemberClients::new(client.endpoints.clone(), &client.session);
+        for (endpoint, cluster) in members.clusters(RESPONSE_TIMEOUT).await {
             if cluster != primary.cluster {
                 let found = format!(
                     "--primary-endpoints belong to cluster {cluster} ({endpoint}), but \
@@ -238,7 +248,7 @@ impl Open {
         let remedy = "look at --primary-endpoints, --primary-user and the password";
         let cluster = Box::pin(client.connect(Role::PRIMARY)).await;
         let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy.into())))?;
-        if let Err(fatal) = cluster.must_be_root().await {
+        if let Err(fatal) = cluster.require_root().await {
             let remedy = "--primary-user must have role root to add a member, or \
                           --primary-cert be its certificate";
             return Err(refused(fatal, Some(remedy.into())));
@@ -281,18 +291,21 @@ impl Open {
     }
 
     /// Reports how long an instance may be down before it needs a snapshot.
-    pub(super) async fn check_log(&self, primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
+    pub(super) async fn check_log(&self, primary: &PrimaryMembers, report: &mut Checklist<'_>) {
         tokio::time::sleep(MEASURED.saturating_sub(self.at.elapsed())).await;
         let Ok(index) = self.cluster.index().await else {
             return report.warning("log", "the primary stopped answering", None);
         };
         let (written, within) = (index.0.saturating_sub(self.index), self.at.elapsed());
-        let Some(release) = primary.release() else {
+        let Some(release) = primary.lowest_version() else {
             return;
         };
-        let kept = primary.voters.iter().map(|voter| voter.flags.log_kept());
+        let kept = primary
+            .voters
+            .iter()
+            .map(|voter| voter.flags.catch_up_entries());
         let kept = kept.min().unwrap_or_default();
-        let window = check_rules::window(release, kept, written, within);
+        let window = check_rules::log_retention(release, kept, written, within);
         let kept = HumanCount(kept);
         let Some(lasts) = window.lasts else {
             return report.ok(
@@ -316,9 +329,9 @@ impl Open {
 /// members advertise.
 fn client(
     config: &Config,
-    primary: &SurveyedPrimary,
+    primary: &PrimaryMembers,
     report: &mut Checklist<'_>,
-) -> Result<Client, Check> {
+) -> Result<ClusterConfig, Check> {
     if let Some(client) = &config.primary {
         return Ok(client.clone());
     }
@@ -337,17 +350,17 @@ fn client(
                  the primary is";
     let remedy = format!("give {given}, here and to `run`");
     report.warning("proof", found, Some(remedy.into()));
-    let reached = Reached {
+    let reached = ConnectionFlags {
         endpoints: endpoints.clone(),
-        ..Reached::default()
+        ..ConnectionFlags::default()
     };
-    Ok(Client {
+    Ok(ClusterConfig {
         endpoints,
-        reached,
+        connection_flags: reached,
         user: "nobody".to_owned(),
-        access: Access::NoPassword,
+        access: StandbyLogin::NoPassword,
         session: AuthSession::new(None),
-        timeout: PATIENCE,
+        timeout: RESPONSE_TIMEOUT,
         peer_port: None,
     })
 }

@@ -12,32 +12,32 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::check_rules;
 use super::checklist::{Check, Checklist};
-use super::primary::{PATIENCE, SurveyedPrimary, Voter};
-use crate::config::Peers;
+use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, Voter};
+use crate::config::RaftSettings;
 use crate::etcd::ids::MemberId;
-use crate::etcd::plural::counted;
-use crate::peer::reachability::Knock;
+use crate::etcd::plural::pluralize;
+use crate::peer::reachability::ReachabilityProbe;
 use crate::peer::{self, Transport};
-use crate::tls::{Port, Target};
+use crate::tls::{HttpServer, Target};
 
 /// How long to wait for a member's connection. A member abandons a connection attempt after two
 /// seconds.
-const COMES_WITHIN: Duration = Duration::from_secs(4);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 const CONNECTIONS_MAX: usize = 64;
 
 /// A temporary listener on the peer port, closed on drop. It rejects the members' requests in a way
 /// that does not harm them.
-pub(super) struct Door {
+pub(super) struct TestListener {
     transport: Transport,
-    port: Arc<Port>,
+    port: Arc<HttpServer>,
     _ends: DropGuard,
 }
 
-impl Door {
-    fn open(peers: &Peers, listener: TcpListener) -> Self {
+impl TestListener {
+    fn open(peers: &RaftSettings, listener: TcpListener) -> Self {
         let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
-        let port = Port::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
+        let port = HttpServer::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
         let port = Arc::new(port);
         // No raft messages arrive before the learner exists.
         let (transport, _inbox) = Transport::new(peer::TransportConfig {
@@ -62,13 +62,13 @@ impl Door {
             let missing = missing.filter(|id| came.get(id).is_none_or(|at| *at < since));
             missing.collect::<Vec<_>>()
         };
-        let until = Instant::now() + COMES_WITHIN;
+        let until = Instant::now() + CONNECT_TIMEOUT;
         loop {
-            let missing = missing(&self.transport.visitors());
+            let missing = missing(&self.transport.last_request_times());
             if missing.is_empty() || Instant::now() >= until {
                 return missing;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
@@ -85,21 +85,21 @@ impl Door {
 /// Checks that the members can reach the advertised URL, before anything is added. Returns `None`
 /// if a waiting `etcd-syncer run` already listens on the port.
 pub(super) async fn check(
-    peers: &Peers,
-    primary: &SurveyedPrimary,
+    peers: &RaftSettings,
+    primary: &PrimaryMembers,
     report: &mut Checklist<'_>,
-) -> Result<Option<Door>, Check> {
+) -> Result<Option<TestListener>, Check> {
     check_url(peers, primary).await?;
     if let Some(tls) = &peers.tls
-        && let Some(fault) = tls.check_ours(None).await
+        && let Some(fault) = tls.check_own_certificate(None).await
     {
         return Err(Check::error("certificate", fault, None));
     }
-    let knock = Knock {
+    let knock = ReachabilityProbe {
         tls: peers.tls.as_ref(),
         cluster: primary.cluster,
         url: &peers.advertise,
-        limit: PATIENCE,
+        limit: RESPONSE_TIMEOUT,
     };
     let address = peers.listen;
     let listener = match TcpListener::bind(address).await {
@@ -115,14 +115,14 @@ pub(super) async fn check(
             return Err(Check::error("peer port", found, Some(remedy.into())));
         }
     };
-    let door = Door::open(peers, listener);
-    let is_us = check_ourselves(&door, &knock, address, report).await?;
-    knock_all(&door, &knock, primary, is_us, report).await;
+    let door = TestListener::open(peers, listener);
+    let is_us = check_self_reachable(&door, &knock, address, report).await?;
+    probe_voters(&door, &knock, primary, is_us, report).await;
     Ok(Some(door))
 }
 
 /// Checks that the members can use the advertised URL: its syntax, its host and its scheme.
-async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check> {
+async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(), Check> {
     let url = &peers.advertise;
     let malformed = |why: &dyn Display| {
         Check::error(
@@ -174,17 +174,17 @@ async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check
 /// Returns whether the advertised URL leads to this listener from this host. Fails if it leads to
 /// another process: the members must not be sent there, because an unexpected response can crash a
 /// member.
-async fn check_ourselves(
-    door: &Door,
-    knock: &Knock<'_>,
+async fn check_self_reachable(
+    door: &TestListener,
+    knock: &ReachabilityProbe<'_>,
     address: SocketAddr,
     report: &mut Checklist<'_>,
 ) -> Result<bool, Check> {
     let (us, now) = (MemberId(fastrand::u64(1..)), Instant::now());
-    let visited = knock.visit(us).await;
+    let visited = knock.connect_to_self(us).await;
     if door
         .transport
-        .visitors()
+        .last_request_times()
         .get(&us)
         .is_some_and(|at| *at >= now)
     {
@@ -216,10 +216,10 @@ async fn check_ourselves(
 
 /// Makes each voter connect to the advertised URL. Unless `is_us` confirms that the URL leads to
 /// this listener, stops at the first failure, so that at most one member is put at risk.
-async fn knock_all(
-    door: &Door,
-    knock: &Knock<'_>,
-    primary: &SurveyedPrimary,
+async fn probe_voters(
+    door: &TestListener,
+    knock: &ReachabilityProbe<'_>,
+    primary: &PrimaryMembers,
     is_us: bool,
     report: &mut Checklist<'_>,
 ) {
@@ -229,10 +229,10 @@ async fn knock_all(
         let Voter {
             member,
             url,
-            release,
+            version: release,
             ..
         } = voter;
-        let asked = Box::pin(knock.ask(member.id, url, *release)).await;
+        let asked = Box::pin(knock.request_callback(member.id, url, *release)).await;
         let why = match asked {
             Err(error) => format!("cannot be asked to: {}", crate::exit::with_causes(&error)),
             Ok(()) if door.wait_for(&[member.id], since).await.is_empty() => {
@@ -249,7 +249,7 @@ async fn knock_all(
         }
     }
     if reached == primary.voters.len() {
-        let found = format!("{} connected to {}", counted(reached, "voter"), knock.url);
+        let found = format!("{} connected to {}", pluralize(reached, "voter"), knock.url);
         report.ok("members reach us", found);
     }
 }

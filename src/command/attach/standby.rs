@@ -9,23 +9,23 @@ use etcd_client::AlarmType;
 use self::limits::RequestLimits;
 use super::check_rules::{self, Fit, QUOTA_BYTES, TXN_OPS};
 use super::checklist::Checklist;
-use super::primary::{PATIENCE, SurveyedPrimary, alarm_list, size};
-use crate::client::{Members, Role};
+use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, alarm_list, size};
+use crate::client::{MemberClients, Role};
 use crate::config::Config;
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
-use crate::replica::{Claim, Contact, ContactError, Revisions, first_contact};
+use crate::replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
 use crate::text::{Command, message};
 
 pub(super) async fn check(
     config: &Config,
-    primary: &SurveyedPrimary,
+    primary: &PrimaryMembers,
     used_bytes: Option<u64>,
     report: &mut Checklist<'_>,
 ) {
-    for doubt in config.replica.scope.prefixes().doubts() {
+    for doubt in config.replica.scope.prefixes().warnings() {
         report.warning("scope", doubt, None);
     }
     let mut standby = config.standby_client(None);
@@ -38,12 +38,12 @@ pub(super) async fn check(
         Ok(contact) => contact,
         Err(error) => {
             let exchanged = if let ContactError::NotEmpty { cluster, .. } = &error {
-                exchanged(config, *cluster).await
+                swapped_reason(config, *cluster).await
             } else {
                 None
             };
             return match exchanged {
-                Some(why) => report.error("standby", why, Some(EXCHANGE.into())),
+                Some(why) => report.error("standby", why, Some(SWAP_REMEDY.into())),
                 None => report.error("standby", error, None),
             };
         }
@@ -65,7 +65,7 @@ pub(super) async fn check(
     let checkpoint = contact.checkpoint.as_ref();
     // A stream that waits for a snapshot does not resume from its checkpoint's index.
     if checkpoint.is_none_or(|checkpoint| {
-        checkpoint.is_whole() && !checkpoint.resync && !checkpoint.is_watched()
+        checkpoint.is_consistent() && !checkpoint.resync && !checkpoint.is_from_watch()
     }) {
         let held = checkpoint.map_or(RaftIndex(0), |checkpoint| checkpoint.index);
         super::learner_checks::check_acknowledged(config, primary, held, report);
@@ -76,12 +76,12 @@ pub(super) async fn check(
     }
 }
 
-const EXCHANGE: &str = "exchange the URLs of --standby-endpoints and --primary-endpoints, and name the \
+const SWAP_REMEDY: &str = "exchange the URLs of --standby-endpoints and --primary-endpoints, and name the \
                         other cluster's members in --primary-peer-urls";
 
 /// Called when the configured standby is not empty. If the configured primary would be a valid
 /// standby for that cluster, the options are probably swapped, and this returns the explanation.
-async fn exchanged(config: &Config, standby: ClusterId) -> Option<&'static str> {
+async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static str> {
     let scope = &config.replica.scope;
     let claim = Claim {
         stream: &config.replica.stream,
@@ -105,8 +105,8 @@ async fn exchanged(config: &Config, standby: ClusterId) -> Option<&'static str> 
 /// Returns true if all reachable standby endpoints belong to one cluster.
 async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checklist<'_>) -> bool {
     let client = &config.standby;
-    let members = Members::new(client.endpoints.clone(), &client.session);
-    let clusters = members.clusters(PATIENCE).await;
+    let members = MemberClients::new(client.endpoints.clone(), &client.session);
+    let clusters = members.clusters(RESPONSE_TIMEOUT).await;
     let other = clusters
         .iter()
         .find(|(_, cluster)| *cluster != contact.cluster);
@@ -130,7 +130,7 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checkl
 /// Reports whether the standby is aligned, so that clients can move to it without noticing.
 fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
-    if !is_whole || config.replica.revisions != Revisions::Same {
+    if !is_whole || config.replica.revisions != RevisionMode::Same {
         return report.ok(
             "revisions",
             "the standby has its own: clients read anew when they are moved",
@@ -164,7 +164,7 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
 async fn check_limits(
     config: &Config,
     contact: &Contact,
-    primary: &SurveyedPrimary,
+    primary: &PrimaryMembers,
     used_bytes: Option<u64>,
     report: &mut Checklist<'_>,
 ) -> Result<(), Fatal> {
@@ -174,7 +174,7 @@ async fn check_limits(
         let found = format!("the standby has alarms: {}", alarm_list(&alarms));
         let kinds: Vec<AlarmType> = alarms.iter().map(|(_, kind)| *kind).collect();
         let is_frozen = !cluster.half_frozen_by().await?.is_empty();
-        let remedy = check_rules::about_alarms(is_frozen, &kinds);
+        let remedy = check_rules::alarm_remedy(is_frozen, &kinds);
         report.error("limits", found, Some(remedy));
         return Ok(());
     }
@@ -184,8 +184,8 @@ async fn check_limits(
     let asking = limits::of(&members, &standby.endpoints, &standby.session);
     let (ours, silent) = Box::pin(asking).await;
     let noted = report.count();
-    check_known("standby", &silent, report);
-    check_room(&ours, used_bytes, report);
+    warn_unreachable("standby", &silent, report);
+    check_quota(&ours, used_bytes, report);
     check_requests(config, primary, &ours, report).await;
     if contact.txn_ops_max < TXN_OPS {
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
@@ -202,7 +202,7 @@ async fn check_limits(
     Ok(())
 }
 
-fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) {
+fn warn_unreachable(side: &str, silent: &[String], report: &mut Checklist<'_>) {
     if !silent.is_empty() {
         let names = silent.join(", ");
         let found = format!("what {names} of the {side} can take is not known, as no answer came");
@@ -211,7 +211,7 @@ fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) {
     }
 }
 
-fn check_room(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut Checklist<'_>) {
+fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut Checklist<'_>) {
     let least = standby.iter().min_by_key(|member| member.quota_bytes);
     let (Some(least), Some(used)) = (least, used_bytes) else {
         return;
@@ -232,7 +232,7 @@ fn check_room(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut C
 
 async fn check_requests(
     config: &Config,
-    primary: &SurveyedPrimary,
+    primary: &PrimaryMembers,
     standby: &[RequestLimits],
     report: &mut Checklist<'_>,
 ) {
@@ -240,13 +240,13 @@ async fn check_requests(
     let endpoints = client.map_or(&[][..], |client| &client.endpoints);
     let session = client.map_or_else(|| AuthSession::new(None), |client| client.session.clone());
     let (theirs, silent) = Box::pin(limits::of(&primary.members, endpoints, &session)).await;
-    check_known("primary", &silent, report);
+    warn_unreachable("primary", &silent, report);
     let longest = theirs.iter().map(|member| member.request_bytes).max();
     let longest = longest.unwrap_or_else(|| primary.request_bytes_max());
     let Some(least) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
-    let enough = check_rules::enough(longest);
+    let enough = check_rules::required_request_bytes(longest);
     let remedy = format!("start the standby's members with --max-request-bytes={enough}");
     let (longest_said, least_said) = (size(longest), size(least.request_bytes));
     match check_rules::fit(longest, least.request_bytes) {

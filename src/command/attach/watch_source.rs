@@ -2,19 +2,23 @@
 //! only a watch source. Changes nothing.
 
 use super::checklist::{Check, Checklist};
-use super::primary::SurveyedPrimary;
+use super::primary::PrimaryMembers;
 use super::{data_dir, standby};
 use crate::client::Cluster;
-use crate::config::{Client, Config};
+use crate::config::{ClusterConfig, Config};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::reserved::checkpoint_key;
-use crate::replica::following;
+use crate::replica::decode_active_checkpoint;
 use crate::source::watch::{self, NOT_ROOT, NOT_SHARED};
 use crate::text::{Command, message};
 
 /// Runs all checks for a watch source. `show` is called with each result.
-pub async fn look(config: &Config, client: &Client, show: &mut dyn FnMut(&Check)) -> Vec<Check> {
+pub async fn preflight(
+    config: &Config,
+    client: &ClusterConfig,
+    show: &mut dyn FnMut(&Check),
+) -> Vec<Check> {
     let mut report = Checklist::new(config.connections(), show);
     if let Err(fatal) = Box::pin(check(config, client, &mut report)).await {
         report.error("primary", fatal, None);
@@ -22,9 +26,13 @@ pub async fn look(config: &Config, client: &Client, show: &mut dyn FnMut(&Check)
     report.into_checks()
 }
 
-async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> Result<(), Fatal> {
-    let watched = watch::WatchedPrimary::meet(client, &config.replica.scope).await?;
-    crate::command::switchover::must_be_one(client, None).await?;
+async fn check(
+    config: &Config,
+    client: &ClusterConfig,
+    report: &mut Checklist<'_>,
+) -> Result<(), Fatal> {
+    let watched = watch::WatchedPrimary::discover(client, &config.replica.scope).await?;
+    crate::command::switchover::require_one_cluster(client, None).await?;
     let (cluster, revision) = (&watched.cluster, watched.try_watch().await?);
     report.ok(
         "primary",
@@ -33,11 +41,11 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
             watched.id
         ),
     );
-    match watched.limits() {
+    match watched.limitations() {
         Some(limits) => report.warning("keys", limits, None),
         None => report.ok("keys", "all can be read"),
     }
-    match cluster.must_be_root().await {
+    match cluster.require_root().await {
         _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
         Ok(()) => report.ok("users", "can be read"),
         Err(fatal) if fatal.message.contains("permission denied") => {
@@ -62,7 +70,7 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
         .cluster()
         .read(&checkpoint_key(&config.replica.stream))
         .await
-        && let Ok(held) = following(&stored.value, Exit::Failed)
+        && let Ok(held) = decode_active_checkpoint(&stored.value, Exit::Failed)
         && held.primary == watched.id
     {
         watched.expect_history_of(&held);
@@ -76,10 +84,10 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
         .unwrap_or_default();
     check_learners(&members, report);
     data_dir::check(config, used_bytes, report);
-    let primary = SurveyedPrimary {
+    let primary = PrimaryMembers {
         cluster: watched.id,
         members,
-        us: None,
+        learner_id: None,
         voters: Vec::new(),
     };
     Box::pin(standby::check(config, &primary, used_bytes, report)).await;

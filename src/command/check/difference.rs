@@ -42,7 +42,7 @@ struct Listed {
 
 /// A key of the primary, under its name in the standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct PrimaryKey {
     pub(super) name: Bytes,
     /// Empty for a keys-only request.
     pub(super) value: Bytes,
@@ -53,8 +53,8 @@ pub(super) struct Row {
     pub(super) lease: Option<LeaseId>,
 }
 
-impl Row {
-    fn is(&self, meta: &KeyMeta) -> bool {
+impl PrimaryKey {
+    fn matches_meta(&self, meta: &KeyMeta) -> bool {
         let is_leased_so = self.lease.is_none_or(|lease| lease == meta.lease);
         let theirs = (self.created, self.modified, self.version);
         is_leased_so && theirs == (meta.created, meta.modified, meta.version)
@@ -63,7 +63,7 @@ impl Row {
 
 impl Differences {
     /// Compares keys and values. Both slices must be sorted by key.
-    pub(super) fn compare(&mut self, primary: &[Row], standby: &[KeyValue]) {
+    pub(super) fn compare(&mut self, primary: &[PrimaryKey], standby: &[KeyValue]) {
         for pair in merge_join_by(primary, standby, |a, b| a.name.cmp(&b.key)) {
             match pair.left_and_right() {
                 (Some(row), None) => self.note(Kind::Missing, &row.name),
@@ -94,10 +94,14 @@ impl Differences {
 
     /// Compares the ledger's keys with the primary's at the same revision. Both slices must be
     /// sorted by key.
-    pub(super) fn compare_known(&mut self, known: &[(Bytes, Bytes, KeyMeta)], primary: &[Row]) {
+    pub(super) fn compare_ledger(
+        &mut self,
+        known: &[(Bytes, Bytes, KeyMeta)],
+        primary: &[PrimaryKey],
+    ) {
         for pair in merge_join_by(known, primary, |a, b| a.0.cmp(&b.name)) {
             match pair.left_and_right() {
-                (Some((_, _, meta)), Some(row)) if row.is(meta) => {}
+                (Some((_, _, meta)), Some(row)) if row.matches_meta(meta) => {}
                 (Some((name, _, _)), _) => self.note(Kind::Ledger, name),
                 (None, Some(row)) => self.note(Kind::Ledger, &row.name),
                 (None, None) => {}
@@ -120,7 +124,7 @@ impl Differences {
 
     /// True if the stream's writer can repair some of the differences.
     #[must_use]
-    pub fn are_mendable(&self) -> bool {
+    pub fn are_repairable(&self) -> bool {
         self.0.keys().any(|kind| *kind != Kind::Ledger)
     }
 
@@ -136,8 +140,8 @@ mod tests {
     use super::*;
     use crate::pipeline::resolve::{Digest, DigestKey};
 
-    fn row(name: &'static str, value: &'static str) -> Row {
-        Row {
+    fn row(name: &'static str, value: &'static str) -> PrimaryKey {
+        PrimaryKey {
             name: name.into(),
             value: value.into(),
             created: Revision(2),
@@ -186,7 +190,7 @@ mod tests {
             (Kind::Leased, 1, list(&["g"])),
         ];
         assert_eq!(found(&differences), expected);
-        assert!(differences.are_mendable());
+        assert!(differences.are_repairable());
     }
 
     #[test]
@@ -206,9 +210,9 @@ mod tests {
         };
         let ledger = [known("a", meta), known("b", older), known("c", meta)];
         let mut differences = Differences::default();
-        differences.compare_known(&ledger, &[row("a", ""), row("b", ""), row("d", "")]);
+        differences.compare_ledger(&ledger, &[row("a", ""), row("b", ""), row("d", "")]);
         let examples = ["b", "c", "d"].map(ToOwned::to_owned).to_vec();
         assert_eq!(found(&differences), [(Kind::Ledger, 3, examples)]);
-        assert!(!differences.are_mendable());
+        assert!(!differences.are_repairable());
     }
 }

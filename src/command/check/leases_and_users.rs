@@ -1,5 +1,5 @@
 //! The part of `check` that compares the state without revisions: leases, users and roles. Only
-//! [`CheckOptions::state`] and its helpers do I/O.
+//! [`CheckOptions::compare_leases_and_users`] and its helpers do I/O.
 //!
 //! etcd has no call that returns this state as of one moment. If no client wrote to the primary
 //! while it was queried, the responses are consistent and one comparison is enough. Otherwise the
@@ -15,15 +15,15 @@ use super::CheckOptions;
 use crate::client::{Cluster, Role};
 use crate::command::stream::{self, Goal};
 use crate::command::switchover::watch_steps;
-use crate::config::Client;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, RaftIndex};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::liveness_probe;
 use crate::pipeline::plan::auth::{Permissions, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, PrimaryState};
-use crate::replica::{Wanted, known};
-use crate::standby::{Auth, Etcd, Failure, read_users};
+use crate::replica::{LedgerParts, read_recorded_state};
+use crate::standby::{Auth, EtcdStandby, Failure, read_users};
 use crate::text::Escape as _;
 
 #[derive(Clone, Debug, Default)]
@@ -35,13 +35,13 @@ pub(super) struct State {
     /// The differences between the ledger and the primary.
     pub(super) ledger: BTreeSet<Finding>,
     /// Set if no client wrote to the primary during the comparison.
-    pub(super) quiet: Option<Quiet>,
+    pub(super) quiet: Option<IdleRange>,
 }
 
 /// A range of the primary's log, after the first index and up to the second, that contains only the
 /// queries of `check` itself. A standby that has reached the first index is complete.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Quiet(RaftIndex, RaftIndex);
+pub(super) struct IdleRange(RaftIndex, RaftIndex);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Finding {
@@ -54,7 +54,7 @@ pub(super) struct Finding {
 const ROUNDS: u32 = 3;
 const BETWEEN: Duration = Duration::from_secs(1);
 /// How long a request is retried.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_FOR: Duration = Duration::from_secs(15);
 
 impl State {
     fn is_equal(&self) -> bool {
@@ -64,7 +64,7 @@ impl State {
 
 /// How much of the primary's log, up to a given index, the ledger contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reached {
+enum LedgerProgress {
     All,
     /// Entries without a revision may be missing: they are written with the next entry that has
     /// one.
@@ -74,21 +74,24 @@ enum Reached {
 impl CheckOptions {
     /// Compares the primary's leases, users and roles with those of the standby and its ledger.
     /// `quiet` is the result of the previous comparison.
-    pub(super) async fn state(&self, quiet: Option<Quiet>) -> Result<State, Fatal> {
-        let mut found = Box::pin(self.state_once(quiet)).await?;
+    pub(super) async fn compare_leases_and_users(
+        &self,
+        quiet: Option<IdleRange>,
+    ) -> Result<State, Fatal> {
+        let mut found = Box::pin(self.compare_round(quiet)).await?;
         for _ in 1..ROUNDS {
             if found.is_equal() || found.quiet.is_some() {
                 break;
             }
             tokio::time::sleep(BETWEEN).await;
-            let again = Box::pin(self.state_once(None)).await?;
+            let again = Box::pin(self.compare_round(None)).await?;
             found.standby.retain(|one| again.standby.contains(one));
             found.ledger.retain(|one| again.ledger.contains(one));
         }
         Ok(found)
     }
 
-    async fn state_once(&self, quiet: Option<Quiet>) -> Result<State, Fatal> {
+    async fn compare_round(&self, quiet: Option<IdleRange>) -> Result<State, Fatal> {
         let unread = |who: &'static str| {
             move |failure: Failure| {
                 let why = failure.reason();
@@ -99,15 +102,15 @@ impl CheckOptions {
         let primary = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let first = primary.index().await?;
         let first = match quiet {
-            Some(Quiet(from, to)) if to == first => from,
+            Some(IdleRange(from, to)) if to == first => from,
             Some(_) | None => first,
         };
-        let read = |ttl, keys: &[Vec<u8>]| Leased::of(ttl, keys.iter().map(Vec::as_slice));
+        let read = |ttl, keys: &[Vec<u8>]| LeaseSummary::of(ttl, keys.iter().map(Vec::as_slice));
         let leases = Box::pin(primary.lease_table(read)).await;
         let leases = leases.map_err(|fatal| Fatal::new(Exit::CannotTell, fatal))?;
-        let asked = self.primary.cluster(Role::PRIMARY, PATIENCE);
-        let mut asked = Etcd::new(asked);
-        Box::pin(asked.cluster().reach())
+        let asked = self.primary.cluster(Role::PRIMARY, RETRY_FOR);
+        let mut asked = EtcdStandby::new(asked);
+        Box::pin(asked.cluster().find_reachable_endpoint())
             .await
             .map_err(unread("primary"))?;
         let before = primary.index().await?;
@@ -118,11 +121,17 @@ impl CheckOptions {
         let questions = u64::try_from(2 + users.users.len() + users.roles.len());
         let are_ours = last.0.checked_sub(before.0) == questions.ok();
         let is_quiet = are_ours && (before == first || quiet.is_some_and(|one| one.1 == before));
-        let mut standby = etcd(&self.standby).await?;
-        let reached = self.reach(&primary, &mut standby, first).await?;
+        let mut standby = open_standby(&self.standby).await?;
+        let reached = self.wait_for_index(&primary, &mut standby, first).await?;
         // The liveness probe added a log entry too.
-        let last = RaftIndex(last.0 + u64::from(reached == Reached::ButEntriesWithoutRevision));
-        let known = Box::pin(known(&mut standby, &self.stream, Wanted::Leases)).await?;
+        let last =
+            RaftIndex(last.0 + u64::from(reached == LedgerProgress::ButEntriesWithoutRevision));
+        let known = Box::pin(read_recorded_state(
+            &mut standby,
+            &self.stream,
+            LedgerParts::Leases,
+        ))
+        .await?;
         let mut state = State {
             leases: leases.len(),
             ledger: differing_leases(&leases, &known.state, reached),
@@ -149,55 +158,55 @@ impl CheckOptions {
             }
         }
         let is_quiet = is_quiet && primary.index().await? == last;
-        state.quiet = is_quiet.then_some(Quiet(first, last));
+        state.quiet = is_quiet.then_some(IdleRange(first, last));
         Ok(state)
     }
 
     /// Waits until the standby has the primary's log up to `index`, except possibly for trailing
     /// entries that create no revision.
-    async fn reach(
+    async fn wait_for_index(
         &self,
         primary: &Cluster,
-        standby: &mut Etcd,
+        standby: &mut EtcdStandby,
         index: RaftIndex,
-    ) -> Result<Reached, Fatal> {
+    ) -> Result<LedgerProgress, Fatal> {
         let asked = if watch_steps::is_watched(standby, &self.stream).await? {
-            if let Some(why) = watch_steps::ask_to_poll(standby, &self.stream).await? {
+            if let Some(why) = watch_steps::request_poll(standby, &self.stream).await? {
                 tracing::warn!("{why}");
             }
             Goal::revision_of(primary).await?
         } else {
             if stream::checkpoint(standby, &self.stream).await?.0.index >= index {
-                return Ok(Reached::All);
+                return Ok(LedgerProgress::All);
             }
             let question = liveness_probe::member(fastrand::u32(..));
-            primary.alarms_asked_as(question).await?;
+            primary.alarms_tagged_with(question).await?;
             Goal::Entry(question, index.next())
         };
-        match stream::follows(standby, &self.stream, asked).await? {
-            None => Ok(Reached::ButEntriesWithoutRevision),
+        match stream::wait_for_goal(standby, &self.stream, asked).await? {
+            None => Ok(LedgerProgress::ButEntriesWithoutRevision),
             Some(why) => Err(Fatal::new(Exit::CannotTell, why)),
         }
     }
 }
 
 /// Connects to the standby at the first endpoint that responds.
-pub(super) async fn etcd(client: &Client) -> Result<Etcd, Fatal> {
+pub(super) async fn open_standby(client: &ClusterConfig) -> Result<EtcdStandby, Fatal> {
     let etcd = client.open();
-    Box::pin(etcd.cluster().reach()).await?;
+    Box::pin(etcd.cluster().find_reachable_endpoint()).await?;
     Ok(etcd)
 }
 
 /// A lease's TTL and keys, summarized for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Leased {
+struct LeaseSummary {
     ttl: i64,
     keys: usize,
     /// The sum of the keys' hashes, because etcd returns a lease's keys in no particular order.
     digest: u64,
 }
 
-impl Leased {
+impl LeaseSummary {
     fn of<'a>(ttl: i64, keys: impl Iterator<Item = &'a [u8]>) -> Self {
         let none = Self {
             ttl,
@@ -215,24 +224,25 @@ impl Leased {
 /// Granting or revoking a lease without keys creates no revision, so the ledger may record it late.
 /// Such leases are compared only if the ledger has all entries.
 fn differing_leases(
-    primary: &BTreeMap<LeaseId, Leased>,
+    primary: &BTreeMap<LeaseId, LeaseSummary>,
     known: &PrimaryState,
-    reached: Reached,
+    reached: LedgerProgress,
 ) -> BTreeSet<Finding> {
     let known = known.leases();
-    let known = known.map(|(id, lease)| (id, Leased::of(lease.ttl(), lease.keys())));
-    let known: BTreeMap<LeaseId, Leased> = known.collect();
-    let is_due =
-        |id: &LeaseId| reached == Reached::All || known.get(id).is_some_and(|lease| lease.keys > 0);
+    let known = known.map(|(id, lease)| (id, LeaseSummary::of(lease.ttl(), lease.keys())));
+    let known: BTreeMap<LeaseId, LeaseSummary> = known.collect();
+    let is_due = |id: &LeaseId| {
+        reached == LedgerProgress::All || known.get(id).is_some_and(|lease| lease.keys > 0)
+    };
     let ids: BTreeSet<&LeaseId> = primary.keys().chain(known.keys()).collect();
     let ids = ids
         .into_iter()
         .filter(|id| primary.get(*id) != known.get(*id) && is_due(id));
     ids.map(|id| {
         let sides = [primary.get(id), known.get(id)];
-        let shown = |lease: Option<&Leased>| {
+        let shown = |lease: Option<&LeaseSummary>| {
             lease.map_or("not there".to_owned(), |lease| {
-                format!("{} s with {}", lease.ttl, counted(lease.keys, "key"))
+                format!("{} s with {}", lease.ttl, pluralize(lease.keys, "key"))
             })
         };
         let [here, there] = sides.map(shown);
@@ -250,7 +260,7 @@ fn store_of(auth: &AuthState) -> Store {
     let roles = auth.roles().iter();
     Store {
         enabled: auth.is_enabled(),
-        takes_hashes: false,
+        accepts_hashes: false,
         users: users
             .map(|(name, user)| (name.clone(), user.roles.iter().cloned().collect()))
             .collect(),

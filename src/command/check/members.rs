@@ -15,11 +15,11 @@ use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::client::{Cluster, Role};
-use crate::config::Client;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb;
 use crate::exit::{Exit, Fatal};
-use crate::standby::{Etcd, read_users};
+use crate::standby::{EtcdStandby, read_users};
 use crate::text::{Escape as _, message};
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -64,16 +64,16 @@ const WAIT: Duration = Duration::from_millis(500);
 const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
 
 /// A connection to a single member.
-struct Peer {
+struct MemberConnection {
     cluster: Cluster,
-    client: Client,
+    client: ClusterConfig,
     status: StatusResponse,
     name: String,
 }
 
-impl Peer {
-    async fn connect(primary: &Client, endpoint: &str) -> Result<Self, Fatal> {
-        let client = Client {
+impl MemberConnection {
+    async fn connect(primary: &ClusterConfig, endpoint: &str) -> Result<Self, Fatal> {
+        let client = ClusterConfig {
             endpoints: vec![endpoint.to_owned()],
             ..primary.clone()
         };
@@ -97,7 +97,7 @@ impl Peer {
 }
 
 /// Compares all voters of a cluster, including those that are not among the endpoints of `primary`.
-pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
+pub async fn compare(primary: &ClusterConfig) -> Result<MembersReport, Fatal> {
     let (peers, unreachable) = Box::pin(peers(primary)).await?;
     let voters = peers.len() + unreachable.len();
     let mut attempts = 0;
@@ -111,7 +111,7 @@ pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
                 continue;
             }
         };
-        let verdict = judge(&members, voters);
+        let verdict = compare_digests(&members, voters);
         // Confirm a difference with a second attempt: users may have changed between two responses.
         if verdict == Verdict::Same || attempts >= 2 {
             return Ok(MembersReport {
@@ -126,13 +126,13 @@ pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
 }
 
 /// Returns the reachable voters with the leader last, and a description of each unreachable voter.
-async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
+async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<String>), Fatal> {
     let any = primary.connect(Role::PRIMARY).await?;
     let listed = any.member_list().await?;
-    let mut found: Vec<Peer> = Vec::new();
+    let mut found: Vec<MemberConnection> = Vec::new();
     for endpoint in &primary.endpoints {
         // An unreachable voter is reported in the next loop.
-        if let Ok(peer) = Box::pin(Peer::connect(primary, endpoint)).await
+        if let Ok(peer) = Box::pin(MemberConnection::connect(primary, endpoint)).await
             && found.iter().all(|known| known.id() != peer.id())
         {
             found.push(peer);
@@ -147,13 +147,13 @@ async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
             if peer.is_some() {
                 break;
             }
-            match Box::pin(Peer::connect(primary, url)).await {
+            match Box::pin(MemberConnection::connect(primary, url)).await {
                 Ok(found) => peer = Some(found),
                 Err(error) => why = error.to_string(),
             }
         }
         match peer {
-            Some(peer) => peers.push(Peer {
+            Some(peer) => peers.push(MemberConnection {
                 name: member.name,
                 ..peer
             }),
@@ -164,18 +164,18 @@ async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
             )),
         }
     }
-    peers.sort_by_key(Peer::is_leader);
+    peers.sort_by_key(MemberConnection::is_leader);
     Ok((peers, unreachable))
 }
 
 /// Reads each member's digest at one common revision.
-async fn read(peers: &[Peer], are_all: bool) -> Result<(i64, Vec<Member>), Fatal> {
+async fn read(peers: &[MemberConnection], are_all: bool) -> Result<(i64, Vec<Member>), Fatal> {
     let mut revision = i64::MAX;
     for peer in peers {
         let status = peer.cluster.status().await?;
         revision = revision.min(status.header().map_or(0, ResponseHeader::revision));
     }
-    let is_older = |peer: &Peer| peer.status.version().starts_with("3.4.");
+    let is_older = |peer: &MemberConnection| peer.status.version().starts_with("3.4.");
     let tells_revision = are_all && !peers.iter().any(is_older);
     let mut members = Vec::new();
     let mut compacted = None;
@@ -188,7 +188,7 @@ async fn read(peers: &[Peer], are_all: bool) -> Result<(i64, Vec<Member>), Fatal
             .with_revision(revision);
         let keys = cluster.get(b"\0", counted).await;
         let keys = keys.map_err(|failure| cluster.fatal("count the keys of", &failure))?;
-        let digest = cluster.digest(revision).await?;
+        let digest = cluster.hash_kv(revision).await?;
         if *compacted.get_or_insert(digest.compact_version()) != digest.compact_version() {
             let message = "the primary is compacted faster than its members can be compared";
             return Err(Fatal::new(Exit::CannotTell, message));
@@ -224,8 +224,8 @@ async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
     Ok(answer.auth_revision)
 }
 
-async fn users_digest(member: &Client) -> Result<u64, Fatal> {
-    let mut member = Etcd::new(member.cluster(Role::PRIMARY, Duration::ZERO));
+async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
+    let mut member = EtcdStandby::new(member.cluster(Role::PRIMARY, Duration::ZERO));
     let users = Box::pin(read_users(&mut member)).await.map_err(|failure| {
         let message = message![
             "the users of the primary cannot be read: ",
@@ -237,7 +237,7 @@ async fn users_digest(member: &Client) -> Result<u64, Fatal> {
 }
 
 /// `voters` is the total number of voters in the cluster, including unreachable ones.
-fn judge(members: &[Member], voters: usize) -> Verdict {
+fn compare_digests(members: &[Member], voters: usize) -> Verdict {
     let holds = |one: &Member| (one.keys, one.digest, one.auth_revision, one.users_digest);
     let groups = members.iter().counts_by(holds);
     if groups.len() < 2 {
@@ -282,7 +282,7 @@ mod tests {
             (vec![&a, &b, &c], 5, Verdict::Unclear),
         ] {
             let members: Vec<Member> = members.into_iter().cloned().collect();
-            assert_eq!(judge(&members, voters), expected);
+            assert_eq!(compare_digests(&members, voters), expected);
         }
     }
 }

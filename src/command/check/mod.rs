@@ -25,11 +25,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 pub use self::difference::{Differences, Kind};
-use self::reader::{PAGE_SIZE, Reader, Unread, bytes_of};
-use crate::client::{Role, Wait};
-use crate::command::primary_status::must_be_one;
-use crate::command::switchover::assessment::other_history;
-use crate::config::Client;
+use self::reader::{PAGE_SIZE, PageError, Reader, bytes_of};
+use crate::client::{RetryTimer, Role};
+use crate::command::primary_status::require_one_cluster;
+use crate::command::switchover::assessment::diverged_history_message;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::Pager;
 use crate::etcd::range::KeyRange;
@@ -38,14 +38,14 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::{Mode, Scope};
-use crate::replica::{RecordedState, Wanted, following, known};
+use crate::replica::{LedgerParts, RecordedState, decode_active_checkpoint, read_recorded_state};
 use crate::standby::shared::Copies;
 use crate::text::{Message, message};
 
 #[derive(Clone, Debug)]
 pub struct CheckOptions {
-    pub standby: Client,
-    pub primary: Client,
+    pub standby: ClusterConfig,
+    pub primary: ClusterConfig,
     pub stream: String,
     /// Read no values from the primary.
     pub quick: bool,
@@ -79,7 +79,7 @@ pub struct CheckReport {
     pub repaired: Option<Repaired>,
     pub seconds: f64,
     #[serde(skip)]
-    quiet: Option<leases_and_users::Quiet>,
+    quiet: Option<leases_and_users::IdleRange>,
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -108,8 +108,8 @@ impl CheckReport {
 
     /// True if the stream's writer can repair some of the differences.
     #[must_use]
-    pub fn is_mendable(&self) -> bool {
-        self.differences.are_mendable() || !self.users.is_empty()
+    pub fn is_repairable(&self) -> bool {
+        self.differences.are_repairable() || !self.users.is_empty()
     }
 
     /// True if only a snapshot of the primary can repair the differences.
@@ -129,18 +129,18 @@ impl CheckOptions {
 
     async fn check_after(
         &self,
-        quiet: Option<leases_and_users::Quiet>,
+        quiet: Option<leases_and_users::IdleRange>,
         mut show: impl FnMut(&CheckReport),
     ) -> Result<CheckReport, Fatal> {
         let began = Instant::now();
         let mut report = CheckReport::default();
-        let mut both = Box::pin(Both::open(self, &mut report)).await?;
+        let mut both = Box::pin(Comparison::open(self, &mut report)).await?;
         let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
         for part in parts {
             let mut pager = Pager::new(part, PAGE_SIZE);
             while pager.rest().is_some() {
                 if self.quick {
-                    Box::pin(both.compare_known(&mut pager, &mut report)).await?;
+                    Box::pin(both.compare_quick(&mut pager, &mut report)).await?;
                 } else {
                     Box::pin(both.compare(&mut pager, &mut report)).await?;
                 }
@@ -150,7 +150,7 @@ impl CheckOptions {
         }
         Box::pin(both.compare_copies(&mut report)).await?;
         drop(both);
-        match Box::pin(self.state(quiet)).await {
+        match Box::pin(self.compare_leases_and_users(quiet)).await {
             Ok(state) => {
                 report.quiet = state.quiet;
                 let texts = |found: BTreeSet<leases_and_users::Finding>| {
@@ -179,7 +179,7 @@ impl CheckOptions {
         found: CheckReport,
         show: impl FnMut(&CheckReport),
     ) -> Result<CheckReport, Fatal> {
-        let by = Box::pin(self.mend(found.bytes)).await?;
+        let by = Box::pin(self.run_repair(found.bytes)).await?;
         let report = Box::pin(self.check_after(found.quiet, show)).await?;
         Ok(CheckReport {
             repaired: Some(Repaired {
@@ -192,27 +192,31 @@ impl CheckOptions {
     }
 }
 
-struct Both<'a> {
+struct Comparison<'a> {
     options: &'a CheckOptions,
     primary: Reader,
     standby: Reader,
     scope: Scope,
     /// The ledger's state. It includes keys without a lease only in a quick comparison. `None` if
     /// the ledger is damaged.
-    known: Option<RecordedState>,
+    ledger: Option<RecordedState>,
     /// The encoded checkpoint at which the ledger was read. Cleared once a newer checkpoint is
     /// seen.
     latest: Option<Bytes>,
 }
 
-impl<'a> Both<'a> {
+impl<'a> Comparison<'a> {
     async fn open(options: &'a CheckOptions, report: &mut CheckReport) -> Result<Self, Fatal> {
         let most = options.bytes_per_second_max;
         let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
         // Only for the progress bar. This may fail: the user may lack permission for keys out of
         // scope.
-        let (_, keys) = primary.cluster().size().await.unwrap_or_default();
+        let (_, keys) = primary
+            .cluster()
+            .revision_and_key_count()
+            .await
+            .unwrap_or_default();
         report.expected = u64::try_from(keys).unwrap_or_default();
         let key = reserved::checkpoint_key(&options.stream);
         let mut pager = Pager::new(KeyRange::single(&key), PAGE_SIZE);
@@ -222,9 +226,9 @@ impl<'a> Both<'a> {
             let message = "this stream follows ZooKeeper: give --zookeeper-servers in the place of --primary-endpoints";
             return Err(Fatal::new(Exit::Usage, message));
         }
-        must_be_one(&options.primary, Some(checkpoint.primary)).await?;
-        if checkpoint.is_disowned() {
-            report.ledger.push(other_history());
+        require_one_cluster(&options.primary, Some(checkpoint.primary)).await?;
+        if checkpoint.is_marked_diverged() {
+            report.ledger.push(diverged_history_message());
         }
         let scope = checkpoint.checked_scope()?;
         standby.copies = scope.is_shared().then(|| Copies::of(&options.stream));
@@ -233,7 +237,7 @@ impl<'a> Both<'a> {
             primary,
             standby,
             scope,
-            known: None,
+            ledger: None,
             latest: None,
         };
         match both.load().await {
@@ -249,21 +253,28 @@ impl<'a> Both<'a> {
     /// Reads the current ledger.
     async fn load(&mut self) -> Result<(), Fatal> {
         let wanted = if self.options.quick {
-            Wanted::Everything
+            LedgerParts::Everything
         } else {
-            Wanted::Leases
+            LedgerParts::Leases
         };
-        let mut standby = leases_and_users::etcd(&self.options.standby).await?;
-        let mut wait = Wait::new(DELETED_WITHIN);
+        let mut standby = leases_and_users::open_standby(&self.options.standby).await?;
+        let mut wait = RetryTimer::new(DELETED_WITHIN);
         let known = loop {
-            let known = Box::pin(known(&mut standby, &self.options.stream, wanted)).await?;
-            if known.checkpoint.deletion.is_none() || !wait.again(DELETION, &UNDER_WAY).await {
+            let known = Box::pin(read_recorded_state(
+                &mut standby,
+                &self.options.stream,
+                wanted,
+            ))
+            .await?;
+            if known.checkpoint.deletion.is_none()
+                || !wait.wait_for_retry(DELETION, &UNDER_WAY).await
+            {
                 break known;
             }
         };
-        check_whole(&known.checkpoint)?;
+        require_streaming(&known.checkpoint)?;
         self.latest = Some(known.record.clone());
-        self.known = Some(known);
+        self.ledger = Some(known);
         Ok(())
     }
 
@@ -271,14 +282,14 @@ impl<'a> Both<'a> {
     async fn compare(&mut self, pager: &mut Pager, report: &mut CheckReport) -> Result<(), Fatal> {
         let key = reserved::checkpoint_key(&self.options.stream);
         let mut attempts = 0;
-        let mut wait = Wait::new(DELETED_WITHIN);
+        let mut wait = RetryTimer::new(DELETED_WITHIN);
         loop {
             let Some((page, record)) = self.standby.page_with(pager, &key).await? else {
                 return Ok(());
             };
             let checkpoint = decode(record)?;
-            check_whole(&checkpoint)?;
-            if checkpoint.deletion.is_some() && wait.again(DELETION, &UNDER_WAY).await {
+            require_streaming(&checkpoint)?;
+            if checkpoint.deletion.is_some() && wait.wait_for_retry(DELETION, &UNDER_WAY).await {
                 pager.seek(page.range.start());
                 continue;
             }
@@ -290,7 +301,7 @@ impl<'a> Both<'a> {
                 .await;
             let rows = match rows {
                 Ok(rows) => rows,
-                Err(Unread::Revision(_)) if attempts < ATTEMPTS_MAX => {
+                Err(PageError::Revision(_)) if attempts < ATTEMPTS_MAX => {
                     tokio::time::sleep(WAIT).await;
                     pager.seek(page.range.start());
                     continue;
@@ -302,7 +313,7 @@ impl<'a> Both<'a> {
             report.revision = checkpoint.revision.0;
             report.latest_revision = self.primary.latest.0;
             report.differences.compare(&rows, &page.keys);
-            if let Some(known) = &self.known {
+            if let Some(known) = &self.ledger {
                 // Leases are compared only for keys that have not changed since the ledger was
                 // read.
                 let old = rows
@@ -331,10 +342,10 @@ fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {
         let message = "the standby has no such stream: name it with --stream";
         return Err(Fatal::new(Exit::CannotTell, message));
     };
-    following(&record, Exit::CannotTell)
+    decode_active_checkpoint(&record, Exit::CannotTell)
 }
 
-fn check_whole(checkpoint: &Checkpoint) -> Result<(), Fatal> {
+fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
     if checkpoint.phase == Phase::Streaming {
         return Ok(());
     }
@@ -343,18 +354,18 @@ fn check_whole(checkpoint: &Checkpoint) -> Result<(), Fatal> {
     Err(Fatal::new(Exit::CannotTell, message))
 }
 
-impl From<Unread> for Fatal {
-    fn from(unread: Unread) -> Self {
+impl From<PageError> for Fatal {
+    fn from(unread: PageError) -> Self {
         match unread {
-            Unread::Revision(why) => {
+            PageError::Revision(why) => {
                 let message = message![
                     "cannot read the primary at the revision that the standby holds ({why}). Unless \
                      the stream or this member is only behind, ",
-                    other_history()
+                    diverged_history_message()
                 ];
                 Self::new(Exit::CannotTell, message)
             }
-            Unread::Failed(fatal) => fatal,
+            PageError::Failed(fatal) => fatal,
         }
     }
 }

@@ -4,16 +4,16 @@
 //! Both clusters are read at the revisions that correspond to the ledger. If either revision is
 //! compacted, the ledger is reloaded and the remaining keys are compared with the new ledger.
 
-use super::reader::{Page, Unread, bytes_of};
-use super::{ATTEMPTS_MAX, Both, CheckReport, WAIT};
+use super::reader::{Page, PageError, bytes_of};
+use super::{ATTEMPTS_MAX, CheckReport, Comparison, WAIT};
 use crate::etcd::pager::Pager;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
 use crate::replica::audit::diff;
 
-impl Both<'_> {
+impl Comparison<'_> {
     /// Compares the next page of the standby.
-    pub(super) async fn compare_known(
+    pub(super) async fn compare_quick(
         &mut self,
         pager: &mut Pager,
         report: &mut CheckReport,
@@ -21,9 +21,9 @@ impl Both<'_> {
         let (before, mut attempts) = (pager.clone(), 0);
         loop {
             attempts += 1;
-            match self.try_compare_known(pager, report).await {
+            match self.try_compare_quick(pager, report).await {
                 Ok(()) => return Ok(()),
-                Err(Unread::Revision(_)) if attempts < ATTEMPTS_MAX => {
+                Err(PageError::Revision(_)) if attempts < ATTEMPTS_MAX => {
                     tokio::time::sleep(WAIT).await;
                     self.load().await?;
                     pager.clone_from(&before);
@@ -33,14 +33,14 @@ impl Both<'_> {
         }
     }
 
-    async fn try_compare_known(
+    async fn try_compare_quick(
         &mut self,
         pager: &mut Pager,
         report: &mut CheckReport,
-    ) -> Result<(), Unread> {
-        let mut page = self.newest(pager).await?;
-        let Some(known) = &self.known else {
-            return Err(Unread::Revision("the ledger was not read".to_owned()));
+    ) -> Result<(), PageError> {
+        let mut page = self.current_page(pager).await?;
+        let Some(known) = &self.ledger else {
+            return Err(PageError::Revision("the ledger was not read".to_owned()));
         };
         if page.is_none() {
             page = self.standby.page_at(pager, known.written_at).await?;
@@ -54,8 +54,8 @@ impl Both<'_> {
         report.bytes += bytes_of(&page.keys) as u64;
         report.revision = revision.0;
         report.latest_revision = self.primary.latest.0;
-        let listed: Vec<_> = diff::known(scope, &known.state, &page.range).collect();
-        report.differences.compare_known(&listed, &rows);
+        let listed: Vec<_> = diff::expected_keys(scope, &known.state, &page.range).collect();
+        report.differences.compare_ledger(&listed, &rows);
         let differing = diff::differences(scope, &known.state, &page.range, page.keys);
         report.differences.add(&differing);
         Ok(())
@@ -64,7 +64,7 @@ impl Both<'_> {
     /// Reads the next page at the current revision, provided that the checkpoint has not changed
     /// since the ledger was read: any newer write in that page is then another client's. Otherwise
     /// returns `None` and leaves the pager unchanged.
-    async fn newest(&mut self, pager: &mut Pager) -> Result<Option<Page>, Unread> {
+    async fn current_page(&mut self, pager: &mut Pager) -> Result<Option<Page>, PageError> {
         let Some(latest) = &self.latest else {
             return Ok(None);
         };

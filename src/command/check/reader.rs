@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, Txn, TxnOp, TxnOpResponse};
 
-use super::difference::Row;
-use crate::client::{Cluster, Failure, Role, Wait};
-use crate::config::Client;
+use super::difference::PrimaryKey;
+use crate::client::{Cluster, Failure, RetryTimer, Role};
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pager::{PageRequest, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
@@ -19,19 +19,19 @@ use crate::standby::shared::Copies;
 
 pub(super) const PAGE_SIZE: PageSize = PageSize::adaptive(64);
 /// How long one request is retried.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// A rate-limited reader of one cluster.
 pub(super) struct Reader {
     cluster: Cluster,
-    pace: Pace,
+    pace: RateLimiter,
     /// Set for a shared scope: the stream's private copies are read instead of the keys themselves.
     pub(super) copies: Option<Copies>,
     /// The cluster's revision in the last response.
     pub(super) latest: Revision,
 }
 
-pub(super) enum Unread {
+pub(super) enum PageError {
     /// The revision is compacted or still in the future. A read at another revision may succeed.
     Revision(String),
     Failed(Fatal),
@@ -48,13 +48,13 @@ pub(super) struct Page {
 impl Reader {
     pub(super) async fn open(
         role: Role,
-        client: &Client,
+        client: &ClusterConfig,
         bytes_per_second_max: Option<u64>,
     ) -> Result<Self, Fatal> {
         Ok(Self {
-            // The client must not retry: `ask` does, with a smaller limit each time.
-            cluster: Box::pin(client.cluster(role, Duration::ZERO).connected()).await?,
-            pace: Pace {
+            // The client must not retry: `request_page` does, with a smaller limit each time.
+            cluster: Box::pin(client.cluster(role, Duration::ZERO).require_reachable()).await?,
+            pace: RateLimiter {
                 bytes_per_second_max,
                 since: Instant::now(),
                 bytes: 0,
@@ -70,12 +70,12 @@ impl Reader {
 
     /// Sends the pager's next request, and retries with a lower limit after each failure. Returns
     /// `None` after the last page.
-    async fn ask<T>(
+    async fn request_page<T>(
         &mut self,
         pager: &mut Pager,
         question: impl AsyncFn(&Cluster, &[u8], GetOptions) -> Result<T, Failure>,
-    ) -> Result<Option<(PageRequest, T)>, Unread> {
-        let mut wait = Wait::new(PATIENCE);
+    ) -> Result<Option<(PageRequest, T)>, PageError> {
+        let mut wait = RetryTimer::new(RETRY_FOR);
         while let Some(request) = pager.request() {
             let range = self.stored(&request.range);
             let options = GetOptions::new()
@@ -88,17 +88,17 @@ impl Reader {
             };
             let texts = ["has been compacted", "is a future revision"];
             if texts.iter().any(|text| failure.reason().contains(text)) {
-                return Err(Unread::Revision(failure.reason().to_owned()));
+                return Err(PageError::Revision(failure.reason().to_owned()));
             }
             // Shrink after any failure: the response may have been too large for the network.
             let is_too_large = pager.shrink() && matches!(failure, Failure::TooLarge(_));
-            let helps = is_too_large || failure.suggests_another_endpoint();
+            let helps = is_too_large || failure.is_retryable();
             let what = format!("keys of the {}", self.cluster.role().name);
-            if !helps || !wait.again(&what, &failure).await {
-                return Err(Unread::Failed(self.cluster.fatal("read", &failure)));
+            if !helps || !wait.wait_for_retry(&what, &failure).await {
+                return Err(PageError::Failed(self.cluster.fatal("read", &failure)));
             }
             if !is_too_large {
-                self.cluster.leave_endpoint();
+                self.cluster.switch_endpoint();
             }
         }
         Ok(None)
@@ -110,8 +110,8 @@ impl Reader {
         &mut self,
         pager: &mut Pager,
         other: &Bytes,
-    ) -> Result<Option<(Page, Option<Bytes>)>, Unread> {
-        let asked = self.ask(pager, async |cluster, start, options| {
+    ) -> Result<Option<(Page, Option<Bytes>)>, PageError> {
+        let asked = self.request_page(pager, async |cluster, start, options| {
             let txn = Txn::new().and_then([
                 TxnOp::get(other.as_ref(), None),
                 TxnOp::get(start, Some(options)),
@@ -134,8 +134,8 @@ impl Reader {
         &mut self,
         pager: &mut Pager,
         revision: i64,
-    ) -> Result<Option<Page>, Unread> {
-        let asked = self.ask(pager, async |cluster, start, options| {
+    ) -> Result<Option<Page>, PageError> {
+        let asked = self.request_page(pager, async |cluster, start, options| {
             cluster.get(start, options.with_revision(revision)).await
         });
         Ok(match asked.await? {
@@ -152,7 +152,7 @@ impl Reader {
         page: &Page,
         revision: Revision,
         has_values: bool,
-    ) -> Result<Vec<Row>, Unread> {
+    ) -> Result<Vec<PrimaryKey>, PageError> {
         let mut rows = Vec::new();
         let Some(range) = scope.range_to_primary(&page.range) else {
             return Ok(rows);
@@ -160,7 +160,7 @@ impl Reader {
         // One request, unless the standby is missing keys.
         let mut pager = Pager::new(range, PageSize::adaptive(page.limit));
         loop {
-            let asked = self.ask(&mut pager, async |cluster, start, mut options| {
+            let asked = self.request_page(&mut pager, async |cluster, start, mut options| {
                 if !has_values {
                     options = options.with_keys_only();
                 }
@@ -179,7 +179,7 @@ impl Reader {
                 let (key, value) = kv.into_key_value();
                 bytes += key.len() + value.len();
                 let key = Bytes::from(key);
-                rows.extend(scope.to_standby(&key).map(|name| Row {
+                rows.extend(scope.to_standby(&key).map(|name| PrimaryKey {
                     name,
                     value: value.into(),
                     created: Revision(created),
@@ -195,7 +195,7 @@ impl Reader {
                 continues_after: last.as_deref().filter(|_| answer.more()),
             };
             pager.advance(&request, summary);
-            self.pace.took(bytes).await;
+            self.pace.throttle(bytes).await;
         }
     }
 
@@ -227,7 +227,7 @@ impl Reader {
             bytes: bytes_of(&keys),
             continues_after: last.map(|last| last.key.as_ref()),
         };
-        self.pace.took(summary.bytes).await;
+        self.pace.throttle(summary.bytes).await;
         Page {
             range: pager.advance(request, summary),
             limit: request.limit,
@@ -241,14 +241,14 @@ pub(super) fn bytes_of(keys: &[KeyValue]) -> usize {
 }
 
 /// Limits the read rate.
-struct Pace {
+struct RateLimiter {
     bytes_per_second_max: Option<u64>,
     since: Instant,
     bytes: u64,
 }
 
-impl Pace {
-    async fn took(&mut self, bytes: usize) {
+impl RateLimiter {
+    async fn throttle(&mut self, bytes: usize) {
         let Some(most) = self.bytes_per_second_max else {
             return;
         };

@@ -10,49 +10,49 @@ use etcd_client::{Txn, TxnOp};
 use tokio_util::sync::CancellationToken;
 
 use super::CheckOptions;
-use super::leases_and_users::etcd;
-use crate::client::{Members, Role};
+use super::leases_and_users::open_standby;
+use crate::client::{MemberClients, Role};
 use crate::command::stream;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
-use crate::replica::lock::{self, Lock, Shortcut, lease_of};
-use crate::replica::{Claimable, Shown, temporary_stray_file};
+use crate::replica::lock::{self, EarlyTakeover, Lock, lock_lease_id};
+use crate::replica::{Claimable, ReplicaStatus, temporary_stray_file};
 use crate::standby::shared::Copies;
-use crate::standby::{Etcd, Leases, Standby};
+use crate::standby::{EtcdStandby, Leases, Standby};
 
 /// How long a running instance may take, in addition to the time for reading all keys.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_BYTES_PER_SECOND: u64 = 5 << 20;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
 impl CheckOptions {
     /// Repairs the standby, and returns a description of who did the repair. `bytes` is the size of
     /// the compared data, which extends the timeout.
-    pub(super) async fn mend(&self, bytes: u64) -> Result<&'static str, Fatal> {
-        let mut standby = etcd(&self.standby).await?;
-        let is_running = standby.is_granted(lease_of(&self.stream)).await;
+    pub(super) async fn run_repair(&self, bytes: u64) -> Result<&'static str, Fatal> {
+        let mut standby = open_standby(&self.standby).await?;
+        let is_running = standby.is_granted(lock_lease_id(&self.stream)).await;
         if is_running? {
-            Box::pin(self.ask_writer(&mut standby, bytes)).await?;
+            Box::pin(self.request_repair(&mut standby, bytes)).await?;
             return Ok("the running syncer");
         }
-        Box::pin(self.write()).await?;
+        Box::pin(self.repair_with_lock()).await?;
         Ok("this command, as no syncer was running")
     }
 
     /// Requests a repair by writing the repair key, and waits until the running instance deletes
     /// it.
-    async fn ask_writer(&self, standby: &mut Etcd, bytes: u64) -> Result<(), Fatal> {
+    async fn request_repair(&self, standby: &mut EtcdStandby, bytes: u64) -> Result<(), Fatal> {
         let key = reserved::repair_key(&self.stream);
         let cluster = self.standby.connect(Role::STANDBY).await?;
         let asking = Txn::new().and_then([TxnOp::put(key.as_ref(), "", None)]);
         cluster.txn(&asking).await?;
-        let within = ANSWER_MAX + Duration::from_secs(bytes / READ_BYTES_PER_SECOND);
+        let within = REPAIR_TIMEOUT + Duration::from_secs(bytes / READ_BYTES_PER_SECOND);
         let began = Instant::now();
         while began.elapsed() < within {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
             if standby.read(&key).await?.is_none() {
                 return Ok(());
             }
@@ -67,17 +67,17 @@ impl CheckOptions {
     }
 
     /// Takes the stream's lock like an instance of `run`, and holds it during the repair.
-    async fn write(&self) -> Result<(), Fatal> {
+    async fn repair_with_lock(&self) -> Result<(), Fatal> {
         let stop = CancellationToken::new();
-        let wanted = lock::Wanted {
+        let wanted = lock::LockRequest {
             stream: self.stream.clone(),
             replica: fastrand::u64(1..),
             url: "etcd-syncer check --repair".to_owned(),
             is_first: false,
-            shortcut: Shortcut::PeerPorts,
+            shortcut: EarlyTakeover::PeerPorts,
             ttl: LOCK_TTL,
         };
-        let taking = Lock::take(etcd(&self.standby).await?, &wanted, &stop, |_| {});
+        let taking = Lock::acquire(open_standby(&self.standby).await?, &wanted, &stop, |_| {});
         let taken = tokio::time::timeout(2 * LOCK_TTL, Box::pin(taking)).await;
         let taken = taken.map_err(|_| {
             let message = "a syncer has started meanwhile: run this again";
@@ -87,10 +87,10 @@ impl CheckOptions {
             return Err(Fatal::new(Exit::Failed, "stopped"));
         };
         let holder = lock.holder().clone();
-        let mending = Box::pin(self.write_as(holder, &stop));
+        let mending = Box::pin(self.repair_as(holder, &stop));
         let mended = tokio::select! {
             mended = mending => mended,
-            lost = lock.keep() => {
+            lost = lock.keep_alive() => {
                 let message = format!("the lock of the stream is lost: {lost}");
                 Err(Fatal::new(Exit::Failed, message))
             }
@@ -99,36 +99,36 @@ impl CheckOptions {
         mended
     }
 
-    async fn write_as(&self, holder: Holder, stop: &CancellationToken) -> Result<(), Fatal> {
-        let mut standby = etcd(&self.standby).await?;
+    async fn repair_as(&self, holder: Holder, stop: &CancellationToken) -> Result<(), Fatal> {
+        let mut standby = open_standby(&self.standby).await?;
         let (checkpoint, _) = stream::checkpoint(&mut standby, &self.stream).await?;
         let mut options = stream::options(&self.standby, &self.stream, &checkpoint)?;
         let file = temporary_stray_file();
         options.stray_file = Some(file.clone());
-        let shown = Shown::default();
+        let shown = ReplicaStatus::default();
         if options.scope.is_shared() {
             let survey = Copies::of(&self.stream)
                 .survey(standby.cluster(), options.scope.standby_ranges())
                 .await?;
             shown
-                .neighbours
+                .other_writers
                 .deleted
                 .send_modify(|keys| keys.extend(survey.vacated));
         }
         let strays = shown.strays.subscribe();
         let primary = (checkpoint.primary, Rules::newest());
         let stopped = || Fatal::new(Exit::Failed, "stopped");
-        let found = Claimable::search(standby, options, primary, stop, |_| {});
+        let found = Claimable::inspect(standby, options, primary, stop, |_| {});
         let found = Box::pin(found).await?.ok_or_else(stopped)?;
-        if !found.checkpoint().is_whole() {
+        if !found.checkpoint().is_consistent() {
             let message = "the ledger is damaged, so nobody knows what the standby should hold: start \
                            the syncer, which compares a snapshot of the primary with it";
             return Err(Fatal::new(Exit::CannotResume, message));
         }
         let taking = found.held_by(holder).take(shown, stop);
         let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
-        let primary = Members::new(self.primary.endpoints.clone(), &self.primary.session);
-        let mended = Box::pin(replica.mend_all(&primary)).await;
+        let primary = MemberClients::new(self.primary.endpoints.clone(), &self.primary.session);
+        let mended = Box::pin(replica.audit_and_repair(&primary)).await;
         mended.map_err(|error| Fatal::new(error.exit(), error))?;
         let strays = strays.borrow().clone();
         if let Some(error) = strays.save_error {

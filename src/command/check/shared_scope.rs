@@ -3,31 +3,31 @@
 
 use std::time::Duration;
 
-use super::{Both, CheckReport, Kind};
-use crate::client::Wait;
+use super::{CheckReport, Comparison, Kind};
+use crate::client::RetryTimer;
 use crate::exit::Fatal;
-use crate::standby::shared::{Detail, Standing};
+use crate::standby::shared::{Detail, Ownership};
 
 const PUT_BACK_WITHIN: Duration = Duration::from_secs(3);
 
-impl Both<'_> {
+impl Comparison<'_> {
     pub(super) async fn compare_copies(&self, report: &mut CheckReport) -> Result<(), Fatal> {
         let (Some(copies), cluster) = (&self.standby.copies, self.standby.cluster()) else {
             return Ok(());
         };
         let survey = copies.survey(cluster, self.scope.standby_ranges()).await?;
         report.shadowed = survey.shadowed.len();
-        let (mut vacated, mut wait) = (survey.vacated, Wait::new(PUT_BACK_WITHIN));
+        let (mut vacated, mut wait) = (survey.vacated, RetryTimer::new(PUT_BACK_WITHIN));
         while !vacated.is_empty()
             && wait
-                .again("deleted keys", &"a running syncer puts them back")
+                .wait_for_retry("deleted keys", &"a running syncer puts them back")
                 .await
         {
             let pairs = copies.pairs(cluster, &vacated, Detail::Revisions).await?;
             vacated.retain(|key| {
                 pairs
                     .get(key)
-                    .is_some_and(|it| it.standing() == Standing::Vacated)
+                    .is_some_and(|it| it.ownership() == Ownership::Deleted)
             });
         }
         for key in &vacated {

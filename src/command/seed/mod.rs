@@ -16,8 +16,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
-use crate::command::primary_status::must_be_one;
-use crate::config::{Client, SourceKind};
+use crate::command::primary_status::require_one_cluster;
+use crate::config::{ClusterConfig, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger;
@@ -46,7 +46,7 @@ pub struct SeedOptions {
 #[derive(Clone, Debug)]
 pub enum From {
     /// A new snapshot of the running primary.
-    Primary(Box<Client>),
+    Primary(Box<ClusterConfig>),
     /// A saved snapshot. The file does not record its cluster id.
     Saved { file: PathBuf, cluster: ClusterId },
 }
@@ -80,7 +80,7 @@ impl SeedOptions {
         output_file::check(&self.output, self.overwrite)?;
         let (source, origin) = match &self.from {
             From::Primary(primary) => {
-                must_be_one(primary, None).await?;
+                require_one_cluster(primary, None).await?;
                 let file = output_file::unnamed(&self.output)?;
                 let origin = match self.source {
                     SourceKind::Raft => {
@@ -102,11 +102,15 @@ impl SeedOptions {
         tokio::task::block_in_place(|| self.write(&source, &origin))
     }
 
-    async fn copy(&self, client: &Client, file: &std::fs::File) -> Result<DatabaseOrigin, Fatal> {
-        let primary = WatchedPrimary::meet(client, &Scope::all()).await?;
-        let attempt = watch::Attempt {
-            folder: output_file::folder(&self.output),
-            held: Revision(0),
+    async fn copy(
+        &self,
+        client: &ClusterConfig,
+        file: &std::fs::File,
+    ) -> Result<DatabaseOrigin, Fatal> {
+        let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
+        let attempt = watch::CopyAttempt {
+            temp_dir: output_file::folder(&self.output),
+            standby_revision: Revision(0),
             is_last: true,
             on_received: &|| (),
         };
@@ -144,10 +148,10 @@ impl SeedOptions {
             }
         };
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
-        let (mut own, place) = ledger::whole(&self.stream, &state);
+        let (mut own, place) = ledger::initial_ledger(&self.stream, &state);
         let (voters, learners) = origin.conf_state(&contents);
         let (cluster, every_key) = (origin.cluster, Prefixes::default());
-        let beginning = Checkpoint::beginning(cluster, place.digest_key, every_key);
+        let beginning = Checkpoint::initial(cluster, place.digest_key, every_key);
         let checkpoint = Checkpoint {
             index: contents.raft.index,
             term,

@@ -1,25 +1,28 @@
 //! Implements `promote --abort` and `switch --abort`: restores the standby's checkpoint and
 //! unfreezes the primary. This is possible only until the standby is open for clients.
 
-use super::clusters::{Clusters, disarm};
-use super::steps::{Done, Steps};
-use super::thaw_lock::begin_thaw;
+use super::clusters::{Clusters, disarm_hint};
+use super::steps::{FinishedStep, Steps};
+use super::thaw_lock::acquire_thaw_lock;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::replica::Promoting;
-use crate::standby::{Etcd, Guard};
+use crate::standby::{EtcdStandby, Guard};
 use crate::text::{ToMessage as _, message};
 
 /// Aborts a switchover or a failover, unless the standby is already open for clients.
 ///
 /// # Errors
 /// [`Fatal`]; running the same command again resumes the abort.
-pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
+pub async fn abort_promotion(
+    clusters: &Clusters,
+    mut show: impl FnMut(&FinishedStep),
+) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
     // After any failure in the standby, the operator still needs a way to unfreeze the primary.
-    let in_standby = |error: Fatal| without_standby(clusters, &error);
+    let in_standby = |error: Fatal| with_unfreeze_hint(clusters, &error);
     loop {
         let undone = Box::pin(undo_in_standby(clusters, &mut steps)).await;
         let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
@@ -35,7 +38,7 @@ pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Resul
             }
             return Ok(());
         }
-        let thaw = begin_thaw(clusters).await;
+        let thaw = acquire_thaw_lock(clusters).await;
         let thaw = thaw.map_err(|failure| in_standby(failure.into()))?;
         let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
         if Box::pin(thawing).await? {
@@ -52,7 +55,7 @@ async fn undo_in_standby(
 ) -> Result<Option<(ClusterId, bool)>, Fatal> {
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
-    let was_frozen = match record.ok_or_else(|| clusters.nothing(cluster))? {
+    let was_frozen = match record.ok_or_else(|| clusters.no_stream_error(cluster))? {
         (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
         (StreamRecord::Promoted(begun), guard) => {
             let was_frozen = begun.checkpoint.frozen.is_some();
@@ -77,7 +80,7 @@ async fn thaw_unless_fenced(
     };
     let promotion = reading.await;
     if promotion
-        .map_err(|error| without_standby(clusters, &error))?
+        .map_err(|error| with_unfreeze_hint(clusters, &error))?
         .is_some()
     {
         return Ok(false);
@@ -88,12 +91,12 @@ async fn thaw_unless_fenced(
 
 async fn abandon(
     clusters: &Clusters,
-    standby: Etcd,
+    standby: EtcdStandby,
     begun: (Promotion, Guard),
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     let promoting = Box::pin(Promoting::resume(standby, &clusters.stream, begun)).await?;
-    let needs_snapshot = promoting.abandon(clusters.user()).await?;
+    let needs_snapshot = promoting.abort(clusters.user()).await?;
     steps.done("put the checkpoint back: replication resumes if etcd-syncer runs".to_owned());
     if needs_snapshot {
         steps.done(
@@ -108,7 +111,7 @@ async fn abandon(
 /// Clears the alarms of all switchovers to this standby, including freezes of which only one of the
 /// two alarms remains.
 async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) -> Result<(), Fatal> {
-    let primary = clusters.connect().await?;
+    let primary = clusters.connect_primary().await?;
     let members = primary.half_frozen_by().await?.into_iter();
     let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &clusters.stream);
     let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
@@ -126,14 +129,14 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
 
 /// Extends an error from the standby with instructions for unfreezing the primary manually. Only
 /// the standby records whether it is open for clients, so etcd-syncer cannot decide this safely.
-fn without_standby(clusters: &Clusters, error: &Fatal) -> Fatal {
+fn with_unfreeze_hint(clusters: &Clusters, error: &Fatal) -> Fatal {
     let message = match &clusters.primary {
         // Another command is running this promotion and may open the standby.
         Some(_) if error.exit == Exit::Fenced => error.to_message(),
         Some(_) => message![
             error,
             ". If the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for clients, ",
-            disarm()
+            disarm_hint()
         ],
         None => error.to_message(),
     };

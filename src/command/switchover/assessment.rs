@@ -1,10 +1,10 @@
 //! `Assessment`, the state of both clusters that `promote` and `switch` start from, and the errors
-//! for a standby that cannot be promoted. Only `check_room` does I/O.
+//! for a standby that cannot be promoted. Only `require_free_space` does I/O.
 
 use etcd_client::AlarmType;
 
 use super::clusters::{Clusters, replay_unfinished};
-use crate::command::primary_status::Survey;
+use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
@@ -20,7 +20,7 @@ pub struct Assessment {
     pub checkpoint: Checkpoint,
     /// A promotion that has already started, and the guard for writing its record.
     pub promotion: Option<(Promotion, Guard)>,
-    pub primary: Survey,
+    pub primary: PrimaryStatus,
 }
 
 impl Assessment {
@@ -39,7 +39,7 @@ impl Assessment {
     /// True if a raft source was installing a snapshot when the checkpoint was written.
     #[must_use]
     pub fn has_unfinished_snapshot(&self) -> bool {
-        self.checkpoint.phase != Phase::Streaming && !self.checkpoint.is_watched()
+        self.checkpoint.phase != Phase::Streaming && !self.checkpoint.is_from_watch()
     }
 
     pub(super) fn missing_after(&self, held: &Checkpoint) -> Option<u64> {
@@ -60,8 +60,8 @@ pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
     (held.frozen.is_none() && held.backlog > 0).then_some(held.backlog)
 }
 
-/// The error for a checkpoint that [is disowned](Checkpoint::is_disowned) or ahead of the primary.
-pub(crate) fn other_history() -> Message {
+/// The error for a checkpoint that [is disowned](Checkpoint::is_marked_diverged) or ahead of the primary.
+pub(crate) fn diverged_history_message() -> Message {
     message![
         "the primary has another history than the standby, as after a restore from a backup. The \
          standby may hold the only copy of later writes: promote it, or give them up with ",
@@ -70,12 +70,12 @@ pub(crate) fn other_history() -> Message {
 }
 
 /// The warning for a standby that is promoted with a half-installed snapshot.
-pub(super) const BETWEEN_STATES: &str =
+pub(super) const HALF_INSTALLED_WARNING: &str =
     "A SNAPSHOT IS HALF INSTALLED: some keys are older than others, and leases may be missing";
 
 /// Fails if the standby is out of space. Nothing can be written then, and a running instance may
 /// still have buffered entries that did not fit.
-pub(super) async fn check_room<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
+pub(super) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
     let alarms = standby.alarms().await?;
     let Some((member, _)) = alarms
         .iter()

@@ -10,8 +10,8 @@ use crate::client::Failure;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
 use crate::replica::promoted_user;
-use crate::standby::shared::{Copies, Sample};
-use crate::standby::{Auth as _, Etcd};
+use crate::standby::shared::{Copies, KeySample};
+use crate::standby::{Auth as _, EtcdStandby};
 use crate::text::Escape as _;
 
 const RESTORED: &str =
@@ -42,18 +42,18 @@ pub async fn caveats(
     if !is_planned || known.checkpoint.frozen.is_some() {
         caveats.push(("keys", Box::pin(stray_writes::caveat(clusters)).await?));
     }
-    if scope.is_shared() || known.checkpoint.is_watched() {
+    if scope.is_shared() || known.checkpoint.is_from_watch() {
         let (mut standby, _) = clusters.standby().await?;
         let users = if scope.is_shared() {
             caveats.push((
                 "keys",
                 Box::pin(shadowed(&standby, &clusters.stream, &scope)).await?,
             ));
-            Some(uncopied(standby.is_auth_enabled().await?))
+            Some(shared_users_caveat(standby.is_auth_enabled().await?))
         } else if is_planned {
-            Box::pin(replaced(clusters, &mut standby)).await?
+            Box::pin(removed_users_caveat(clusters, &mut standby)).await?
         } else {
-            Some(polled(standby.is_auth_enabled().await?))
+            Some(polled_users_caveat(standby.is_auth_enabled().await?))
         };
         caveats.push(("users", users));
     }
@@ -64,12 +64,16 @@ pub async fn caveats(
 
 /// Warns about keys of a shared scope that another client wrote in the standby. A promotion keeps
 /// those, but takes over the keys of other streams.
-async fn shadowed(standby: &Etcd, stream: &str, scope: &Scope) -> Result<Option<String>, Failure> {
+async fn shadowed(
+    standby: &EtcdStandby,
+    stream: &str,
+    scope: &Scope,
+) -> Result<Option<String>, Failure> {
     let (copies, cluster) = (Copies::of(stream), standby.cluster());
     let survey = copies.survey(cluster, scope.standby_ranges()).await?;
     let mut owned = copies.owned(cluster, &survey.shadowed).await?;
     owned.retain(|_, (_, owner)| !owner.is_stream());
-    let keys = Sample::of(owned.keys());
+    let keys = KeySample::of(owned.keys());
     Ok((keys.count > 0).then(|| {
         format!(
             "THE PRIMARY'S VALUE AND LEASE ARE LOST for {keys}, as another writer's key stands in \
@@ -78,7 +82,7 @@ async fn shadowed(standby: &Etcd, stream: &str, scope: &Scope) -> Result<Option<
     }))
 }
 
-fn uncopied(has_auth: bool) -> String {
+fn shared_users_caveat(has_auth: bool) -> String {
     let then = match has_auth {
         true => "moved clients need users of the standby",
         false => "THE STANDBY OPENS WITHOUT AUTH",
@@ -88,7 +92,7 @@ fn uncopied(has_auth: bool) -> String {
 
 /// Warns that a watch source has the users only as of its last poll. With role root, the watch
 /// would have enabled auth in the standby when the primary did.
-fn polled(has_auth: bool) -> String {
+fn polled_users_caveat(has_auth: bool) -> String {
     let then = match has_auth {
         true => "A watch without role root copies none",
         false => "THE STANDBY OPENS WITHOUT AUTH: a watch without role root does not enable it",
@@ -98,8 +102,13 @@ fn polled(has_auth: bool) -> String {
 
 /// Lists the standby's users that a switchover would remove. A watch without role root leaves the
 /// standby's users unchanged, but a switchover replaces them with the primary's.
-async fn replaced(clusters: &Clusters, standby: &mut Etcd) -> Result<Option<String>, Fatal> {
-    let theirs = Etcd::new(clusters.connect().await?).users().await?;
+async fn removed_users_caveat(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<Option<String>, Fatal> {
+    let theirs = EtcdStandby::new(clusters.connect_primary().await?)
+        .users()
+        .await?;
     if theirs.is_empty() {
         return Ok(None);
     }

@@ -4,7 +4,7 @@
 /// How the standby's history relates to the revisions that clients have seen on the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Advice {
+pub enum ClientImpact {
     /// The standby has every revision that clients have seen.
     Same,
     /// Like `Same`, but some leased keys have a different create revision. Locks and elections of
@@ -41,10 +41,10 @@ const LEASED: &str =
 const SOME_LOCKS: &str =
     "some locks and elections of etcd's concurrency package may be lost: restart who holds them";
 
-impl Advice {
+impl ClientImpact {
     /// The impact for an aligned standby that has every write that clients have seen. `strayed`
     /// counts the leased keys whose create revision differs from the primary's.
-    pub(super) fn of_whole(is_merged: bool, strayed: u64) -> Self {
+    pub(super) fn for_lossless(is_merged: bool, strayed: u64) -> Self {
         match (is_merged, strayed) {
             (false, 0) => Self::Same,
             (false, _) => Self::SameButLocks,

@@ -4,7 +4,7 @@
 use crate::client::{Cluster, Role};
 use crate::command::primary_status::sort_endpoints;
 use crate::command::stream;
-use crate::config::{Client, Hook};
+use crate::config::{ClusterConfig, Hook};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal};
@@ -12,8 +12,8 @@ use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::scope::Mode;
-use crate::replica::{self, Claimable, Shown, if_unreadable, promoted_user};
-use crate::standby::{Etcd, Failure, Guard};
+use crate::replica::{self, Claimable, ReplicaStatus, promoted_user, unreadable_checkpoint_hint};
+use crate::standby::{EtcdStandby, Failure, Guard};
 use crate::text::{Command, Message, Side, message};
 use futures_util::future;
 use std::path::PathBuf;
@@ -23,11 +23,11 @@ use tokio_util::sync::CancellationToken;
 
 #[derive(Clone, Debug)]
 pub struct Clusters {
-    pub standby: Client,
+    pub standby: ClusterConfig,
     pub stream: String,
     /// `None` without `--primary-endpoints`. In a failover, its members may be unreachable.
-    pub primary: Option<Client>,
-    pub remains: Remains,
+    pub primary: Option<ClusterConfig>,
+    pub recovery: RecoveryOptions,
     /// Continue even if the primary accepts writes.
     pub force: bool,
     pub handover: Handover,
@@ -43,7 +43,7 @@ pub struct Handover {
 
 /// How a failover recovers unreplicated entries from a lost primary.
 #[derive(Clone, Debug, Default)]
-pub struct Remains {
+pub struct RecoveryOptions {
     /// Data directories of stopped members.
     pub data_dirs: Vec<PathBuf>,
     /// Promote without the entries that only the reachable members of the primary have.
@@ -51,17 +51,17 @@ pub struct Remains {
 }
 
 /// The timeout for the first writes to the standby when a command takes over the stream.
-const TAKEN_WITHIN: Duration = Duration::from_secs(120);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Clusters {
     /// For operations that involve only the standby.
     #[must_use]
-    pub fn of_standby(standby: Client, stream: String) -> Self {
+    pub fn of_standby(standby: ClusterConfig, stream: String) -> Self {
         Self {
             standby,
             stream,
             primary: None,
-            remains: Remains::default(),
+            recovery: RecoveryOptions::default(),
             force: false,
             handover: Handover::default(),
         }
@@ -69,7 +69,7 @@ impl Clusters {
 
     /// Moves unresponsive endpoints to the end of each list. A member that hangs would otherwise
     /// cost a timeout at each step, even while the primary is frozen.
-    pub async fn find_members(&mut self) {
+    pub async fn order_endpoints(&mut self) {
         let standby = sort_endpoints(&mut self.standby);
         match &mut self.primary {
             Some(primary) => drop(future::join(standby, sort_endpoints(primary)).await),
@@ -77,23 +77,25 @@ impl Clusters {
         }
     }
 
-    pub(super) async fn standby(&self) -> Result<(Etcd, ClusterId), Failure> {
-        let (_, standby, cluster) = self.let_in().await?;
+    pub(super) async fn standby(&self) -> Result<(EtcdStandby, ClusterId), Failure> {
+        let (_, standby, cluster) = self.connect_standby().await?;
         Ok((standby, cluster))
     }
 
     /// Connects to the standby as the stream's user, or else as the user that replaces it in a
     /// promotion: an unfinished promotion may already have removed the stream's user.
-    pub async fn let_in(&self) -> Result<(Client, Etcd, ClusterId), Failure> {
+    pub async fn connect_standby(
+        &self,
+    ) -> Result<(ClusterConfig, EtcdStandby, ClusterId), Failure> {
         let user = &self.standby.user;
         let mut first = None;
         for name in [user.clone(), promoted_user(user)] {
-            let client = Client {
+            let client = ClusterConfig {
                 session: self.standby.session.as_user(&name),
                 ..self.standby.clone()
             };
             let standby = client.open();
-            match standby.cluster().reach().await {
+            match standby.cluster().find_reachable_endpoint().await {
                 Ok(about) => return Ok((client, standby, about.cluster)),
                 Err(failure) => first = first.or(Some(failure)),
             }
@@ -108,7 +110,7 @@ impl Clusters {
         has_password.then_some(self.standby.user.as_str())
     }
 
-    pub(super) fn nothing(&self, cluster: ClusterId) -> Fatal {
+    pub(super) fn no_stream_error(&self, cluster: ClusterId) -> Fatal {
         let message = format!(
             "cluster {cluster} has no stream {:?}: name the stream with --stream, and the standby's \
              client URLs with --standby-endpoints",
@@ -118,33 +120,36 @@ impl Clusters {
     }
 
     /// Reads the checkpoint and the mod revision of its key.
-    pub(super) async fn checkpoint(&self, standby: &mut Etcd) -> Result<(Checkpoint, i64), Fatal> {
+    pub(super) async fn checkpoint(
+        &self,
+        standby: &mut EtcdStandby,
+    ) -> Result<(Checkpoint, i64), Fatal> {
         stream::checkpoint(standby, &self.stream).await
     }
 
     /// Takes over the stream from its current writer.
-    pub(super) async fn replica(
+    pub(super) async fn take_over_stream(
         &self,
-        mut standby: Etcd,
-        shown: Shown,
-    ) -> Result<replica::Replica<Etcd>, Fatal> {
+        mut standby: EtcdStandby,
+        shown: ReplicaStatus,
+    ) -> Result<replica::Replica<EtcdStandby>, Fatal> {
         let (checkpoint, _) = self.checkpoint(&mut standby).await?;
         let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
         let stop = CancellationToken::new();
         let primary = (checkpoint.primary, Rules::newest());
-        let searching = Claimable::search(standby, options, primary, &stop, |_| {});
+        let searching = Claimable::inspect(standby, options, primary, &stop, |_| {});
         let stopped = || Fatal::new(Exit::Failed, "stopped");
         let found = Box::pin(searching).await?.ok_or_else(stopped)?;
-        let taking = timeout(TAKEN_WITHIN, Box::pin(found.take(shown.clone(), &stop)));
-        let why = || shown.trouble.borrow().clone().unwrap_or_default();
+        let taking = timeout(TAKEOVER_TIMEOUT, Box::pin(found.take(shown.clone(), &stop)));
+        let why = || shown.write_error.borrow().clone().unwrap_or_default();
         let replica = taking.await.map_err(|_| {
-            let message = message!["nothing was written within {TAKEN_WITHIN:?}: ", why()];
+            let message = message!["nothing was written within {TAKEOVER_TIMEOUT:?}: ", why()];
             Fatal::new(Exit::StandbyRefuses, message)
         })?;
         replica?.ok_or_else(stopped)
     }
 
-    pub(super) async fn connect(&self) -> Result<Cluster, Fatal> {
+    pub(super) async fn connect_primary(&self) -> Result<Cluster, Fatal> {
         let Some(primary) = &self.primary else {
             let message = "--primary-endpoints is missing: the primary is frozen through them";
             return Err(Fatal::new(Exit::Usage, message));
@@ -175,7 +180,7 @@ impl Clusters {
         let message = message![
             "the primary is frozen for another standby, which clients may use by now: go on with that \
              one's --standby-endpoints and --stream. ONLY IF NO STANDBY WAS EVER OPEN for clients, ",
-            disarm()
+            disarm_hint()
         ];
         Fatal::new(Exit::Failed, message)
     }
@@ -189,7 +194,7 @@ impl Clusters {
 
     pub(super) async fn record(
         &self,
-        standby: &mut Etcd,
+        standby: &mut EtcdStandby,
     ) -> Result<Option<(StreamRecord, Guard)>, Fatal> {
         match replica::read_record(standby, &self.stream).await? {
             None => Ok(None),
@@ -203,7 +208,7 @@ impl Clusters {
             }
             Some((Ok(record), guard)) => Ok(Some((record, guard))),
             Some((Err(why), _)) => {
-                let message = format!("{why}; {}", if_unreadable(&self.stream));
+                let message = format!("{why}; {}", unreadable_checkpoint_hint(&self.stream));
                 Err(Fatal::new(Exit::ForeignCheckpoint, message))
             }
         }
@@ -211,7 +216,7 @@ impl Clusters {
 
     pub(super) async fn promotion(
         &self,
-        standby: &mut Etcd,
+        standby: &mut EtcdStandby,
     ) -> Result<Option<(Promotion, Guard)>, Fatal> {
         let record = self.record(standby).await?;
         Ok(record.and_then(|(record, guard)| Some((record.promotion()?, guard))))
@@ -219,7 +224,7 @@ impl Clusters {
 }
 
 /// Tells the operator how to unfreeze the primary without involving any standby.
-pub(super) fn disarm() -> Message {
+pub(super) fn disarm_hint() -> Message {
     let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
     message![disarm, " lets the primary take writes again"]
 }

@@ -15,38 +15,38 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
 
 use super::clusters::Clusters;
-use super::preflight::look;
+use super::preflight::assess;
 use super::promote::promote;
 use super::report::PromotionReport;
-use super::steps::Done;
+use super::steps::FinishedStep;
 use crate::client::Role;
-use crate::config::Client;
+use crate::config::ClusterConfig;
 use crate::exit::{Exit, Fatal};
-use crate::pipeline::plan::auth::Access;
-use crate::tls::{Link, Pair, Tls, TlsSettings};
+use crate::pipeline::plan::auth::StandbyLogin;
+use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
 /// The directories in which the drill finds etcd and stores the copy.
 #[derive(Clone, Debug)]
-pub struct DrillSite {
+pub struct DrillOptions {
     /// The directory with `etcd` and `etcdutl` (`etcdctl` for 3.4). `None` searches `PATH`.
-    pub programs: Option<PathBuf>,
+    pub etcd_dir: Option<PathBuf>,
     /// The directory for the copy, which is as large as the standby's database.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
 }
 
 /// The time limit, from the start of the drill, for the copy to respond.
 const START_MAX: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 const HOST: &str = "127.0.0.1";
 
 /// Promotes a copy of the standby. Neither the standby nor the primary is changed.
 pub async fn drill(
     clusters: &Clusters,
-    place: &DrillSite,
-    mut show: impl FnMut(&Done),
+    place: &DrillOptions,
+    mut show: impl FnMut(&FinishedStep),
 ) -> Result<PromotionReport, Fatal> {
     let began = Instant::now();
-    let folder = TempDir::with_prefix_in("etcd-syncer-drill-", &place.folder);
+    let folder = TempDir::with_prefix_in("etcd-syncer-drill-", &place.dir);
     let folder = folder.map_err(|error| failed("make a folder", &error))?;
     let snapshot = folder.path().join("snapshot.db");
     let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
@@ -54,19 +54,19 @@ pub async fn drill(
     // Check the record now: on the copy, a refusal would be retried like a slow start.
     let (mut records, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut records).await?;
-    record.ok_or_else(|| clusters.nothing(cluster))?;
+    record.ok_or_else(|| clusters.no_stream_error(cluster))?;
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
     let certified = match clusters.standby.access {
-        Access::Certificate => Some(certificate(folder.path(), user)?),
+        StandbyLogin::Certificate => Some(certificate(folder.path(), user)?),
         // The copy has the same password, and a loopback connection needs no TLS.
-        Access::Password | Access::NoPassword => None,
+        StandbyLogin::Password | StandbyLogin::NoPassword => None,
     };
     let (pair, tls) = certified.unzip();
-    let copy = Copy::start(place, &folder, &snapshot, pair.as_ref())?;
-    let standby = Client {
+    let copy = LocalEtcd::start(place, &folder, &snapshot, pair.as_ref())?;
+    let standby = ClusterConfig {
         endpoints: vec![copy.url.clone()],
-        session: clusters.standby.session.as_user(user).over(tls),
+        session: clusters.standby.session.as_user(user).with_tls(tls),
         // The configured peer URLs belong to the real standby.
         peer_port: None,
         ..clusters.standby.clone()
@@ -76,13 +76,13 @@ pub async fn drill(
         ..Clusters::of_standby(standby, clusters.stream.clone())
     };
     let known = loop {
-        match Box::pin(look(&rehearsal)).await {
+        match Box::pin(assess(&rehearsal)).await {
             Ok(known) => break known,
             Err(error) if began.elapsed() > START_MAX => return Err(copy.explain(&error)),
-            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Err(_) => tokio::time::sleep(POLL_EVERY).await,
         }
     };
-    show(&Done {
+    show(&FinishedStep {
         what: format!("copied the standby, {bytes} bytes"),
         seconds: began.elapsed().as_secs_f64(),
     });
@@ -91,13 +91,13 @@ pub async fn drill(
 
 /// Creates a self-signed certificate that logs in `user`. The copy also uses it as its server
 /// certificate and as its only trusted CA.
-fn certificate(folder: &Path, user: &str) -> Result<(Pair, Tls), Fatal> {
+fn certificate(folder: &Path, user: &str) -> Result<(KeyPairPaths, Tls), Fatal> {
     let unmade = |error: rcgen::Error| failed("make a certificate", &error);
     let mut wanted = CertificateParams::new([HOST.to_owned()]).map_err(unmade)?;
     wanted.distinguished_name.push(DnType::CommonName, user);
     let key = KeyPair::generate().map_err(unmade)?;
     let made = wanted.self_signed(&key).map_err(unmade)?;
-    let pair = Pair {
+    let pair = KeyPairPaths {
         cert: folder.join("copy.crt"),
         key: folder.join("copy.key"),
     };
@@ -118,20 +118,20 @@ fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
 }
 
 /// A local single-member etcd, which is killed on drop.
-struct Copy {
+struct LocalEtcd {
     url: String,
     process: Child,
     log: PathBuf,
 }
 
-impl Copy {
+impl LocalEtcd {
     /// Restores the snapshot and starts etcd. With `pair`, etcd accepts that certificate as a
     /// login.
     fn start(
-        place: &DrillSite,
+        place: &DrillOptions,
         folder: &TempDir,
         snapshot: &Path,
-        pair: Option<&Pair>,
+        pair: Option<&KeyPairPaths>,
     ) -> Result<Self, Fatal> {
         let data = folder.path().join("data");
         let scheme = pair.map_or("http", |_| "https");
@@ -141,7 +141,7 @@ impl Copy {
         let log = folder.path().join("etcd.log");
         let output = File::create(&log).map_err(|error| failed("write a log", &error))?;
         let mut etcd = program(place, "etcd");
-        if let Some(Pair { cert, key }) = pair {
+        if let Some(KeyPairPaths { cert, key }) = pair {
             etcd.arg("--client-cert-auth");
             etcd.arg("--cert-file").arg(cert).arg("--key-file").arg(key);
             etcd.arg("--trusted-ca-file").arg(cert);
@@ -174,7 +174,7 @@ impl Copy {
     }
 }
 
-impl Drop for Copy {
+impl Drop for LocalEtcd {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ended = self.process.kill();
@@ -183,7 +183,7 @@ impl Drop for Copy {
 }
 
 /// Restores a snapshot into a data directory, for a member with the peer URL `peer`.
-fn restore(place: &DrillSite, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
+fn restore(place: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
     let mut restore = ["etcdutl", "etcdctl"].into_iter().map(|name| {
         let mut command = program(place, name);
         command
@@ -211,8 +211,8 @@ fn restore(place: &DrillSite, snapshot: &Path, data: &Path, peer: &str) -> Resul
     Ok(())
 }
 
-fn program(place: &DrillSite, name: &str) -> Command {
-    match &place.programs {
+fn program(place: &DrillOptions, name: &str) -> Command {
+    match &place.etcd_dir {
         Some(folder) => Command::new(folder.join(name)),
         None => Command::new(OsStr::new(name)),
     }

@@ -6,9 +6,9 @@ use itertools::Itertools as _;
 use super::assessment::Assessment;
 use super::clusters::Clusters;
 use crate::exit::Fatal;
-use crate::pipeline::plan::auth::{Access, ROOT};
+use crate::pipeline::plan::auth::{ROOT, StandbyLogin};
 use crate::pipeline::resolve::AuthState;
-use crate::replica::{Wanted, known};
+use crate::replica::{LedgerParts, read_recorded_state};
 use crate::standby::Auth as _;
 use crate::text::Escape as _;
 
@@ -23,10 +23,10 @@ pub struct ElevatedUser {
 }
 
 impl ElevatedUser {
-    pub(super) fn find(primary: &AuthState, name: &str, access: Access) -> Option<Self> {
+    pub(super) fn find(primary: &AuthState, name: &str, access: StandbyLogin) -> Option<Self> {
         let user = primary.users().get(name)?;
         let is_root = user.roles.iter().any(|role| role == ROOT);
-        (access == Access::Certificate && primary.is_enabled() && !is_root).then(|| Self {
+        (access == StandbyLogin::Certificate && primary.is_enabled() && !is_root).then(|| Self {
             name: name.to_owned(),
             roles: user.roles.clone(),
         })
@@ -50,15 +50,15 @@ pub async fn elevated_user(
     assessment: &Assessment,
 ) -> Result<Option<ElevatedUser>, Fatal> {
     let (ours, checkpoint) = (&clusters.standby, &assessment.checkpoint);
-    let has_users = checkpoint.is_whole() && !checkpoint.scope.mode.is_shared();
-    if ours.access != Access::Certificate || assessment.promotion.is_some() || !has_users {
+    let has_users = checkpoint.is_consistent() && !checkpoint.scope.mode.is_shared();
+    if ours.access != StandbyLogin::Certificate || assessment.promotion.is_some() || !has_users {
         return Ok(None);
     }
     let (mut standby, _) = clusters.standby().await?;
     if !standby.is_auth_enabled().await? {
         return Ok(None);
     }
-    let recorded = known(&mut standby, &clusters.stream, Wanted::Leases).await?;
+    let recorded = read_recorded_state(&mut standby, &clusters.stream, LedgerParts::Leases).await?;
     let primary = recorded.state.auth();
     Ok(ElevatedUser::find(primary, &ours.user, ours.access))
 }

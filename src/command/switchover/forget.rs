@@ -3,22 +3,22 @@
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 
 use super::clusters::Clusters;
-use super::steps::{Done, Steps};
+use super::steps::{FinishedStep, Steps};
 use crate::client::{Cluster, Role};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::{AuthCall, ROOT};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::User;
 use crate::replica::{Promoting, is_replaceable, promoted_user};
-use crate::standby::{Auth as _, Etcd, Guard};
+use crate::standby::{Auth as _, EtcdStandby, Guard};
 use crate::text::{Command, Escape as _, Side, message};
 
 /// Removes the stream's records and etcd-syncer's user. Without the records, `switch --back` can no
 /// longer make the old primary a standby by writing only the differences.
-pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
+pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&FinishedStep)) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
-    let (client, mut standby, _) = clusters.let_in().await?;
+    let (client, mut standby, _) = clusters.connect_standby().await?;
     let (record, guard) = clusters.promotion(&mut standby).await?.unzip();
     if record.as_ref().is_some_and(|record| !record.is_open()) {
         let message = message![
@@ -38,10 +38,10 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }
     let cluster = client
-        .connect(Role::STANDBY.called("promoted cluster"))
+        .connect(Role::STANDBY.with_name("promoted cluster"))
         .await?;
     let count = delete_records(clusters, &cluster, guard).await?;
-    steps.done(format!("deleted {} of ours", counted(count, "key")));
+    steps.done(format!("deleted {} of ours", pluralize(count, "key")));
     if is_us {
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }
@@ -74,7 +74,10 @@ pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
     let message = message![
         "the password of user root was not replicated, and this removes the only other user with \
          role root. First run ",
-        clusters.standby.reached.connect_as(Some(us), change),
+        clusters
+            .standby
+            .connection_flags
+            .connect_as(Some(us), change),
         "; then run this again with --force"
     ];
     Err(Fatal::new(Exit::Failed, message))
@@ -122,7 +125,7 @@ async fn delete_records(
 }
 
 async fn remove_user(
-    standby: &mut Etcd,
+    standby: &mut EtcdStandby,
     name: Option<&str>,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {

@@ -28,7 +28,7 @@ impl Cluster {
     /// Like `freeze`, for a cluster that may still have one alarm of an earlier freeze.
     pub(crate) async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
         // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
-        if can_thaw(self.status().await?.version()) {
+        if nospace_lifts_corrupt(self.status().await?.version()) {
             self.thaw(&self.half_frozen_by().await?).await?;
         }
         self.freeze(member).await
@@ -58,21 +58,21 @@ impl Cluster {
 
     /// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
     /// users and roles until the member restarts.
-    pub(super) async fn lets_anybody_change_users(&self) -> Result<bool, Fatal> {
-        Ok(can_thaw(self.status().await?.version()))
+    pub(super) async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal> {
+        Ok(nospace_lifts_corrupt(self.status().await?.version()))
     }
 }
 
 /// True for etcd up to 3.5, where each alarm change replaces a member's whole apply chain, so that
 /// clearing NOSPACE lifts CORRUPT as well. Also true for an unparsable version.
 #[must_use]
-pub fn can_thaw(version: &str) -> bool {
-    Version::parse(version).is_none_or(|version| version.line() < (3, 6))
+pub fn nospace_lifts_corrupt(version: &str) -> bool {
+    Version::parse(version).is_none_or(|version| version.major_minor() < (3, 6))
 }
 
 /// The member ids whose alarms prevent all changes to keys. For `can_thaw`, see [`can_thaw`].
 #[must_use]
-pub fn stopped_by(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {
+pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {
     // A CORRUPT alarm that etcd raised itself is effective alone on every version.
     let is_effective = |member: &MemberId| {
         !can_thaw || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
@@ -134,7 +134,8 @@ mod tests {
             (vec![(one, no_space)], false, false),
             (vec![(MemberId(7), corrupt)], true, true),
         ] {
-            let found = [true, false].map(|can_thaw| !stopped_by(&alarms, can_thaw).is_empty());
+            let found =
+                [true, false].map(|can_thaw| !write_blocking_members(&alarms, can_thaw).is_empty());
             assert_eq!(found, [up_to_3_5, from_3_6], "{alarms:?}");
         }
     }

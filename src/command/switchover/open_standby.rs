@@ -2,11 +2,11 @@
 //! leases and attaches their keys. `promote` and `switch` both end with these steps. Each step is
 //! idempotent, so a repeated command resumes an interrupted one.
 
-use super::client_impact::Advice;
+use super::client_impact::ClientImpact;
 use super::steps::Steps;
 use super::stray_writes;
-use crate::client::aloud;
-use crate::etcd::plural::counted;
+use crate::client::log_if_slow;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::replica::{Attached, Promoting};
@@ -18,17 +18,17 @@ pub struct Opened {
     /// etcd-syncer's user in the promoted cluster, if auth is enabled.
     pub user: Option<String>,
     pub leases: Attached,
-    pub clients: Advice,
+    pub clients: ClientImpact,
 }
 
 /// The primary that clients are leaving.
 #[derive(Clone, Copy, Debug)]
 pub struct OutgoingPrimary {
     /// The highest revision that clients may have seen on the primary.
-    pub seen: i64,
+    pub seen_revision: i64,
     /// True if the primary is frozen with all its data, so that clients can return to it. In that
     /// case no key may be missing in the standby.
-    pub can_go_on: bool,
+    pub can_resume: bool,
 }
 
 /// Opens a standby for the clients of `primary`. `resting` is awaited right before the opening, and
@@ -53,43 +53,43 @@ pub async fn open<S: Standby + Auth + Leases>(
         steps.done(replaced(user));
     }
     let mut leases = Attached::default();
-    let (seen, mut before_opening) = (primary.seen, None);
+    let (seen, mut before_opening) = (primary.seen_revision, None);
     let checkpoint = &promoting.record().checkpoint;
     // `is_whole`: the standby has every revision that clients have seen.
     let (is_aligned, is_whole) = (checkpoint.is_aligned(), checkpoint.revision.0 == seen);
     if promoting.record().step != PromotionStep::Open {
         // The slow steps come before the grants, because a lease's TTL runs from its grant.
         if is_aligned {
-            make_up_for_merged(promoting, seen, steps).await?;
+            pad_and_rewrite_merged(promoting, seen, steps).await?;
         }
         if !(is_aligned && is_whole) {
             let raising = promoting.raise_revision(seen);
-            let raised = aloud("raising the revision", raising).await?;
+            let raised = log_if_slow("raising the revision", raising).await?;
             steps.done(match raised {
                 Some(revision) => format!("raised the revision to {revision} and compacted there"),
                 None => format!("left the revision as it is, far below the primary's {seen}"),
             });
         }
-        let count = aloud("granting leases", promoting.grant_leases()).await?;
-        steps.done(format!("granted {}", counted(count, "lease")));
-        leases = aloud("attaching keys to their leases", promoting.attach_keys()).await?;
+        let count = log_if_slow("granting leases", promoting.grant_leases()).await?;
+        steps.done(format!("granted {}", pluralize(count, "lease")));
+        leases = log_if_slow("attaching keys to their leases", promoting.attach_keys()).await?;
         let Attached { keys, missing, .. } = leases;
         steps.done(format!(
             "attached {} to leases, {missing} missing",
-            counted(keys, "key")
+            pluralize(keys, "key")
         ));
-        if missing > 0 && primary.can_go_on {
-            return Err(ran_out(missing));
+        if missing > 0 && primary.can_resume {
+            return Err(expired_keys_error(missing));
         }
         // Compact only now: etcd compacts in the background, which would slow down attaching.
-        if let Some(revision) = aloud("compacting", promoting.compact_merged()).await? {
+        if let Some(revision) = log_if_slow("compacting", promoting.compact_merged()).await? {
             steps.done(format!(
                 "compacted at revision {revision}, past the merged ones"
             ));
         }
-        let gone = aloud("renewing leases", promoting.renew_leases()).await?;
+        let gone = log_if_slow("renewing leases", promoting.renew_leases()).await?;
         steps.done(format!("renewed leases, {gone} ran out"));
-        aloud("asking whether the primary rests", resting).await?;
+        log_if_slow("asking whether the primary rests", resting).await?;
         before_opening = promoting.stray_reading().await?;
         promoting.open().await?;
     }
@@ -99,7 +99,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     {
         steps.done(late);
     }
-    let clients = advice(promoting.record(), is_whole);
+    let clients = client_impact(promoting.record(), is_whole);
     Ok(Opened {
         user,
         leases,
@@ -114,17 +114,17 @@ fn replaced(user: &str) -> String {
 
 /// Pads an aligned standby to the primary's revision, and rewrites the keys that were last written
 /// in merged revisions.
-async fn make_up_for_merged<S: Standby>(
+async fn pad_and_rewrite_merged<S: Standby>(
     promoting: &mut Promoting<S>,
     seen: i64,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let touching = promoting.touch_merged(seen);
-    let count = aloud("padding the revision", touching).await?;
+    let touching = promoting.rewrite_merged_keys(seen);
+    let count = log_if_slow("padding the revision", touching).await?;
     steps.done(format!(
         "padded the revision, and wrote {} of merged revisions again; keys with a lease and \
          another create revision: {}",
-        counted(count, "key"),
+        pluralize(count, "key"),
         promoting.record().strayed_keys
     ));
     Ok(())
@@ -132,21 +132,21 @@ async fn make_up_for_merged<S: Standby>(
 
 /// How the promotion affects clients. `is_whole` is true if the standby has every revision that
 /// clients have seen.
-fn advice(record: &Promotion, is_whole: bool) -> Advice {
+fn client_impact(record: &Promotion, is_whole: bool) -> ClientImpact {
     let is_aligned = record.checkpoint.is_aligned();
-    let is_merged = record.checkpoint.lacks_history() || record.rewritten_keys > 0;
+    let is_merged = record.checkpoint.has_uncompacted_merges() || record.rewritten_keys > 0;
     match (record.raised_to, record.strayed_keys) {
-        (0, strayed) if is_aligned && is_whole => Advice::of_whole(is_merged, strayed),
-        (0, _) => Advice::Below,
-        (_, 0) if is_aligned => Advice::Beyond,
-        _ => Advice::Ahead,
+        (0, strayed) if is_aligned && is_whole => ClientImpact::for_lossless(is_merged, strayed),
+        (0, _) => ClientImpact::Below,
+        (_, 0) if is_aligned => ClientImpact::Beyond,
+        _ => ClientImpact::Ahead,
     }
 }
 
 /// The error for keys that expired in the standby while a promotion was interrupted. A frozen
 /// primary deletes no keys when leases expire, so it still has them.
-fn ran_out(missing: usize) -> Fatal {
-    let missing = counted(missing, "key");
+fn expired_keys_error(missing: usize) -> Fatal {
+    let missing = pluralize(missing, "key");
     let message = message![
         "{missing} ran out here with their leases, and the frozen primary still has them: go back \
          to it with ",

@@ -1,31 +1,33 @@
 //! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
 //! standby may be promoted. Changes nothing.
 
-use super::assessment::{Assessment, check_room, half_installed};
+use super::assessment::{Assessment, half_installed, require_free_space};
 use super::clusters::Clusters;
 use super::recover_entries::{can_complete, check_survivor};
 use super::split_brain::check_primary_is_lost;
 use super::{hook, quiesce};
-use crate::command::primary_status::Survey;
+use crate::command::primary_status::PrimaryStatus;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::replica::read_guard_policy;
-use crate::standby::{Etcd, Leases as _, Standby as _};
+use crate::standby::{EtcdStandby, Leases as _, Standby as _};
 use crate::text::{Command, message};
 
 /// Inspects the standby and the primary, and fails if the standby must not be promoted.
-pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
+pub async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     if let Some(on_open) = &clusters.handover.on_open {
         hook::check(on_open).await?;
     }
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
-    let (mut checkpoint, promotion) = match record.ok_or_else(|| clusters.nothing(cluster))? {
+    let (mut checkpoint, promotion) = match record
+        .ok_or_else(|| clusters.no_stream_error(cluster))?
+    {
         (StreamRecord::Following(checkpoint), _) => (checkpoint, None),
         (StreamRecord::Promoted(begun), guard) => (begun.checkpoint.clone(), Some((begun, guard))),
     };
-    let primary = Survey::ask(clusters.primary.as_ref()).await;
+    let primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
     // The primary may have been unfrozen since, which the checkpoint does not show.
     let frozen = checkpoint.frozen;
@@ -37,7 +39,7 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
         primary,
     };
     let will_be_whole = known.promotion.is_some()
-        || known.checkpoint.is_whole()
+        || known.checkpoint.is_consistent()
         || can_complete(clusters, &known)
         || quiesce::is_being_completed(&mut standby, &clusters.stream).await?;
     check(clusters, &known, will_be_whole)?;
@@ -48,16 +50,16 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
         }
         false => check_primary_is_lost(clusters, &known.primary, &mut standby).await?,
     }
-    if clusters.handover.fences_primary && known.primary.takes_writes() {
-        let primary = clusters.connect().await?;
-        primary.must_be_root().await.map_err(|error| {
+    if clusters.handover.fences_primary && known.primary.accepts_writes() {
+        let primary = clusters.connect_primary().await?;
+        primary.require_root().await.map_err(|error| {
             error.followed_by("; --fence-primary needs a --primary-user with role root")
         })?;
     }
     if known.promotion.is_none() {
         check_emptied(clusters, &known)?;
         check_survivor(clusters, &known)?;
-        check_room(&mut standby).await?;
+        require_free_space(&mut standby).await?;
         check_may_compact(&mut standby).await?;
     }
     Ok(known)
@@ -65,7 +67,7 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
 
 /// Fails for a promoted cluster that a later switchover has frozen, as happens when an old command
 /// is repeated from the shell's history.
-async fn check_not_replaced(standby: &mut Etcd) -> Result<(), Fatal> {
+async fn check_not_replaced(standby: &mut EtcdStandby) -> Result<(), Fatal> {
     let alarms = standby.alarms().await?;
     if !alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
         return Ok(());
@@ -80,9 +82,9 @@ async fn check_not_replaced(standby: &mut Etcd) -> Result<(), Fatal> {
 async fn check_still_frozen(
     clusters: &Clusters,
     known: &Assessment,
-    standby: &mut Etcd,
+    standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
-    if clusters.handover.fences_primary || !known.primary.takes_writes() {
+    if clusters.handover.fences_primary || !known.primary.accepts_writes() {
         return Ok(());
     }
     if read_guard_policy(standby, &clusters.stream).await? != Some(GuardPolicy::Freeze) {
@@ -98,10 +100,10 @@ async fn check_still_frozen(
 
 /// Newer etcd versions allow only role root to compact. A promotion compacts after it has fenced
 /// the stream, so the permission is checked in advance.
-async fn check_may_compact(standby: &mut Etcd) -> Result<(), Fatal> {
+async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
     // This compacts nothing: etcd rejects a future revision even for a user with permission.
     match standby.compact(i64::MAX).await {
-        Err(failure) if failure.is_denied() => {
+        Err(failure) if failure.is_permission_denied() => {
             let message = message!["a promotion compacts the standby: ", failure];
             Err(Fatal::new(Exit::StandbyRefuses, message))
         }
@@ -112,9 +114,9 @@ async fn check_may_compact(standby: &mut Etcd) -> Result<(), Fatal> {
 /// Fails if the standby was emptied and has not caught up with its earlier index, and neither a
 /// member nor a data directory can supply the rest.
 fn check_emptied(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
-    let (index, before) = (known.checkpoint.index, known.checkpoint.held_before);
+    let (index, before) = (known.checkpoint.index, known.checkpoint.index_before_reset);
     let is_missing = index < before && known.primary.index().is_none_or(|there| there < before);
-    if is_missing && clusters.remains.data_dirs.is_empty() && !clusters.remains.accepts_loss {
+    if is_missing && clusters.recovery.data_dirs.is_empty() && !clusters.recovery.accepts_loss {
         let message = format!(
             "the standby was emptied and is filled anew from the primary's first entry: it holds \
              entries up to {index}, and before that up to {before}. Name members of the primary that \
@@ -145,7 +147,7 @@ fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result
     if promotion.is_some_and(|(record, _)| record.is_open()) {
         return Ok(());
     }
-    if !will_be_whole && !clusters.remains.accepts_loss {
+    if !will_be_whole && !clusters.recovery.accepts_loss {
         return Err(half_installed(&known.checkpoint, clusters));
     }
     let is_for_another = known

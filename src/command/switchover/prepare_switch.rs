@@ -6,35 +6,35 @@ use std::time::{Duration, Instant};
 
 use etcd_client::AlarmType;
 
-use super::assessment::{Assessment, other_history};
-use super::client_impact::Advice;
+use super::assessment::{Assessment, diverged_history_message};
+use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
 use super::promote::raise_index;
 use super::steps::Steps;
 use super::{quiesce, stray_writes, watch_steps};
-use crate::client::{Cluster, aloud};
+use crate::client::{Cluster, log_if_slow};
 use crate::command::stream;
 use crate::command::stream::Goal;
 use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::{freeze, liveness_probe, reserved};
-use crate::replica::{Kept, Watermark, leases_of, shortfall};
-use crate::standby::{Etcd, Standby as _};
+use crate::replica::{LeaseKeeper, Watermark, client_impact, leases_of};
+use crate::standby::{EtcdStandby, Standby as _};
 use crate::text::{Command, Side, message};
 
-/// The maximum lag of the standby at the freeze. `CLOSE_WITHIN` is the time allowed to get there.
-const CLOSE: Duration = Duration::from_secs(2);
+/// The maximum lag of the standby at the freeze. `CATCH_UP_TIMEOUT` is the time allowed to get there.
+const LAG_MAX: Duration = Duration::from_secs(2);
 /// While the lag is above this and still falling fast, the freeze is delayed to shorten the
 /// downtime.
-const CLOSEST: Duration = Duration::from_millis(100);
-const CLOSE_WITHIN: Duration = Duration::from_secs(60);
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const LAG_GOAL: Duration = Duration::from_millis(100);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// The most padding revisions that may be left to write during the freeze: one or two seconds.
-const OWED_MAX: i64 = 5_000;
+const PADDING_MAX: i64 = 5_000;
 /// The looser limits for a standby that stops catching up. Clients then wait about ten seconds.
-const BEHIND_LIMIT: Duration = Duration::from_secs(5);
-const OWED_LIMIT: i64 = 50_000;
+const LAG_HARD_MAX: Duration = Duration::from_secs(5);
+const PADDING_HARD_MAX: i64 = 50_000;
 /// An aligned standby starts merging if it is more than this many revisions behind, and the gap has
 /// not shrunk since the previous comparison or persists after `EXACT_WITHIN`.
 const GAP_MIN: i64 = 500;
@@ -53,7 +53,7 @@ const RAISED_MAX: i64 = 2_000_000;
 
 /// How the standby catches up with the primary before a switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Course {
+pub enum CatchUpMode {
     /// By normal replication, without forcing revisions to be merged.
     Exact,
     /// By merging revisions, because the primary creates them faster than the standby can replay
@@ -62,38 +62,41 @@ pub enum Course {
 }
 
 /// Verifies that the primary can be frozen and that the standby follows it.
-pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<Course, Fatal> {
+pub async fn ready_to_switch(
+    clusters: &Clusters,
+    known: &Assessment,
+) -> Result<CatchUpMode, Fatal> {
     if known.promotion.is_some() {
-        return Ok(Course::Exact);
+        return Ok(CatchUpMode::Exact);
     }
-    if known.checkpoint.is_disowned() {
-        return Err(Fatal::new(Exit::Failed, other_history()));
+    if known.checkpoint.is_marked_diverged() {
+        return Err(Fatal::new(Exit::Failed, diverged_history_message()));
     }
-    let primary = clusters.connect().await?;
-    primary.must_be_root().await.map_err(|error| {
+    let primary = clusters.connect_primary().await?;
+    primary.require_root().await.map_err(|error| {
         let message = message![error, "; --primary-user must have role root to freeze it"];
         Fatal::new(error.exit, message)
     })?;
     // The checkpoint was read first, so the primary can be behind it only after a restore.
-    let about = primary.about().await;
+    let about = primary.read_header().await;
     let about = about.map_err(|failure| primary.fatal("read", &failure))?;
     if about.revision < known.checkpoint.revision.0 {
-        return Err(Fatal::new(Exit::Failed, other_history()));
+        return Err(Fatal::new(Exit::Failed, diverged_history_message()));
     }
     if !clusters
         .frozen_for(&primary, known.cluster)
         .await?
         .is_empty()
     {
-        return Ok(Course::Exact);
+        return Ok(CatchUpMode::Exact);
     }
     let (mut standby, _) = clusters.standby().await?;
     if watch_steps::is_watched(&mut standby, &clusters.stream).await?
-        && let Some(why) = watch_steps::ask_to_poll(&mut standby, &clusters.stream).await?
+        && let Some(why) = watch_steps::request_poll(&mut standby, &clusters.stream).await?
     {
         return Err(Fatal::new(Exit::Failed, why));
     }
-    let course = wait_for_standby(clusters, &primary, Course::Exact).await?;
+    let course = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
     Box::pin(stray_writes::wait_for_repair(clusters)).await?;
     Ok(course)
 }
@@ -103,23 +106,23 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<
 async fn wait_for_standby(
     clusters: &Clusters,
     primary: &Cluster,
-    course: Course,
-) -> Result<Course, Fatal> {
+    course: CatchUpMode,
+) -> Result<CatchUpMode, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let is_aligned = clusters.checkpoint(&mut standby).await?.0.is_aligned();
     let steering = async {
         match course {
-            Course::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
-            Course::Exact => std::future::pending().await,
-            Course::Merging => loop {
-                quiesce::hurry(&mut standby, &clusters.stream).await;
-                tokio::time::sleep(ASK_EVERY).await;
+            CatchUpMode::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
+            CatchUpMode::Exact => std::future::pending().await,
+            CatchUpMode::Merging => loop {
+                quiesce::request_merging(&mut standby, &clusters.stream).await;
+                tokio::time::sleep(PROBE_EVERY).await;
             },
         }
     };
     tokio::select! {
-        close = Box::pin(until_close(clusters, primary)) => close.map(|()| course),
-        behind = Box::pin(steering) => behind.map(|()| Course::Merging),
+        close = Box::pin(wait_for_low_lag(clusters, primary)) => close.map(|()| course),
+        behind = Box::pin(steering) => behind.map(|()| CatchUpMode::Merging),
     }
 }
 
@@ -127,12 +130,12 @@ async fn wait_for_standby(
 async fn falls_behind(
     clusters: &Clusters,
     primary: &Cluster,
-    standby: &mut Etcd,
+    standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
     let (began, mut before) = (Instant::now(), None);
     loop {
         let held = clusters.checkpoint(standby).await?.0.revision.0;
-        let about = primary.about().await;
+        let about = primary.read_header().await;
         let gap = about
             .map_err(|failure| primary.fatal("ask", &failure))?
             .revision
@@ -147,20 +150,20 @@ async fn falls_behind(
     }
 }
 
-async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
+async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let (began, mut owed_before) = (Instant::now(), i64::MAX);
-    let mut behind_before = 2 * CLOSE;
+    let mut behind_before = 2 * LAG_MAX;
     loop {
         let asked = Instant::now();
         // The alarm query is itself a log entry, so it marks the point that the standby must reach.
         let question = liveness_probe::member(fastrand::u32(..));
-        check_alarms(&primary.alarms_asked_as(question).await?)?;
+        check_alarms(&primary.alarms_tagged_with(question).await?)?;
         let goal = match watch_steps::is_watched(&mut standby, &clusters.stream).await? {
             true => Goal::revision_of(primary).await?,
             false => Goal::Entry(question, primary.index().await?),
         };
-        let late = stream::follows(&mut standby, &clusters.stream, goal).await?;
+        let late = stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {
             return Err(Fatal::new(Exit::Failed, why));
         }
@@ -173,22 +176,22 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
         } else {
             0
         };
-        let is_late = began.elapsed() > CLOSE_WITHIN;
+        let is_late = began.elapsed() > CATCH_UP_TIMEOUT;
         // Waiting longer does not help. The standby catches up once the primary is frozen.
-        let is_closest = is_late || owed > OWED_MAX && owed >= owed_before;
+        let is_closest = is_late || owed > PADDING_MAX && owed >= owed_before;
         let (behind_max, owed_max) = match is_closest {
-            true => (BEHIND_LIMIT, OWED_LIMIT),
-            false => (CLOSE, OWED_MAX),
+            true => (LAG_HARD_MAX, PADDING_HARD_MAX),
+            false => (LAG_MAX, PADDING_MAX),
         };
         if behind <= behind_max && owed <= owed_max {
-            if behind > CLOSEST && behind < behind_before * 9 / 10 {
+            if behind > LAG_GOAL && behind < behind_before * 9 / 10 {
                 behind_before = behind;
                 continue;
             }
             return Ok(());
         }
         if is_late {
-            let padding = (owed > 0).then(|| format!(" and lacks {}", counted(owed, "revision")));
+            let padding = (owed > 0).then(|| format!(" and lacks {}", pluralize(owed, "revision")));
             let message = format!(
                 "the standby is {behind:.0?} behind{}, and comes no closer: \
                  switch when the primary has less to do",
@@ -197,19 +200,19 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
             return Err(Fatal::new(Exit::Failed, message));
         }
         owed_before = owed;
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(PROBE_EVERY).await;
     }
 }
 
 /// Like `wait_for_standby`, but switches `course` to merging if necessary, and waits again.
-async fn bring_close(
+async fn catch_up(
     clusters: &Clusters,
     primary: &Cluster,
-    course: &mut Course,
+    course: &mut CatchUpMode,
 ) -> Result<(), Fatal> {
     loop {
         let waiting = Box::pin(wait_for_standby(clusters, primary, *course));
-        let needed = aloud("waiting until the standby follows closely", waiting).await?;
+        let needed = log_if_slow("waiting until the standby follows closely", waiting).await?;
         if std::mem::replace(course, needed) == needed {
             return Ok(());
         }
@@ -217,15 +220,17 @@ async fn bring_close(
 }
 
 /// How a switchover would affect clients now, and which users could not log in.
-pub async fn clients(
+pub async fn switchover_impact(
     clusters: &Clusters,
-    course: Course,
-) -> Result<(Advice, BTreeSet<String>), Fatal> {
+    course: CatchUpMode,
+) -> Result<(ClientImpact, BTreeSet<String>), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let found = shortfall(&mut standby, &clusters.stream).await?;
-    let advice = match found.strayed {
-        Some(strayed) => Advice::of_whole(found.is_merged || course == Course::Merging, strayed),
-        None => Advice::Ahead,
+    let found = client_impact(&mut standby, &clusters.stream).await?;
+    let advice = match found.misaligned_leased_keys {
+        Some(strayed) => {
+            ClientImpact::for_lossless(found.is_merged || course == CatchUpMode::Merging, strayed)
+        }
+        None => ClientImpact::Ahead,
     };
     Ok((advice, found.locked_out))
 }
@@ -235,21 +240,21 @@ pub async fn clients(
 pub(super) async fn prepare(
     clusters: &Clusters,
     primary: &Cluster,
-    mut course: Course,
-    kept: &Kept,
+    mut course: CatchUpMode,
+    kept: &LeaseKeeper,
     steps: &mut Steps<'_>,
 ) -> Result<Option<Watermark>, Fatal> {
-    bring_close(clusters, primary, &mut course).await?;
+    catch_up(clusters, primary, &mut course).await?;
     let mut verified = None;
     for _ in 0..PREPARED_MAX {
         let began_at = primary.index().await?;
         Box::pin(prepare_at(clusters, began_at, primary, kept, steps)).await?;
         // A merging instance does not repair stray writes; this command does so after the fence.
-        if course == Course::Exact {
+        if course == CatchUpMode::Exact {
             let waiting = Box::pin(stray_writes::wait_for_repair(clusters));
-            verified = aloud("checking for stray writes", waiting).await?;
+            verified = log_if_slow("checking for stray writes", waiting).await?;
         }
-        bring_close(clusters, primary, &mut course).await?;
+        catch_up(clusters, primary, &mut course).await?;
         let now = primary.index().await?;
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
             break;
@@ -262,21 +267,21 @@ async fn prepare_at(
     clusters: &Clusters,
     index: RaftIndex,
     primary: &Cluster,
-    kept: &Kept,
+    kept: &LeaseKeeper,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let leases = leases_of(&mut standby, &clusters.stream).await?;
     let granting = kept.grant(&mut standby, &leases);
-    aloud("granting leases", granting).await?;
+    log_if_slow("granting leases", granting).await?;
     steps.done(format!(
         "granted {}, without keys",
-        counted(leases.len(), "lease")
+        pluralize(leases.len(), "lease")
     ));
     steps.done("began to raise revision and raft index: clients still write".to_owned());
     let raising = raise_index(clusters, index, INDEX_RAISED_MAX);
     let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
-    let (raised, revision) = aloud(
+    let (raised, revision) = log_if_slow(
         "raising revision and raft index",
         futures_util::future::join(raising, revision),
     )
@@ -292,12 +297,12 @@ async fn prepare_at(
 async fn raise_revision(
     clusters: &Clusters,
     primary: &Cluster,
-    standby: &mut Etcd,
+    standby: &mut EtcdStandby,
 ) -> Result<Option<String>, Fatal> {
     if clusters.checkpoint(standby).await?.0.is_aligned() {
         return Ok(None);
     }
-    let (revision, _) = primary.size().await?;
+    let (revision, _) = primary.revision_and_key_count().await?;
     let padding = reserved::padding_key(&clusters.stream);
     let now = standby.about().await?.revision;
     if revision - now > RAISED_MAX {

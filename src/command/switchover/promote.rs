@@ -3,26 +3,28 @@
 
 use futures_util::future::{self, OptionFuture};
 
-use super::assessment::{Assessment, BETWEEN_STATES, backlog, check_room, half_installed};
-use super::client_impact::Advice;
+use super::assessment::{
+    Assessment, HALF_INSTALLED_WARNING, backlog, half_installed, require_free_space,
+};
+use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
 use super::elevated_user::ElevatedUser;
-use super::hold_leases::keep_leases;
+use super::hold_leases::renew_in_background;
 use super::hook::{self, HookReport};
-use super::recover_entries::drain;
+use super::recover_entries::recover_entries;
 use super::report::PromotionReport;
 use super::split_brain::check_primary_is_lost;
-use super::steps::{Done, Steps};
-use super::thaw_lock::{must_rest, wait_for_thaw};
+use super::steps::{FinishedStep, Steps};
+use super::thaw_lock::{require_no_writes, wait_for_thaw};
 use super::{open_standby, quiesce, stray_writes, watch_steps};
-use crate::client::aloud;
+use crate::client::log_if_slow;
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
-use crate::replica::{self, Promoting, RAISED_MAX, Shown};
-use crate::standby::{Auth as _, Etcd, Leases, Standby};
+use crate::replica::{self, PADDING_MAX, Promoting, ReplicaStatus};
+use crate::standby::{Auth as _, EtcdStandby, Leases, Standby};
 
 /// A margin for entries that the primary may have beyond the last known index, or may add before it
 /// is frozen.
@@ -45,12 +47,12 @@ const AUTH_KEPT: &str =
 pub async fn promote(
     clusters: &Clusters,
     known: &Assessment,
-    mut show: impl FnMut(&Done),
+    mut show: impl FnMut(&FinishedStep),
 ) -> Result<PromotionReport, Fatal> {
-    match Box::pin(promote_alone(clusters, known, Steps::new(&mut show))).await {
+    match Box::pin(run_promotion(clusters, known, Steps::new(&mut show))).await {
         // A competing command that took over the stream writes its record only in its next step.
         Err(error) if error.exit == Exit::Fenced => {
-            Err(told(clusters).await.unwrap_or_else(|| {
+            Err(concurrent_promotion(clusters).await.unwrap_or_else(|| {
                 let message = format!("somebody else was faster: run this again ({error})");
                 Fatal::new(error.exit, message)
             }))
@@ -60,8 +62,8 @@ pub async fn promote(
 }
 
 /// The error to report if another command has started or finished a promotion of this standby.
-pub(super) async fn told(clusters: &Clusters) -> Option<Fatal> {
-    let (_, mut standby, _) = clusters.let_in().await.ok()?;
+pub(super) async fn concurrent_promotion(clusters: &Clusters) -> Option<Fatal> {
+    let (_, mut standby, _) = clusters.connect_standby().await.ok()?;
     let (record, _) = clusters.promotion(&mut standby).await.ok()??;
     let what = if record.is_open() {
         "has promoted this standby just now, and it is open for clients"
@@ -73,8 +75,8 @@ pub(super) async fn told(clusters: &Clusters) -> Option<Fatal> {
 }
 
 /// Like `promote`, but does not explain errors that a concurrent promotion causes; the caller uses
-/// [`told`] for that.
-pub(super) async fn promote_alone(
+/// [`concurrent_promotion`] for that.
+pub(super) async fn run_promotion(
     clusters: &Clusters,
     known: &Assessment,
     mut steps: Steps<'_>,
@@ -89,10 +91,13 @@ pub(super) async fn promote_alone(
             promoting
         }
         None => {
-            let taken = Box::pin(take_over(clusters, standby, known, &mut steps)).await;
+            let taken = Box::pin(recover_and_take_stream(
+                clusters, standby, known, &mut steps,
+            ))
+            .await;
             // An existing record belongs to another command, which may have deleted the user.
             let replica = match taken {
-                Err(error) => return Err(told(clusters).await.unwrap_or(error)),
+                Err(error) => return Err(concurrent_promotion(clusters).await.unwrap_or(error)),
                 Ok((replica, more)) => {
                     brought_over = more;
                     replica
@@ -108,14 +113,14 @@ pub(super) async fn promote_alone(
     if clusters.handover.fences_primary {
         if !promoting.fence_primary().await? {
             steps.done(NOT_GUARDED.to_owned());
-        } else if known.primary.takes_writes() {
+        } else if known.primary.accepts_writes() {
             steps.done(Box::pin(freeze_primary(clusters, known)).await);
         }
     }
     let repairing = stray_writes::repair_or_explain(clusters, known, &mut promoting, &mut steps);
     Box::pin(repairing).await?;
     let is_asked = !clusters.force && !promoting.record().is_open();
-    let resting = must_rest(clusters, is_asked);
+    let resting = require_no_writes(clusters, is_asked);
     let report = Box::pin(finish(clusters, &mut promoting, known, resting, steps)).await?;
     Ok(PromotionReport {
         brought_over,
@@ -132,10 +137,10 @@ async fn freeze_primary(clusters: &Clusters, known: &Assessment) -> String {
         let endpoint = known.primary.furthest().map(|(endpoint, _)| endpoint);
         let denied = || Fatal::new(Exit::Failed, "no member accepts --primary-user");
         let endpoint = endpoint.ok_or_else(denied)?;
-        let primary = clusters.connect().await?.member(endpoint);
+        let primary = clusters.connect_primary().await?.member(endpoint);
         primary.freeze_again(member).await
     };
-    match aloud("freezing the primary", freezing).await {
+    match log_if_slow("freezing the primary", freezing).await {
         Ok(()) => "froze the primary: it accepts no more writes".to_owned(),
         Err(error) => format!("COULD NOT FREEZE THE PRIMARY, so stop its members: {error}"),
     }
@@ -143,27 +148,27 @@ async fn freeze_primary(clusters: &Clusters, known: &Assessment) -> String {
 
 /// Recovers what is left of the primary, then takes over the stream. Also returns the number of
 /// recovered entries.
-async fn take_over(
+async fn recover_and_take_stream(
     clusters: &Clusters,
-    mut standby: Etcd,
+    mut standby: EtcdStandby,
     known: &Assessment,
     steps: &mut Steps<'_>,
-) -> Result<(replica::Replica<Etcd>, u64), Fatal> {
-    check_room(&mut standby).await?;
+) -> Result<(replica::Replica<EtcdStandby>, u64), Fatal> {
+    require_free_space(&mut standby).await?;
     // The primary may have returned while the operator read the findings.
     let checking = check_primary_is_lost(clusters, &known.primary, &mut standby);
-    aloud("checking that the primary is lost", checking).await?;
-    let standing = quiesce::wait(
+    log_if_slow("checking that the primary is lost", checking).await?;
+    let standing = quiesce::wait_until_idle(
         &mut standby,
         &clusters.stream,
         &known.primary,
         clusters.force,
     );
-    let still = aloud("waiting until the stream stands still", standing).await?;
+    let still = log_if_slow("waiting until the stream stands still", standing).await?;
     steps.done(format!("the stream stands still at index {still}"));
-    let draining = Box::pin(drain(clusters, known, steps));
-    let brought = aloud("bringing over what is left of the primary", draining).await?;
-    let mut replica = Box::pin(take(clusters, standby, steps)).await?;
+    let draining = Box::pin(recover_entries(clusters, known, steps));
+    let brought = log_if_slow("bringing over what is left of the primary", draining).await?;
+    let mut replica = Box::pin(take_stream(clusters, standby, steps)).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
     let held = replica.checkpoint_mut();
     let surveyed = Revision(known.primary.revision().unwrap_or_default());
@@ -194,31 +199,34 @@ pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64
 
 /// Takes over the stream and loads the ledger. Fails for a half-installed snapshot, unless the
 /// operator accepts the loss.
-pub(super) async fn take(
+pub(super) async fn take_stream(
     clusters: &Clusters,
-    standby: Etcd,
+    standby: EtcdStandby,
     steps: &mut Steps<'_>,
-) -> Result<replica::Replica<Etcd>, Fatal> {
-    let loading = Box::pin(clusters.replica(standby, Shown::default()));
-    let replica = aloud("loading the ledger", loading).await?;
-    if !replica.checkpoint().is_whole() {
-        if !clusters.remains.accepts_loss {
+) -> Result<replica::Replica<EtcdStandby>, Fatal> {
+    let loading = Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default()));
+    let replica = log_if_slow("loading the ledger", loading).await?;
+    if !replica.checkpoint().is_consistent() {
+        if !clusters.recovery.accepts_loss {
             return Err(half_installed(replica.checkpoint(), clusters));
         }
-        steps.done(BETWEEN_STATES.to_owned());
+        steps.done(HALF_INSTALLED_WARNING.to_owned());
     }
     let state = replica.state();
     steps.done(format!(
         "loaded the ledger: {}, {}",
-        counted(state.keys().len(), "key"),
-        counted(state.leases().len(), "lease")
+        pluralize(state.keys().len(), "key"),
+        pluralize(state.leases().len(), "lease")
     ));
     Ok(replica)
 }
 
 /// The worst-case impact of a failover on clients. The actual impact is not known yet, because a
 /// backlog may still be merged.
-pub async fn clients_after_loss(clusters: &Clusters, known: &Assessment) -> Result<Advice, Fatal> {
+pub async fn failover_impact(
+    clusters: &Clusters,
+    known: &Assessment,
+) -> Result<ClientImpact, Fatal> {
     let held = &known.checkpoint;
     let from = match held.is_aligned() {
         true => held.revision.0,
@@ -228,15 +236,17 @@ pub async fn clients_after_loss(clusters: &Clusters, known: &Assessment) -> Resu
         && held.merged().is_none()
         && known.backlog().is_none()
         && known.missing().unwrap_or(0) == 0
-        && clusters.remains.data_dirs.is_empty();
-    Ok(match left_behind(clusters, known, held).seen - from {
-        RAISED_MAX.. => Advice::Below,
-        _ if is_exact => Advice::Beyond,
-        _ => Advice::Ahead,
-    })
+        && clusters.recovery.data_dirs.is_empty();
+    Ok(
+        match outgoing_primary(clusters, known, held).seen_revision - from {
+            PADDING_MAX.. => ClientImpact::Below,
+            _ if is_exact => ClientImpact::Beyond,
+            _ => ClientImpact::Ahead,
+        },
+    )
 }
 
-fn left_behind(
+fn outgoing_primary(
     clusters: &Clusters,
     known: &Assessment,
     held: &Checkpoint,
@@ -245,18 +255,18 @@ fn left_behind(
     let received = revision + i64::from(u32::try_from(held.backlog).unwrap_or(u32::MAX));
     let seen = known.primary.revision().unwrap_or_default().max(received);
     open_standby::OutgoingPrimary {
-        seen: match is_frozen {
+        seen_revision: match is_frozen {
             true => revision,
             false => seen + UNSEEN_REVISIONS,
         },
-        can_go_on: is_frozen && known.primary.has_quorum() && !clusters.remains.accepts_loss,
+        can_resume: is_frozen && known.primary.has_quorum() && !clusters.recovery.accepts_loss,
     }
 }
 
 /// An estimate of the primary's last raft index.
 fn last_index(known: &Assessment, held: &Checkpoint) -> RaftIndex {
     let after = |index: u64| RaftIndex(index.saturating_add(held.backlog));
-    if !held.is_watched() {
+    if !held.is_from_watch() {
         return after(held.index.0);
     }
     // The index of a watch source skips entries, but each revision took at least one entry.
@@ -268,14 +278,14 @@ fn last_index(known: &Assessment, held: &Checkpoint) -> RaftIndex {
 /// Then runs `--on-open` and builds the report.
 pub(super) async fn finish(
     clusters: &Clusters,
-    promoting: &mut Promoting<Etcd>,
+    promoting: &mut Promoting<EtcdStandby>,
     known: &Assessment,
     resting: impl Future<Output = Result<(), Fatal>>,
     mut steps: Steps<'_>,
 ) -> Result<PromotionReport, Fatal> {
     let checkpoint = &promoting.record().checkpoint;
     let (index, frozen) = (last_index(known, checkpoint), checkpoint.frozen);
-    let primary = left_behind(clusters, known, checkpoint);
+    let primary = outgoing_primary(clusters, known, checkpoint);
     // A client with a password login only waits until the raft index reaches that of its token, so
     // the index can be raised after the opening. A switchover has raised it before the freeze.
     let mut raising = frozen
@@ -285,18 +295,18 @@ pub(super) async fn finish(
     let wants_auth = promoting.state().auth().is_enabled();
     // Raise it now if auth is about to be enabled: without a login, that would fail afterwards.
     if let Some(raising) = raising.take_if(|_| wants_auth && !has_auth) {
-        steps.done(aloud("raising the raft index", raising).await);
+        steps.done(log_if_slow("raising the raft index", raising).await);
     }
-    let renewing = keep_leases(clusters, promoting.kept());
+    let renewing = renew_in_background(clusters, promoting.lease_keeper());
     let opened = open_standby::open(promoting, clusters.user(), primary, resting, &mut steps);
     let opened = Box::pin(opened).await?;
     let record = promoting.record().clone();
     let alarms = promoting.standby().alarms().await?;
     let about = promoting.standby().about().await?;
     let is_primary_fenced = promoting.is_primary_fenced().await?;
-    let is_open_to_anybody = promoting.close_to_strangers().await?;
+    let is_open_to_anybody = promoting.enable_auth().await?;
     let moving = Box::pin(move_clients(clusters, known, &record.checkpoint));
-    let raising = aloud("raising the raft index", OptionFuture::from(raising));
+    let raising = log_if_slow("raising the raft index", OptionFuture::from(raising));
     let (on_open, raised) = future::join(moving, Box::pin(raising)).await;
     drop(renewing);
     raised.into_iter().for_each(|raised| steps.done(raised));
@@ -330,7 +340,7 @@ pub(super) async fn finish(
         on_open,
         standby_revision: about.revision,
         clients: opened.clients,
-        told_up_to: record.told_up_to(),
+        told_up_to: record.watches_cancelled_up_to(),
         is_planned: frozen.is_some(),
         seconds_without_writes: None,
         steps: steps.into_done(),
@@ -361,5 +371,5 @@ async fn move_clients(
         ("ON_OPEN_PRIMARY_CLUSTER_ID", checkpoint.primary.to_string()),
         ("ON_OPEN_REVISION", checkpoint.revision.to_string()),
     ];
-    Some(aloud("running --on-open", hook::run(on_open, &variables)).await)
+    Some(log_if_slow("running --on-open", hook::run(on_open, &variables)).await)
 }

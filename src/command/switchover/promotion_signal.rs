@@ -8,19 +8,19 @@ use tokio_util::task::AbortOnDropHandle;
 use super::clusters::Clusters;
 use crate::client::Failure;
 use crate::replica::Signal;
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// A short timeout is enough for lowering the signal, because it also expires by itself.
 const LOWER_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub struct Presence {
+pub struct PromotionSignal {
     clusters: Clusters,
     renewing: AbortOnDropHandle<()>,
 }
 
-impl Presence {
+impl PromotionSignal {
     /// Raises the signal, and renews it in the background.
     pub async fn begin(clusters: &Clusters) -> Self {
         let (mut standby, options) = (None, clusters.clone());
@@ -52,7 +52,7 @@ impl Presence {
 
 /// Renews the signal. Logs in again after a failure, because a promotion replaces the user.
 /// Failures are only logged: the command itself reports an unhealthy standby.
-async fn renew(clusters: &Clusters, connected: &mut Option<Etcd>) {
+async fn renew(clusters: &Clusters, connected: &mut Option<EtcdStandby>) {
     let renewing = async {
         let mut standby = match connected.take() {
             Some(standby) => standby,

@@ -3,50 +3,50 @@
 
 use std::time::{Duration, Instant};
 
-use crate::command::primary_status::Survey;
+use crate::command::primary_status::PrimaryStatus;
 use crate::command::stream::checkpoint;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Fatal};
 use crate::replica::Signal;
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 
 /// A checkpoint that has not changed for this long includes everything that the instance buffered.
-const STILL: Duration = Duration::from_secs(1);
+const IDLE_FOR: Duration = Duration::from_secs(1);
 /// The checkpoint must also be unchanged for this many polls: a standby that is slow for this
 /// command also delays the instance's signal.
-const QUIET_LOOKS: u32 = 5;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const IDLE_POLLS: u32 = 5;
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// A checkpoint that keeps changing for this long indicates a running primary, unless the primary
 /// is known to be lost.
-const MOVES_MAX: Duration = Duration::from_secs(10);
+const PROGRESS_MAX: Duration = Duration::from_secs(10);
 /// How long the checkpoint may stay unchanged while the instance signals that it has more to write.
 const BUSY_MAX: Duration = Duration::from_secs(60);
 /// The time limit for writing the backlog of a lost primary.
-const HELD_MAX: Duration = Duration::from_secs(600);
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Asks the instance to merge its backlog, and waits until the checkpoint stops changing. Returns
 /// the checkpoint's index.
-pub(super) async fn wait(
-    standby: &mut Etcd,
+pub(super) async fn wait_until_idle(
+    standby: &mut EtcdStandby,
     stream: &str,
-    primary: &Survey,
+    primary: &PrimaryStatus,
     force: bool,
 ) -> Result<RaftIndex, Fatal> {
     let started = Instant::now();
-    let is_lost = !primary.members.is_empty() && !primary.takes_writes();
+    let is_lost = !primary.members.is_empty() && !primary.accepts_writes();
     let (mut written, mut moved, mut busy) = (0, started, started);
     let mut quiet_looks = 0;
     loop {
         quiet_looks += 1;
-        if hurry(standby, stream).await {
+        if request_merging(standby, stream).await {
             (busy, quiet_looks) = (Instant::now(), 0);
         }
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
         if revision != written {
             (written, moved, quiet_looks) = (revision, Instant::now(), 0);
         }
-        let is_still = moved.max(busy).elapsed() >= STILL && quiet_looks >= QUIET_LOOKS;
-        if is_still || (force && started.elapsed() >= MOVES_MAX) {
+        let is_still = moved.max(busy).elapsed() >= IDLE_FOR && quiet_looks >= IDLE_POLLS;
+        if is_still || (force && started.elapsed() >= PROGRESS_MAX) {
             return Ok(checkpoint.index);
         }
         if moved.elapsed() >= BUSY_MAX {
@@ -56,32 +56,37 @@ pub(super) async fn wait(
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
-        if started.elapsed() >= HELD_MAX || (!is_lost && moved > busy + MOVES_MAX) {
+        if started.elapsed() >= BACKLOG_TIMEOUT || (!is_lost && moved > busy + PROGRESS_MAX) {
             let message = "the stream is still moving: its primary takes writes, or the syncer still \
                            writes what it holds. Name the members of a lost primary with \
                            --primary-endpoints, and that is waited for; or use --force, and what \
                            comes from now on is lost";
             return Err(Fatal::new(Exit::Failed, message));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
 /// True if a running instance is finishing the half-installed snapshot, or has just finished it.
-pub(super) async fn is_being_completed(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
+pub(super) async fn is_being_completed(
+    standby: &mut EtcdStandby,
+    stream: &str,
+) -> Result<bool, Fatal> {
     let started = Instant::now();
-    while started.elapsed() < 2 * STILL {
-        if hurry(standby, stream).await || checkpoint(standby, stream).await?.0.is_whole() {
+    while started.elapsed() < 2 * IDLE_FOR {
+        if request_merging(standby, stream).await
+            || checkpoint(standby, stream).await?.0.is_consistent()
+        {
             return Ok(true);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
     Ok(false)
 }
 
 /// Asks the instance to merge its backlog. Returns true if the instance signals that it has more to
 /// write. A failure does not abort a promotion, because the caller polls again.
-pub(super) async fn hurry(standby: &mut Etcd, stream: &str) -> bool {
+pub(super) async fn request_merging(standby: &mut EtcdStandby, stream: &str) -> bool {
     let asking = async {
         Signal::Hurry.raise(standby, stream).await?;
         Signal::Busy.is_raised(standby, stream).await

@@ -23,8 +23,8 @@ use super::watch_steps;
 use crate::client::Role;
 use crate::command::primary_status::Status;
 use crate::command::stream;
-use crate::config::Client;
-use crate::etcd::plural::counted;
+use crate::config::ClusterConfig;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica;
@@ -35,7 +35,7 @@ const REMEDY: &str = "stop that member and name its disk with --data-dir, or pro
                       entries with --accept-loss";
 
 /// Writes all recoverable entries to the standby, and returns their number.
-pub(super) async fn drain(
+pub(super) async fn recover_entries(
     clusters: &Clusters,
     known: &Assessment,
     steps: &mut Steps<'_>,
@@ -43,8 +43,8 @@ pub(super) async fn drain(
     let (mut standby, _) = clusters.standby().await?;
     let (mut held, _) = clusters.checkpoint(&mut standby).await?;
     let mut brought = 0;
-    if !clusters.remains.data_dirs.is_empty() {
-        let from = files::ReplayFrom::DataDirs(clusters.remains.data_dirs.clone());
+    if !clusters.recovery.data_dirs.is_empty() {
+        let from = files::ReplayFrom::DataDirs(clusters.recovery.data_dirs.clone());
         let report = Box::pin(replay(clusters, from, &held)).await?;
         steps.done(describe("the disks", &held, &report));
         brought = entries(&held, &report);
@@ -63,7 +63,7 @@ pub(super) async fn drain(
     let fetched = Box::pin(fetch(primary, endpoint, &held)).await;
     if let Err(error) = &fetched
         && missing == 0
-        && held.is_whole()
+        && held.is_consistent()
     {
         steps.done(format!(
             "users, and leases without keys, stay as last polled: {error}"
@@ -77,11 +77,11 @@ pub(super) async fn drain(
         );
         Fatal::new(error.exit, message)
     })?;
-    if held.is_watched() {
+    if held.is_from_watch() {
         Box::pin(watch_steps::install(clusters, fetched.path())).await?;
         steps.done(format!(
             "brought users, leases and {} over from {endpoint}",
-            counted(missing, "revision")
+            pluralize(missing, "revision")
         ));
         return Ok(missing);
     }
@@ -102,12 +102,12 @@ fn survivor<'a>(
 ) -> Option<(&'a str, &'a Status)> {
     let (endpoint, status) = known.primary.furthest()?;
     // Users and leases change without a revision, and a watch has them only as of its last poll.
-    let may_lack_polls = held.is_watched() && status.ahead_of(held) == Some(0);
+    let may_lack_polls = held.is_from_watch() && status.ahead_of(held) == Some(0);
     // A primary that accepts writes is always ahead, and the operator has accepted that by --force.
-    if clusters.remains.accepts_loss || (known.primary.takes_writes() && !may_lack_polls) {
+    if clusters.recovery.accepts_loss || (known.primary.accepts_writes() && !may_lack_polls) {
         return None;
     }
-    let (ahead, completes) = (status.ahead_of(held)?, !held.is_whole());
+    let (ahead, completes) = (status.ahead_of(held)?, !held.is_consistent());
     // After the freeze, the log contains only rejected writes.
     let has_more = known.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
     (completes || has_more).then_some((endpoint, status))
@@ -115,15 +115,16 @@ fn survivor<'a>(
 
 /// True if there is a source from which a half-installed snapshot can be completed.
 pub(super) fn can_complete(clusters: &Clusters, known: &Assessment) -> bool {
-    !clusters.remains.data_dirs.is_empty() || survivor(clusters, known, &known.checkpoint).is_some()
+    !clusters.recovery.data_dirs.is_empty()
+        || survivor(clusters, known, &known.checkpoint).is_some()
 }
 
 /// Fails before the confirmation prompt if the recovery would fail after it.
 pub(super) fn check_survivor(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
     match survivor(clusters, known, &known.checkpoint) {
         Some((endpoint, status))
-            if clusters.remains.data_dirs.is_empty()
-                && !known.checkpoint.is_watched()
+            if clusters.recovery.data_dirs.is_empty()
+                && !known.checkpoint.is_from_watch()
                 && status.version.starts_with("3.4.") =>
         {
             let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
@@ -142,7 +143,9 @@ async fn replay(
     from: files::ReplayFrom,
     held: &Checkpoint,
 ) -> Result<files::ReplayReport, Fatal> {
-    let releases = held.releases.filter(|span| span.lowest == span.highest);
+    let releases = held
+        .etcd_versions
+        .filter(|span| span.lowest == span.highest);
     let options = files::ReplayOptions {
         from,
         primary_version: releases.map(|span| span.lowest),
@@ -167,7 +170,7 @@ async fn replay(
 
 /// Saves a snapshot from a member that may have no quorum.
 async fn fetch(
-    primary: &Client,
+    primary: &ClusterConfig,
     endpoint: &str,
     held: &Checkpoint,
 ) -> Result<NamedTempFile, Fatal> {
@@ -181,7 +184,7 @@ async fn fetch(
     let member = member.member(endpoint);
     let out = file.as_file().try_clone().map_err(failed)?;
     member.save(out).await?;
-    if held.is_watched() {
+    if held.is_from_watch() {
         Box::pin(crate::source::watch::verify_saved(&member, file.as_file())).await?;
     }
     Ok(file)
@@ -190,7 +193,7 @@ async fn fetch(
 /// The number of recovered entries. For a watch source, only entries with a revision can be
 /// counted.
 fn entries(held: &Checkpoint, report: &files::ReplayReport) -> u64 {
-    match held.is_watched() {
+    match held.is_from_watch() {
         true => report.revision.0.abs_diff(held.revision.0),
         false => held.index.distance_to(report.to),
     }
@@ -205,6 +208,6 @@ fn describe(source: &str, held: &Checkpoint, report: &files::ReplayReport) -> St
             "; left out {doubtful} that may never have been committed, see `etcd-syncer dump wal`"
         ),
     };
-    let entries = counted(entries, "entry");
+    let entries = pluralize(entries, "entry");
     format!("brought {entries} over from {source}, up to revision {revision}{left}")
 }

@@ -2,10 +2,10 @@
 //! or JSON. Pure.
 
 use super::caveats::Caveat;
-use super::client_impact::Advice;
+use super::client_impact::ClientImpact;
 use super::elevated_user::ElevatedUser;
 use super::hook::HookReport;
-use super::steps::Done;
+use super::steps::FinishedStep;
 use crate::etcd::ids::ClusterId;
 use crate::replica::Attached;
 
@@ -43,21 +43,21 @@ pub struct PromotionReport {
     /// None without `--on-open`.
     pub on_open: Option<HookReport>,
     pub standby_revision: i64,
-    pub clients: Advice,
+    pub clients: ClientImpact,
     /// A watch that has seen no revision after this one is cancelled with a "compacted" error.
     pub told_up_to: Option<i64>,
     /// True if the primary was frozen, so that its last revision is known.
     pub is_planned: bool,
     /// From the freeze of the primary until clients can write again; None if it was not frozen.
     pub seconds_without_writes: Option<f64>,
-    pub steps: Vec<Done>,
+    pub steps: Vec<FinishedStep>,
 }
 
 /// The result of `--dry-run`.
 #[derive(Debug, serde::Serialize)]
 pub struct Forecast {
     /// For a failover, the worst case. None if the promotion has already started.
-    pub clients: Option<Advice>,
+    pub clients: Option<ClientImpact>,
     pub missing_at_least: Option<u64>,
     pub missing_about: Option<u64>,
     pub caveats: Vec<Caveat>,

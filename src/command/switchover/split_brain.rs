@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use super::clusters::Clusters;
-use crate::command::primary_status::Survey;
+use crate::command::primary_status::PrimaryStatus;
 use crate::exit::{Exit, Fatal};
 use crate::replica::Signal;
-use crate::standby::{Etcd, Leases as _};
+use crate::standby::{EtcdStandby, Leases as _};
 use crate::text::{Command, message};
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
@@ -21,13 +21,13 @@ const WRITABLE: &str = "the primary takes writes: clients would write to both cl
 /// Fails if a member accepts writes, or a running instance stays in contact with a leader.
 pub(super) async fn check_primary_is_lost(
     clusters: &Clusters,
-    survey: &Survey,
-    standby: &mut Etcd,
+    survey: &PrimaryStatus,
+    standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
     if clusters.force {
         return Ok(());
     }
-    if survey.takes_writes() {
+    if survey.accepts_writes() {
         return Err(Fatal::new(Exit::Failed, WRITABLE));
     }
     // A primary with a quorum that rejects writes is frozen, and its leader still sends heartbeats.
@@ -52,9 +52,9 @@ pub(super) async fn check_primary_is_lost(
 }
 
 /// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.
-async fn has_leader_contact(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
+async fn has_leader_contact(standby: &mut EtcdStandby, stream: &str) -> Result<bool, Fatal> {
     let (started, lease) = (Instant::now(), Signal::LeaderContact.lease(stream));
-    while let Some(Some(signal)) = standby.look(&[lease]).await?.pop() {
+    while let Some(Some(signal)) = standby.query_leases(&[lease]).await?.pop() {
         if started.elapsed() > Duration::from_secs(signal.ttl.unsigned_abs()) + MARGIN {
             return Ok(true);
         }

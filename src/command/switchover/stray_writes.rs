@@ -12,27 +12,29 @@ use std::time::{Duration, Instant};
 use super::assessment::Assessment;
 use super::clusters::Clusters;
 use super::steps::Steps;
-use crate::client::{Members, aloud};
+use crate::client::{MemberClients, log_if_slow};
 use crate::exit::{Exit, Fatal};
-use crate::replica::{Promoting, Reading, Watermark, temporary_stray_file, unverified_keys};
-use crate::standby::shared::Sample;
-use crate::standby::{Etcd, Standby};
+use crate::replica::{
+    Promoting, Watermark, WatermarkReading, temporary_stray_file, unverified_keys,
+};
+use crate::standby::shared::KeySample;
+use crate::standby::{EtcdStandby, Standby};
 use crate::text::{Command, message};
 
 const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The timeout for listing late stray writes. It is short because the standby is already open and
 /// the command has steps left.
-const NAMED_WITHIN: Duration = Duration::from_secs(3);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 
 async fn unverified(
     clusters: &Clusters,
-    standby: &mut Etcd,
-) -> Result<(Sample, Option<Watermark>), Fatal> {
+    standby: &mut EtcdStandby,
+) -> Result<(KeySample, Option<Watermark>), Fatal> {
     let (checkpoint, _) = clusters.checkpoint(standby).await?;
     let scope = checkpoint.checked_scope()?;
     let (keys, until) = Box::pin(unverified_keys(standby, &clusters.stream, &scope)).await?;
-    Ok((Sample::of(keys.iter()), until))
+    Ok((KeySample::of(keys.iter()), until))
 }
 
 /// Waits until the running instance has repaired all stray writes, and returns the point up to
@@ -52,7 +54,7 @@ pub(super) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
@@ -77,19 +79,19 @@ pub(super) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal>
 pub(super) async fn repair(
     clusters: &Clusters,
     known: &Assessment,
-    promoting: &mut Promoting<Etcd>,
+    promoting: &mut Promoting<EtcdStandby>,
     since: Option<Watermark>,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     // Skip a lost primary, where each request would wait for its timeout.
     let primary = clusters.primary.as_ref();
     let primary = primary.filter(|_| known.primary.has_quorum());
-    let primary = primary.map(|it| Members::new(it.endpoints.clone(), &it.session));
+    let primary = primary.map(|it| MemberClients::new(it.endpoints.clone(), &it.session));
     let path = temporary_stray_file();
     let repairing = Box::pin(promoting.repair_strays(since, primary.as_ref(), &path));
-    let report = aloud("checking for stray writes", repairing).await?;
+    let report = log_if_slow("checking for stray writes", repairing).await?;
     let (repaired, left) = (report.repaired.iter(), report.left.iter());
-    let (repaired, left, file) = (Sample::of(repaired), Sample::of(left), path.display());
+    let (repaired, left, file) = (KeySample::of(repaired), KeySample::of(left), path.display());
     if repaired.count > 0 {
         steps.done(format!(
             "repaired stray writes to {repaired}; they are saved in {file}"
@@ -104,7 +106,7 @@ pub(super) async fn repair(
     };
     let message = format!("STRAY WRITES ARE NOT REPAIRED in {left}: {why}");
     let is_frozen = promoting.record().checkpoint.frozen.is_some();
-    if is_frozen && primary.is_some() && !clusters.remains.accepts_loss {
+    if is_frozen && primary.is_some() && !clusters.recovery.accepts_loss {
         return Err(Fatal::new(Exit::Failed, message));
     }
     steps.done(message);
@@ -116,7 +118,7 @@ pub(super) async fn repair(
 pub(super) async fn repair_or_explain(
     clusters: &Clusters,
     known: &Assessment,
-    promoting: &mut Promoting<Etcd>,
+    promoting: &mut Promoting<EtcdStandby>,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     let repaired = repair(clusters, known, promoting, None, steps).await;
@@ -135,19 +137,19 @@ pub(super) async fn repair_or_explain(
 /// before the opening.
 pub(super) async fn late_step<S: Standby>(
     promoting: &mut Promoting<S>,
-    until: &Reading,
+    until: &WatermarkReading,
 ) -> Option<String> {
-    let naming = tokio::time::timeout(NAMED_WITHIN, Box::pin(promoting.late_strays(until)));
+    let naming = tokio::time::timeout(LISTING_TIMEOUT, Box::pin(promoting.late_strays(until)));
     let why = match naming.await {
         Ok(Ok(Some(keys))) => {
-            let keys = Sample::of(keys.iter());
+            let keys = KeySample::of(keys.iter());
             return (keys.count > 0).then(|| {
                 format!("STRAY WRITES WERE KEPT: {keys} changed before the standby was open")
             });
         }
         Ok(Ok(None)) => "its history is compacted".to_owned(),
         Ok(Err(failure)) => failure.reason().to_owned(),
-        Err(_) => format!("no result within {NAMED_WITHIN:?}"),
+        Err(_) => format!("no result within {LISTING_TIMEOUT:?}"),
     };
     Some(format!(
         "other clients wrote to the standby during the promotion, and it is unknown whether to \

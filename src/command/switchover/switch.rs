@@ -14,32 +14,32 @@ use std::time::{Duration, Instant};
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
-use super::hold_leases::keep_leases;
-use super::prepare_switch::{Course, INDEX_RAISED_MAX, prepare};
-use super::promote::{finish, promote_alone, raise_index, take, told};
+use super::hold_leases::renew_in_background;
+use super::prepare_switch::{CatchUpMode, INDEX_RAISED_MAX, prepare};
+use super::promote::{concurrent_promotion, finish, raise_index, run_promotion, take_stream};
 use super::report::PromotionReport;
-use super::steps::{Done, Steps};
+use super::steps::{FinishedStep, Steps};
 use super::stray_writes;
-use super::thaw_lock::{begin_thaw, wait_for_thaw};
+use super::thaw_lock::{acquire_thaw_lock, wait_for_thaw};
 use super::watch_steps::LastPoll;
 use crate::client::Cluster;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::freeze;
-use crate::replica::{Kept, Replica, Watermark};
-use crate::standby::{Etcd, Failure, Leases as _};
+use crate::replica::{LeaseKeeper, Replica, Watermark};
+use crate::standby::{EtcdStandby, Failure, Leases as _};
 use crate::text::{Command, Message, Side, message};
 
 /// How long the primary stays frozen while the standby is missing its last entries.
 const FROZEN_MAX: Duration = Duration::from_secs(10);
 /// How long the primary stays frozen until the stream is taken over. This is enough to load a
 /// ledger of ten million keys.
-const TAKEN_MAX: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// What still keeps the primary frozen after an attempt to clear this run's alarms.
-enum Left {
+enum RemainingFreeze {
     Nothing,
     /// Another switchover, to this or another standby, has its own alarms.
     Frozen,
@@ -51,17 +51,17 @@ enum Left {
 ///
 /// # Errors
 /// [`Fatal`]. After an error before the standby is fenced, the primary is unfrozen. After a later
-/// error, running the same command again resumes the switchover, or [`super::call_off`] aborts it.
+/// error, running the same command again resumes the switchover, or [`super::abort_promotion`] aborts it.
 pub async fn switch(
     clusters: &Clusters,
     known: &Assessment,
-    course: Course,
-    mut show: impl FnMut(&Done),
+    course: CatchUpMode,
+    mut show: impl FnMut(&FinishedStep),
 ) -> Result<PromotionReport, Fatal> {
-    let switching = switch_alone(clusters, known, course, Steps::new(&mut show));
+    let switching = run_switchover(clusters, known, course, Steps::new(&mut show));
     let mut report = match Box::pin(switching).await {
         Err(error) if error.exit == Exit::Fenced => {
-            return Err(told(clusters).await.unwrap_or(error));
+            return Err(concurrent_promotion(clusters).await.unwrap_or(error));
         }
         done => done?,
     };
@@ -73,10 +73,10 @@ pub async fn switch(
     Ok(report)
 }
 
-async fn switch_alone(
+async fn run_switchover(
     clusters: &Clusters,
     known: &Assessment,
-    course: Course,
+    course: CatchUpMode,
     mut steps: Steps<'_>,
 ) -> Result<PromotionReport, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
@@ -86,25 +86,25 @@ async fn switch_alone(
         return Err(Fatal::new(Exit::Fenced, message));
     }
     if matches!(&promotion, Some((record, _)) if record.is_open()) {
-        return Box::pin(promote_alone(clusters, known, steps)).await;
+        return Box::pin(run_promotion(clusters, known, steps)).await;
     }
-    let primary = clusters.connect().await?;
+    let primary = clusters.connect_primary().await?;
     if promotion.is_some() {
         wait_for_thaw(clusters).await?;
     }
     let before = clusters.frozen_for(&primary, known.cluster).await?;
     if let Some((record, _)) = promotion {
-        if !is_last(&record.checkpoint, &before) {
+        if !ends_with_freeze(&record.checkpoint, &before) {
             let message = "the standby was fenced, and the primary takes writes that it will never \
                            get: take that back with --abort, and switch again";
             return Err(Fatal::new(Exit::Failed, message));
         }
-        let promoting = Box::pin(promote_alone(clusters, known, steps));
+        let promoting = Box::pin(run_promotion(clusters, known, steps));
         return promoting.await.map_err(stays_frozen);
     }
     let last_poll = Box::pin(LastPoll::prepare(clusters, &mut standby)).await?;
-    let kept = Kept::default();
-    let _renewing = keep_leases(clusters, &kept);
+    let kept = LeaseKeeper::default();
+    let _renewing = renew_in_background(clusters, &kept);
     let verified = match before.is_empty() {
         true => Box::pin(prepare(clusters, &primary, course, &kept, &mut steps)).await?,
         false => None,
@@ -128,42 +128,42 @@ async fn freeze_and_open(
     before: &[MemberId],
     known: &Assessment,
     last_poll: Option<LastPoll>,
-    (kept, verified, mut steps): (Kept, Option<Watermark>, Steps<'_>),
+    (kept, verified, mut steps): (LeaseKeeper, Option<Watermark>, Steps<'_>),
 ) -> Result<PromotionReport, Fatal> {
     let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
     let members = [before, &[own]].concat();
     let freezing = Box::pin(freeze(
         clusters, primary, own, &members, last_poll, &mut steps,
     ));
-    let frozen = tokio::time::timeout(TAKEN_MAX, freezing).await;
-    let replica = match frozen.unwrap_or_else(|_| Err(no_answer(TAKEN_MAX))) {
+    let frozen = tokio::time::timeout(TAKEOVER_TIMEOUT, freezing).await;
+    let replica = match frozen.unwrap_or_else(|_| Err(no_response_error(TAKEOVER_TIMEOUT))) {
         Ok(replica) => replica,
-        Err(error) => return Err(Box::pin(thawed(clusters, own, &error)).await),
+        Err(error) => return Err(Box::pin(thaw_after_error(clusters, own, &error)).await),
     };
     // From here on, another run may resume the promotion and rely on this run's alarms.
     let fencing = tokio::time::timeout(FROZEN_MAX, Box::pin(replica.fence())).await;
-    let fenced = fencing.map_err(|_| stays_frozen(no_answer(FROZEN_MAX)))?;
+    let fenced = fencing.map_err(|_| stays_frozen(no_response_error(FROZEN_MAX)))?;
     let mut promoting = fenced.map_err(stays_frozen)?;
-    promoting.keep(kept);
+    promoting.set_lease_keeper(kept);
     steps.done("fenced: no syncer or replay can write any more".to_owned());
     let frozen_by = async {
         wait_for_thaw(clusters).await?;
-        clusters.connect().await?.frozen_by().await
+        clusters.connect_primary().await?.frozen_by().await
     };
     let mut frozen_by = Box::pin(frozen_by).await.map_err(stays_frozen)?;
     frozen_by.retain(|member| members.contains(member));
-    if !is_last(&promoting.record().checkpoint, &frozen_by) {
-        let abandoned = promoting.abandon(clusters.user()).await;
+    if !ends_with_freeze(&promoting.record().checkpoint, &frozen_by) {
+        let abandoned = promoting.abort(clusters.user()).await;
         abandoned.map_err(stays_frozen)?;
         let message = "somebody let the primary take writes again: the standby was left as it was";
         let error = Fatal::new(Exit::Failed, message);
-        return Err(Box::pin(thawed(clusters, own, &error)).await);
+        return Err(Box::pin(thaw_after_error(clusters, own, &error)).await);
     }
     let repairing = stray_writes::repair(clusters, known, &mut promoting, verified, &mut steps);
     if let Err(error) = Box::pin(repairing).await {
-        let abandoned = promoting.abandon(clusters.user()).await;
+        let abandoned = promoting.abort(clusters.user()).await;
         abandoned.map_err(|why| stays_frozen(Fatal::new(why.exit, message![error, "; ", why])))?;
-        return Err(Box::pin(thawed(clusters, own, &error)).await);
+        return Err(Box::pin(thaw_after_error(clusters, own, &error)).await);
     }
     let resting = std::future::ready(Ok(()));
     let finishing = Box::pin(finish(clusters, &mut promoting, known, resting, steps));
@@ -179,17 +179,17 @@ async fn freeze(
     members: &[MemberId],
     last_poll: Option<LastPoll>,
     steps: &mut Steps<'_>,
-) -> Result<Replica<Etcd>, Fatal> {
+) -> Result<Replica<EtcdStandby>, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     primary.freeze(own).await?;
     steps.done("froze the primary: it takes no writes any more".to_owned());
     let began = Instant::now();
-    let (revision, _) = primary.size().await?;
+    let (revision, _) = primary.revision_and_key_count().await?;
     let checkpoint = loop {
         let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
         let has_all = match last_poll {
             Some(_) => checkpoint.phase == Phase::Streaming && checkpoint.revision.0 >= revision,
-            None => is_last(&checkpoint, members),
+            None => ends_with_freeze(&checkpoint, members),
         };
         if has_all {
             break checkpoint;
@@ -203,7 +203,7 @@ async fn freeze(
             ];
             return Err(Fatal::new(Exit::Failed, message));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     };
     if Revision(revision) != checkpoint.revision {
         let message = format!(
@@ -217,24 +217,24 @@ async fn freeze(
     ));
     match last_poll {
         Some(poll) => Box::pin(poll.finish(clusters, own, steps)).await,
-        None => Box::pin(take(clusters, standby, steps)).await,
+        None => Box::pin(take_stream(clusters, standby, steps)).await,
     }
 }
 
 /// Clears this run's alarms after an error, unless another run is promoting the standby. Returns
 /// the error, extended with the resulting state of the primary.
-async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
+async fn thaw_after_error(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     let abort = Command::syncer("switch --abort");
     let now = match Box::pin(thaw_own(clusters, own)).await {
-        Ok(Left::Nothing) => {
+        Ok(RemainingFreeze::Nothing) => {
             "called off, and the primary takes writes again: see that the syncer still runs".into()
         }
-        Ok(Left::Frozen) => message![
+        Ok(RemainingFreeze::Frozen) => message![
             "called off, and the primary stays frozen, as somebody else froze it, too: run this \
              again, or ",
             abort
         ],
-        Ok(Left::Promotion) => message![
+        Ok(RemainingFreeze::Promotion) => message![
             "the primary stays frozen, as somebody else promotes this standby or has done so: run \
              this again to see what came of it"
         ],
@@ -243,16 +243,16 @@ async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     Fatal::new(error.exit, message![error, "; ", now])
 }
 
-async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
+async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<RemainingFreeze, Fatal> {
     let clearing = async {
-        let primary = clusters.connect().await?;
+        let primary = clusters.connect_primary().await?;
         primary.thaw(&[own]).await?;
         Ok(match primary.half_frozen_by().await?.is_empty() {
-            true => Left::Nothing,
-            false => Left::Frozen,
+            true => RemainingFreeze::Nothing,
+            false => RemainingFreeze::Frozen,
         })
     };
-    let thaw = match begin_thaw(clusters).await {
+    let thaw = match acquire_thaw_lock(clusters).await {
         Ok(thaw) => thaw,
         // An unreachable standby cannot be promoted now, and must not keep the primary frozen.
         Err(Failure::Unknown(_) | Failure::NotApplied(_)) => return clearing.await,
@@ -261,7 +261,7 @@ async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
     let looking = async {
         let (mut standby, _) = clusters.standby().await?;
         match clusters.promotion(&mut standby).await? {
-            Some(_) => Ok(Left::Promotion),
+            Some(_) => Ok(RemainingFreeze::Promotion),
             None => clearing.await,
         }
     };
@@ -269,13 +269,13 @@ async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
 }
 
 /// True if the standby's last entry is the one that froze the primary, for one of these member ids.
-fn is_last(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
+fn ends_with_freeze(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
     let held = checkpoint.frozen;
     held.is_some_and(|member| frozen_by.contains(&member))
 }
 
 /// Explains why the standby has not received the last entries of the frozen primary.
-async fn why_late(primary: &Cluster, standby: &mut Etcd, own: MemberId) -> Message {
+async fn why_late(primary: &Cluster, standby: &mut EtcdStandby, own: MemberId) -> Message {
     if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
         return message![
             "somebody cleared the alarms that froze the primary, such as with `etcdctl alarm \
@@ -292,7 +292,7 @@ async fn why_late(primary: &Cluster, standby: &mut Etcd, own: MemberId) -> Messa
     }
 }
 
-fn no_answer(within: Duration) -> Fatal {
+fn no_response_error(within: Duration) -> Fatal {
     let message = format!("the standby does not answer within {within:?}: has it a quorum?");
     Fatal::new(Exit::StandbyRefuses, message)
 }

@@ -14,24 +14,24 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::clusters::Clusters;
-use crate::command::primary_status::Survey;
+use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
-use crate::replica::lock::thaw_of;
-use crate::standby::{Etcd, Failure, Leases as _, Standby as _};
+use crate::replica::lock::thaw_lease_id;
+use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
 use crate::text::{Command, message};
 
 /// The lease's TTL in seconds, which is how long it outlives a command that crashed.
 const TTL: u32 = 10;
 /// How much of the TTL must be left when the last request is sent.
 const MARGIN: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 /// How long requests to a newly fenced standby are retried: its leader may have changed.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// The lock for unfreezing the primary. While it is held, no command opens the standby.
-pub(super) struct Thawing {
-    standby: Etcd,
+pub(super) struct ThawLock {
+    standby: EtcdStandby,
     /// `None` if the standby is out of space, in which case it cannot be fenced either.
     lease: Option<LeaseId>,
     until: Instant,
@@ -39,22 +39,22 @@ pub(super) struct Thawing {
 
 /// Acquires the lock that keeps other commands from opening the standby. The caller must then check
 /// whether the standby is already fenced.
-pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> {
+pub(super) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, Failure> {
     let (mut standby, _) = clusters.standby().await?;
-    let lease = thaw_of(&clusters.stream);
+    let lease = thaw_lease_id(&clusters.stream);
     let patience = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
     loop {
         let until = Instant::now() + Duration::from_secs(u64::from(TTL)) - MARGIN;
         let lease = match standby.grant(&[(lease, i64::from(TTL))]).await.pop() {
-            Some(Err(Failure::Already(_))) if Instant::now() < patience => {
-                sleep(LOOK_EVERY).await;
+            Some(Err(Failure::AlreadyDone(_))) if Instant::now() < patience => {
+                sleep(POLL_EVERY).await;
                 continue;
             }
             Some(Err(Failure::NoSpace(_))) => None,
             Some(Err(failure)) => return Err(failure),
             Some(Ok(())) | None => Some(lease),
         };
-        return Ok(Thawing {
+        return Ok(ThawLock {
             standby,
             lease,
             until,
@@ -66,39 +66,39 @@ pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> 
 /// may be unfreezing the primary.
 pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     let (mut standby, _) = clusters.standby().await?;
-    let patience = Instant::now() + ANSWERS_WITHIN;
+    let patience = Instant::now() + RETRY_FOR;
     loop {
-        match standby.is_granted(thaw_of(&clusters.stream)).await {
+        match standby.is_granted(thaw_lease_id(&clusters.stream)).await {
             Ok(false) => return Ok(()),
             Ok(true) => {}
-            Err(failure) if failure.suggests_another_endpoint() && Instant::now() < patience => {
+            Err(failure) if failure.is_retryable() && Instant::now() < patience => {
                 standby.try_another_endpoint();
             }
             Err(failure) => return Err(failure),
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
 /// Fails if the primary accepts writes, which may have changed since the preflight checks. The
 /// query starts immediately in the background, because members may hang for several seconds.
 /// Without `is_asked`, the check always passes.
-pub(super) fn must_rest(
+pub(super) fn require_no_writes(
     clusters: &Clusters,
     is_asked: bool,
 ) -> impl Future<Output = Result<(), Fatal>> {
     let primary = clusters.primary.clone().filter(|_| is_asked);
-    let asking = tokio::spawn(async move { Survey::ask(primary.as_ref()).await });
+    let asking = tokio::spawn(async move { PrimaryStatus::query(primary.as_ref()).await });
     async {
         match asking.await {
-            Ok(survey) if !survey.takes_writes() => Ok(()),
-            Ok(_) => Err(takes_writes()),
+            Ok(survey) if !survey.accepts_writes() => Ok(()),
+            Ok(_) => Err(primary_writable_error()),
             Err(error) => Err(Fatal::new(Exit::Failed, error.to_string())),
         }
     }
 }
 
-fn takes_writes() -> Fatal {
+fn primary_writable_error() -> Fatal {
     let message = message![
         "the primary takes writes again, so the standby is fenced and not opened: clients would \
          write to both clusters. Take that back with ",
@@ -108,7 +108,7 @@ fn takes_writes() -> Fatal {
     Fatal::new(Exit::Failed, message)
 }
 
-impl Thawing {
+impl ThawLock {
     /// Runs `thawing` with a deadline shortly before the lease expires, then releases the lock.
     pub(super) async fn finish<T>(
         mut self,

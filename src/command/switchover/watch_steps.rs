@@ -8,43 +8,46 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::clusters::Clusters;
-use super::promote::take;
+use super::promote::take_stream;
 use super::steps::Steps;
-use crate::client::aloud;
+use crate::client::log_if_slow;
 use crate::command::stream;
 use crate::etcd::ids::MemberId;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::{AuthState, Change, Rules};
 use crate::pipeline::scope::Scope;
-use crate::replica::lock::lease_of;
-use crate::replica::{self, Replica, Shown, Signal, Wanted};
+use crate::replica::lock::lock_lease_id;
+use crate::replica::{self, LedgerParts, Replica, ReplicaStatus, Signal};
 use crate::source::watch::leases::{self, UNKNOWN_TTL};
 use crate::source::watch::{
-    Users, WatchedPrimary, adopt, in_parts, next_update, target, users_change,
+    UserPoller, WatchedPrimary, adopt_checkpoint, next_update, split_change, target, users_change,
 };
-use crate::standby::{Etcd, Failure, Leases as _};
+use crate::standby::{EtcdStandby, Failure, Leases as _};
 
 const POLLED_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
-pub(crate) async fn is_watched(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
+pub(crate) async fn is_watched(standby: &mut EtcdStandby, stream: &str) -> Result<bool, Fatal> {
     // The order matters: the instance lowers the signal only after it has changed the checkpoint.
     Ok(Signal::Watching.is_raised(standby, stream).await?
-        || stream::checkpoint(standby, stream).await?.0.is_watched())
+        || stream::checkpoint(standby, stream).await?.0.is_from_watch())
 }
 
 /// Asks the running instance to poll the users, which it does only after it has verified the
 /// primary's history. Returns the reason if the instance did not poll.
-pub(crate) async fn ask_to_poll(standby: &mut Etcd, stream: &str) -> Result<Option<String>, Fatal> {
+pub(crate) async fn request_poll(
+    standby: &mut EtcdStandby,
+    stream: &str,
+) -> Result<Option<String>, Fatal> {
     let began = Instant::now();
     Signal::Poll.raise(standby, stream).await?;
     while Signal::Poll.renew(standby, stream).await? && is_watched(standby, stream).await? {
-        if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lease_of(stream)).await? {
+        if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lock_lease_id(stream)).await? {
             let why = "the standby does not follow: no syncer watches the primary. See `etcd-syncer status`";
             return Ok(Some(why.to_owned()));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
     Ok(None)
 }
@@ -53,7 +56,7 @@ pub(crate) async fn ask_to_poll(standby: &mut Etcd, stream: &str) -> Result<Opti
 /// do not have to wait for a snapshot.
 pub(super) struct LastPoll {
     primary: WatchedPrimary,
-    users: Users,
+    users: UserPoller,
     auth: AuthState,
 }
 
@@ -61,17 +64,22 @@ impl LastPoll {
     /// Returns `None` for a raft source.
     pub(super) async fn prepare(
         clusters: &Clusters,
-        standby: &mut Etcd,
+        standby: &mut EtcdStandby,
     ) -> Result<Option<Self>, Fatal> {
         let is_watched = is_watched(standby, &clusters.stream).await?;
         let Some(client) = clusters.primary.as_ref().filter(|_| is_watched) else {
             return Ok(None);
         };
-        let primary = WatchedPrimary::meet(client, &Scope::all()).await?;
-        let known = Box::pin(replica::known(standby, &clusters.stream, Wanted::Leases)).await?;
-        let mut users = Users::new(std::env::temp_dir());
+        let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
+        let known = Box::pin(replica::read_recorded_state(
+            standby,
+            &clusters.stream,
+            LedgerParts::Leases,
+        ))
+        .await?;
+        let mut users = UserPoller::new(std::env::temp_dir());
         let reading = Box::pin(users.read(&primary, known.state.auth()));
-        let auth = aloud("reading the primary's users", reading).await;
+        let auth = log_if_slow("reading the primary's users", reading).await;
         let auth = auth.map_err(|failure| primary.cluster.fatal("read the users of", &failure))?;
         Ok(Some(Self {
             primary,
@@ -87,25 +95,25 @@ impl LastPoll {
         clusters: &Clusters,
         frozen: MemberId,
         steps: &mut Steps<'_>,
-    ) -> Result<Replica<Etcd>, Fatal> {
-        let mut taken = Box::pin(take(clusters, clusters.standby().await?.0, steps)).await;
+    ) -> Result<Replica<EtcdStandby>, Fatal> {
+        let mut taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
         if taken
             .as_ref()
             .is_err_and(|error| error.exit == Exit::Fenced)
         {
             // The running instance wrote its own last poll in the meantime, so try once more.
-            taken = Box::pin(take(clusters, clusters.standby().await?.0, steps)).await;
+            taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
         }
         let mut replica = taken?;
         self.check_count(&replica).await?;
         let change = Box::pin(self.poll(&replica)).await;
         let mut parts =
-            in_parts(change.map_err(|failure| self.primary.cluster.fatal("poll", &failure))?);
+            split_change(change.map_err(|failure| self.primary.cluster.fatal("poll", &failure))?);
         let (last, index) = (
             parts.pop().unwrap_or_default(),
             self.primary.cluster.index().await?,
         );
-        adopt(replica.checkpoint_mut());
+        adopt_checkpoint(replica.checkpoint_mut());
         for (change, frozen) in parts
             .into_iter()
             .map(|part| (part, None))
@@ -132,7 +140,7 @@ impl LastPoll {
         Ok(replica)
     }
 
-    async fn check_count(&self, replica: &Replica<Etcd>) -> Result<(), Fatal> {
+    async fn check_count(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
         let scope = replica.checkpoint().checked_scope()?;
         let ranges: Vec<_> = scope.parts().map(|(part, _)| part.clone()).collect();
         let ours = ranges
@@ -151,17 +159,17 @@ impl LastPoll {
         }
         let message = format!(
             "the primary has {} at revision {head}, and the standby {ours} at {held}: they differ",
-            counted(theirs, "key")
+            pluralize(theirs, "key")
         );
         Err(Fatal::new(Exit::Failed, message))
     }
 
-    async fn poll(&mut self, replica: &Replica<Etcd>) -> Result<Change, Failure> {
+    async fn poll(&mut self, replica: &Replica<EtcdStandby>) -> Result<Change, Failure> {
         let (state, cluster) = (replica.state(), &self.primary.cluster);
         let known = leases::known_in(state);
         let asked = leases::to_poll(&known, &cluster.leases().await?);
-        let mut change = leases::polled(&known, cluster.granted_ttls(asked).await?);
-        self.users.hurry();
+        let mut change = leases::change_from_poll(&known, cluster.granted_ttls(asked).await?);
+        self.users.skip_snapshot_pause();
         change.merge(&users_change(
             state,
             &self.users.read(&self.primary, &self.auth).await?,
@@ -174,7 +182,8 @@ impl LastPoll {
 /// for etcd 3.4.
 pub(super) async fn install(clusters: &Clusters, snapshot: &Path) -> Result<(), Fatal> {
     let (standby, _) = clusters.standby().await?;
-    let mut replica = Box::pin(clusters.replica(standby, Shown::default())).await?;
+    let mut replica =
+        Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await?;
     let target = target(snapshot, replica.checkpoint().index)
         .map_err(|error| Fatal::new(Exit::Failed, format!("cannot read the snapshot: {error}")))?;
     let installed = Box::pin(replica.install(target, Rules::newest())).await;
@@ -182,16 +191,16 @@ pub(super) async fn install(clusters: &Clusters, snapshot: &Path) -> Result<(), 
 }
 
 /// The step that reports leases whose TTL the watch may not have read before the primary was lost.
-pub(super) fn unknown_ttls(replica: &Replica<Etcd>) -> Option<String> {
+pub(super) fn unknown_ttls(replica: &Replica<EtcdStandby>) -> Option<String> {
     let count = replica
         .state()
         .leases()
         .filter(|(_, lease)| lease.ttl() == UNKNOWN_TTL)
         .count();
-    (count > 0 && replica.checkpoint().is_watched()).then(|| {
+    (count > 0 && replica.checkpoint().is_from_watch()).then(|| {
         format!(
             "a TTL of {UNKNOWN_TTL} s stands in for that of up to {}",
-            counted(count, "lease")
+            pluralize(count, "lease")
         )
     })
 }

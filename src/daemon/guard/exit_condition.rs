@@ -10,7 +10,7 @@ const STOPPED_AFTER: Duration = Duration::from_secs(5);
 
 /// The latest observed state of the old primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum OldPrimaryFinding {
     Pending,
     Unreachable {
         since: Instant,
@@ -25,57 +25,60 @@ pub(super) enum Finding {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Duties {
+pub(super) struct GuardDuties {
     /// `None` once the old primary is no longer to be guarded.
     pub(super) policy: Option<GuardPolicy>,
-    finding: Finding,
+    finding: OldPrimaryFinding,
     was_frozen: bool,
     has_endpoints: bool,
     /// Clients renew leases on the old primary, or it is too early to tell.
     pub(super) has_leases: bool,
 }
 
-impl Duties {
+impl GuardDuties {
     /// `was_frozen` is true after a switchover and false after a failover.
     pub(super) fn new(was_frozen: bool, policy: Option<GuardPolicy>, has_endpoints: bool) -> Self {
         Self {
             policy,
-            finding: Finding::Pending,
+            finding: OldPrimaryFinding::Pending,
             was_frozen,
             has_endpoints,
             has_leases: true,
         }
     }
 
-    pub(super) fn finding(&self) -> Finding {
+    pub(super) fn finding(&self) -> OldPrimaryFinding {
         self.finding
     }
 
-    pub(super) fn note(&mut self, finding: Finding) {
-        self.was_frozen |= matches!(finding, Finding::Frozen { .. });
+    pub(super) fn record(&mut self, finding: OldPrimaryFinding) {
+        self.was_frozen |= matches!(finding, OldPrimaryFinding::Frozen { .. });
         if !matches!(
             (self.finding, finding),
-            (Finding::Unreachable { .. }, Finding::Unreachable { .. })
+            (
+                OldPrimaryFinding::Unreachable { .. },
+                OldPrimaryFinding::Unreachable { .. }
+            )
         ) {
             self.finding = finding;
         }
     }
 
-    pub(super) fn are_over(&self, now: Instant) -> bool {
+    pub(super) fn are_done(&self, now: Instant) -> bool {
         let Some(policy) = self.policy.filter(|_| self.has_endpoints) else {
             return true;
         };
         let freezes = policy == GuardPolicy::Freeze;
         match self.finding {
-            Finding::Pending => false,
-            Finding::Reused => true,
-            Finding::Unreachable { since } if self.was_frozen => {
+            OldPrimaryFinding::Pending => false,
+            OldPrimaryFinding::Reused => true,
+            OldPrimaryFinding::Unreachable { since } if self.was_frozen => {
                 now.saturating_duration_since(since) >= STOPPED_AFTER
             }
             // After a failover, the old primary may come back at any time and accept writes.
-            Finding::Unreachable { .. } => !freezes,
-            Finding::Frozen { can_thaw } => !(self.has_leases || freezes && can_thaw),
-            Finding::Writable => !(self.has_leases || freezes),
+            OldPrimaryFinding::Unreachable { .. } => !freezes,
+            OldPrimaryFinding::Frozen { can_thaw } => !(self.has_leases || freezes && can_thaw),
+            OldPrimaryFinding::Writable => !(self.has_leases || freezes),
         }
     }
 }
@@ -87,8 +90,11 @@ mod tests {
     #[test]
     fn an_instance_stays_while_the_old_primary_can_mislead_clients() {
         let now = Instant::now();
-        let (lost, later) = (Finding::Unreachable { since: now }, now + STOPPED_AFTER);
-        let frozen = |can_thaw| Finding::Frozen { can_thaw };
+        let (lost, later) = (
+            OldPrimaryFinding::Unreachable { since: now },
+            now + STOPPED_AFTER,
+        );
+        let frozen = |can_thaw| OldPrimaryFinding::Frozen { can_thaw };
         let (alert, freeze) = (Some(GuardPolicy::Alert), Some(GuardPolicy::Freeze));
         for (is_planned, policy, findings, has_leases, at, is_over) in [
             (true, freeze, &[][..], false, later, false),
@@ -97,12 +103,33 @@ mod tests {
             (true, freeze, &[frozen(true)], false, later, false),
             (true, freeze, &[frozen(true), lost], true, now, false),
             (true, freeze, &[frozen(true), lost], true, later, true),
-            (true, freeze, &[Finding::Writable], false, later, false),
-            (true, freeze, &[Finding::Reused], true, now, true),
+            (
+                true,
+                freeze,
+                &[OldPrimaryFinding::Writable],
+                false,
+                later,
+                false,
+            ),
+            (true, freeze, &[OldPrimaryFinding::Reused], true, now, true),
             (true, None, &[frozen(true)], true, now, true),
             (false, alert, &[lost], true, now, true),
-            (false, alert, &[Finding::Writable], false, now, true),
-            (false, alert, &[Finding::Writable], true, now, false),
+            (
+                false,
+                alert,
+                &[OldPrimaryFinding::Writable],
+                false,
+                now,
+                true,
+            ),
+            (
+                false,
+                alert,
+                &[OldPrimaryFinding::Writable],
+                true,
+                now,
+                false,
+            ),
             (false, freeze, &[lost], false, later, false),
             (
                 false,
@@ -113,21 +140,21 @@ mod tests {
                 true,
             ),
         ] {
-            let mut duties = Duties::new(is_planned, policy, true);
-            findings.iter().for_each(|finding| duties.note(*finding));
+            let mut duties = GuardDuties::new(is_planned, policy, true);
+            findings.iter().for_each(|finding| duties.record(*finding));
             duties.has_leases = has_leases;
-            assert_eq!(duties.are_over(at), is_over, "{duties:?}");
+            assert_eq!(duties.are_done(at), is_over, "{duties:?}");
         }
-        assert!(Duties::new(true, freeze, false).are_over(now));
+        assert!(GuardDuties::new(true, freeze, false).are_done(now));
     }
 
     #[test]
     fn an_outage_is_timed_from_its_first_observation() {
         let now = Instant::now();
-        let mut duties = Duties::new(true, Some(GuardPolicy::Freeze), true);
+        let mut duties = GuardDuties::new(true, Some(GuardPolicy::Freeze), true);
         for since in [now, now + STOPPED_AFTER] {
-            duties.note(Finding::Unreachable { since });
+            duties.record(OldPrimaryFinding::Unreachable { since });
         }
-        assert!(duties.are_over(now + STOPPED_AFTER));
+        assert!(duties.are_done(now + STOPPED_AFTER));
     }
 }

@@ -22,17 +22,17 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::exit_condition::Duties;
+use self::exit_condition::GuardDuties;
 use super::instance::Instance;
-use crate::client::{Cluster, Failure, Role, Wait};
+use crate::client::{Cluster, Failure, RetryTimer, Role};
 use crate::command::switchover::Clusters;
-use crate::config::{AfterPromotion, Client};
+use crate::config::{AfterPromotion, ClusterConfig};
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::replica::{Signal, lock, read_guard_policy, read_record};
-use crate::standby::{Etcd, Guard, Leases as _};
+use crate::standby::{EtcdStandby, Guard, Leases as _};
 use crate::status::{OldPrimaryState, Phase, PromotionPage};
 use crate::text::Message;
 
@@ -65,24 +65,24 @@ struct Records {
 /// A connection to the former standby, as whichever of the stream's two users can log in.
 struct NewPrimary {
     clusters: Clusters,
-    session: Option<(Client, Etcd, ClusterId)>,
+    session: Option<(ClusterConfig, EtcdStandby, ClusterId)>,
 }
 
 /// The state that the guard's tasks share.
 struct Context<'a> {
-    new_primary: Client,
+    new_primary: ClusterConfig,
     new_id: ClusterId,
     old_id: ClusterId,
     stream: &'a str,
     page: &'a watch::Sender<PromotionPage>,
-    duties: watch::Sender<Duties>,
+    duties: watch::Sender<GuardDuties>,
 }
 
 impl NewPrimary {
     async fn read(&mut self) -> Result<Records, Failure> {
         let session = match self.session.take() {
             Some(session) => session,
-            None => Box::pin(self.clusters.let_in()).await?,
+            None => Box::pin(self.clusters.connect_standby()).await?,
         };
         let (client, mut etcd, id) = session;
         let stream = &self.clusters.stream;
@@ -96,7 +96,7 @@ impl NewPrimary {
             None => None,
         };
         let policy = read_guard_policy(&mut etcd, stream).await?;
-        let is_locked = etcd.is_granted(lock::lease_of(stream)).await?;
+        let is_locked = etcd.is_granted(lock::lock_lease_id(stream)).await?;
         self.session = Some((client, etcd, id));
         Ok(Records {
             record,
@@ -146,7 +146,7 @@ impl Instance {
             clusters: Clusters::of_standby(standby, self.env.config.replica.stream.clone()),
             session: None,
         };
-        let records = first_reading(&mut new).await;
+        let records = read_first_records(&mut new).await;
         let is_promoting = |records: &Records| {
             records.promotion().is_some() || (records.has_command && exit == Exit::Fenced)
         };
@@ -168,7 +168,7 @@ impl Instance {
                 }
                 Some(_) | None => sleep(POLL_WHILE_PROMOTING).await,
             }
-            let Some(next) = self.read_until_done(&mut new).await else {
+            let Some(next) = self.read_records_with_retry(&mut new).await else {
                 return Next::End(ended);
             };
             records = next;
@@ -190,7 +190,7 @@ impl Instance {
     /// Retries until the records are read. Returns `None` if the cluster rejects both users and the
     /// instance is configured to exit, as when a promotion has enabled auth and no credentials are
     /// set.
-    async fn read_until_done(&self, new: &mut NewPrimary) -> Option<Records> {
+    async fn read_records_with_retry(&self, new: &mut NewPrimary) -> Option<Records> {
         let mut refused_since = None;
         loop {
             let read = new.read().await;
@@ -236,7 +236,7 @@ impl Instance {
             old_id: promotion.checkpoint.primary,
             stream: &self.env.config.replica.stream,
             page: &self.env.board.promotion,
-            duties: watch::Sender::new(Duties::new(is_planned, records.policy, has_endpoints)),
+            duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };
         self.env.board.standby.send_replace(Some(context.new_id));
         tokio::select! {
@@ -260,7 +260,7 @@ impl Instance {
             }
             // `context` keeps the sender alive, so neither `wait_for` can fail.
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
-            let members = refreeze::Members::new(&primary);
+            let members = refreeze::OldPrimaryMembers::new(&primary);
             let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
             tokio::select! {
                 never = Box::pin(refreeze::guard(context, &members)) => match never {},
@@ -281,7 +281,7 @@ impl Instance {
             context.duties.send_modify(|duties| duties.policy = policy);
             let freezes = policy == Some(GuardPolicy::Freeze) && self.env.config.primary.is_some();
             context.page.send_modify(|page| page.keeps_frozen = freezes);
-            let is_over = !has_command && context.duties.borrow().are_over(Instant::now());
+            let is_over = !has_command && context.duties.borrow().are_done(Instant::now());
             if is_over && self.env.config.after_promotion == AfterPromotion::Exit {
                 return false;
             }
@@ -293,7 +293,7 @@ impl Instance {
                 }
             }
             sleep(POLL_WHILE_PROMOTED).await;
-            match self.read_until_done(new).await {
+            match self.read_records_with_retry(new).await {
                 Some(next) => records = next,
                 None => return false,
             }
@@ -302,8 +302,8 @@ impl Instance {
 }
 
 /// Returns `None` if the standby's records cannot be read in time.
-async fn first_reading(new: &mut NewPrimary) -> Option<Records> {
-    let mut wait = Wait::new(FIRST_RESPONSE_WITHIN);
+async fn read_first_records(new: &mut NewPrimary) -> Option<Records> {
+    let mut wait = RetryTimer::new(FIRST_RESPONSE_WITHIN);
     // A promotion may replace the user between a login and a read.
     let mut refusals_left = 1;
     loop {
@@ -312,7 +312,7 @@ async fn first_reading(new: &mut NewPrimary) -> Option<Records> {
             Err(failure) => failure,
         };
         refusals_left -= i32::from(matches!(failure, Failure::Refused(_)));
-        if refusals_left < 0 || !wait.again("the standby", &failure).await {
+        if refusals_left < 0 || !wait.wait_for_retry("the standby", &failure).await {
             tracing::debug!(%failure, "cannot tell whether the standby was promoted");
             return None;
         }

@@ -8,17 +8,17 @@ use futures_util::future;
 use tokio::sync::watch;
 
 use super::Context;
-use super::exit_condition::Finding;
-use crate::client::{Cluster, Role, alarm_of};
-use crate::command::switchover::{can_thaw, stopped_by};
-use crate::config::Client;
+use super::exit_condition::OldPrimaryFinding;
+use crate::client::{Cluster, Role, parse_alarm};
+use crate::command::switchover::{nospace_lifts_corrupt, write_blocking_members};
+use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
 use crate::replica::{Signal, read_guard_policy};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::status::OldPrimaryState;
 
 /// Writes that the old primary acknowledges within this time are lost.
@@ -27,7 +27,7 @@ const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
 const POLL_TO_ALERT: Duration = Duration::from_secs(1);
 
 /// The old primary's members, each with its own connection.
-pub(super) struct Members {
+pub(super) struct OldPrimaryMembers {
     all: Vec<Cluster>,
     /// Index of the member that responded to the last probe and has a leader.
     reachable: watch::Sender<Option<usize>>,
@@ -41,9 +41,9 @@ struct Probe {
     revision: i64,
 }
 
-impl Members {
-    pub(super) fn new(primary: &Client) -> Self {
-        let cluster = primary.cluster(Role::PRIMARY.called("old primary"), Duration::ZERO);
+impl OldPrimaryMembers {
+    pub(super) fn new(primary: &ClusterConfig) -> Self {
+        let cluster = primary.cluster(Role::PRIMARY.with_name("old primary"), Duration::ZERO);
         let members = primary.endpoints.iter().map(|url| cluster.member(url));
         Self {
             all: members.collect(),
@@ -78,19 +78,19 @@ async fn probe(number: usize, member: &Cluster, old: ClusterId) -> Result<Probe,
     let alarms: Vec<_> = status
         .errors()
         .iter()
-        .filter_map(|it| alarm_of(it))
+        .filter_map(|it| parse_alarm(it))
         .collect();
-    let can_thaw = can_thaw(status.version());
+    let can_thaw = nospace_lifts_corrupt(status.version());
     Ok(Probe {
         member: number,
-        is_frozen: !stopped_by(&alarms, can_thaw).is_empty(),
+        is_frozen: !write_blocking_members(&alarms, can_thaw).is_empty(),
         can_thaw,
         revision: header.revision(),
     })
 }
 
-pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallible {
-    let mut new = Etcd::new(context.new_cluster());
+pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
+    let mut new = EtcdStandby::new(context.new_cluster());
     loop {
         let (finding, mut detail) = examine(context, members).await;
         report(context, finding, detail.clone());
@@ -100,15 +100,16 @@ pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallibl
         } else {
             POLL_TO_ALERT
         };
-        if let (Finding::Writable, true, Some(old)) = (finding, freezes, members.reachable())
+        if let (OldPrimaryFinding::Writable, true, Some(old)) =
+            (finding, freezes, members.reachable())
             && let Err(error) = Box::pin(freeze_again(context, &mut new, old)).await
         {
-            new.cluster().leave_endpoint();
+            new.cluster().switch_endpoint();
             detail = Some(error.to_string());
             pause = POLL_TO_ALERT;
         }
         context.page.send_modify(|page| {
-            if finding == Finding::Writable && detail.is_some() && page.detail.is_none() {
+            if finding == OldPrimaryFinding::Writable && detail.is_some() && page.detail.is_none() {
                 tracing::error!(error = detail, "cannot freeze the old primary, retrying");
             }
             page.detail = detail;
@@ -118,10 +119,13 @@ pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallibl
 }
 
 /// Returns the state of the old primary, with the reason if it is unreachable.
-async fn examine(context: &Context<'_>, members: &Members) -> (Finding, Option<String>) {
+async fn examine(
+    context: &Context<'_>,
+    members: &OldPrimaryMembers,
+) -> (OldPrimaryFinding, Option<String>) {
     let unreachable = |why| {
         let since = Instant::now();
-        (Finding::Unreachable { since }, Some(why))
+        (OldPrimaryFinding::Unreachable { since }, Some(why))
     };
     let probe = match members.probe(context.old_id).await {
         Ok(probe) => probe,
@@ -131,24 +135,24 @@ async fn examine(context: &Context<'_>, members: &Members) -> (Finding, Option<S
         return unreachable("no member responds".to_owned());
     };
     if probe.is_frozen {
-        return (Finding::Frozen { can_thaw }, None);
+        return (OldPrimaryFinding::Frozen { can_thaw }, None);
     }
     // A wiped cluster that is started with its old flags gets its old cluster id.
     if probe.revision <= 1 || is_standby(context, old).await {
-        return (Finding::Reused, None);
+        return (OldPrimaryFinding::Reused, None);
     }
     // The status may come from a lagging member, so confirm with the alarm list. That request goes
     // through the raft log, so it is not repeated on every poll.
-    let was_writable = context.duties.borrow().finding() == Finding::Writable;
+    let was_writable = context.duties.borrow().finding() == OldPrimaryFinding::Writable;
     if !was_writable
         && old
             .alarms()
             .await
-            .is_ok_and(|it| !stopped_by(&it, can_thaw).is_empty())
+            .is_ok_and(|it| !write_blocking_members(&it, can_thaw).is_empty())
     {
-        return (Finding::Frozen { can_thaw }, None);
+        return (OldPrimaryFinding::Frozen { can_thaw }, None);
     }
-    (Finding::Writable, None)
+    (OldPrimaryFinding::Writable, None)
 }
 
 /// Also false if the checkpoint is unreadable: a user without that permission cannot freeze the
@@ -162,14 +166,14 @@ async fn is_standby(context: &Context<'_>, old: &Cluster) -> bool {
     checkpoint.is_some_and(|it| it.is_ok_and(|it| it.primary == context.new_id))
 }
 
-fn report(context: &Context<'_>, finding: Finding, detail: Option<String>) {
-    context.duties.send_modify(|duties| duties.note(finding));
+fn report(context: &Context<'_>, finding: OldPrimaryFinding, detail: Option<String>) {
+    context.duties.send_modify(|duties| duties.record(finding));
     let state = match finding {
-        Finding::Pending => OldPrimaryState::Unknown,
-        Finding::Unreachable { .. } => OldPrimaryState::Unreachable,
-        Finding::Frozen { .. } => OldPrimaryState::Frozen,
-        Finding::Writable => OldPrimaryState::Writable,
-        Finding::Reused => OldPrimaryState::Released,
+        OldPrimaryFinding::Pending => OldPrimaryState::Unknown,
+        OldPrimaryFinding::Unreachable { .. } => OldPrimaryState::Unreachable,
+        OldPrimaryFinding::Frozen { .. } => OldPrimaryState::Frozen,
+        OldPrimaryFinding::Writable => OldPrimaryState::Writable,
+        OldPrimaryFinding::Reused => OldPrimaryState::Released,
     };
     context.page.send_modify(|page| {
         if page.old_primary == state {
@@ -191,7 +195,11 @@ fn report(context: &Context<'_>, finding: Finding, detail: Option<String>) {
 }
 
 /// Freezes the old primary, unless the guard policy is gone or another instance is freezing it.
-async fn freeze_again(context: &Context<'_>, new: &mut Etcd, old: &Cluster) -> Result<(), Fatal> {
+async fn freeze_again(
+    context: &Context<'_>,
+    new: &mut EtcdStandby,
+    old: &Cluster,
+) -> Result<(), Fatal> {
     // Read the policy after seeing the thaw: `switch --back` deletes the key before it thaws.
     let policy = read_guard_policy(new, context.stream).await?;
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.

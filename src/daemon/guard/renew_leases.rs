@@ -9,9 +9,9 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use super::Context;
-use super::exit_condition::Finding;
-use super::refreeze::Members;
-use super::renewal_detection::{Observation, Renewals};
+use super::exit_condition::OldPrimaryFinding;
+use super::refreeze::OldPrimaryMembers;
+use super::renewal_detection::{Observation, RenewalDetector};
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::status::LeaseLeftBehind;
@@ -25,14 +25,14 @@ const ROUND_MAX: usize = 1_000;
 const LISTED_LEASES: usize = 100;
 const LISTED_KEYS: usize = 10;
 
-struct Guard<'a> {
+struct LeaseGuard<'a> {
     context: &'a Context<'a>,
     new: Cluster,
-    renewals: Renewals,
+    renewals: RenewalDetector,
     listed: BTreeMap<LeaseId, LeaseLeftBehind>,
 }
 
-pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallible {
+pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
     let new = context.new_cluster();
     // The promotion has granted every lease of the old primary under the same id.
     let leases = loop {
@@ -41,15 +41,18 @@ pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallibl
             Err(failure) => retry(context, &new, &failure).await,
         }
     };
-    let mut guard = Guard {
+    let mut guard = LeaseGuard {
         context,
         new,
-        renewals: Renewals::new(leases),
+        renewals: RenewalDetector::new(leases),
         listed: BTreeMap::new(),
     };
     loop {
         let finding = context.duties.borrow().finding();
-        let is_in_use = matches!(finding, Finding::Frozen { .. } | Finding::Writable);
+        let is_in_use = matches!(
+            finding,
+            OldPrimaryFinding::Frozen { .. } | OldPrimaryFinding::Writable
+        );
         let mut is_busy = false;
         match members.reachable().filter(|_| is_in_use) {
             Some(old) => match Box::pin(guard.round(old)).await {
@@ -72,11 +75,11 @@ async fn retry(context: &Context<'_>, new: &Cluster, failure: &Failure) {
         }
         page.lease_error = Some(failure.to_string());
     });
-    new.leave_endpoint();
+    new.switch_endpoint();
     tokio::time::sleep(RETRY_AFTER).await;
 }
 
-impl Guard<'_> {
+impl LeaseGuard<'_> {
     /// Checks the leases that are due and renews them where needed. Returns how many were due.
     async fn round(&mut self, old: &Cluster) -> Result<usize, Failure> {
         let sent = Instant::now();
@@ -100,9 +103,9 @@ impl Guard<'_> {
             return Ok(0);
         }
         let renewed = self.new.renew(&owed).await?;
-        self.renewals.clear_owed();
+        self.renewals.clear_pending();
         for (lease, ttl) in owed.into_iter().zip(renewed) {
-            self.list(lease, ttl.is_none()).await?;
+            self.report_lease(lease, ttl.is_none()).await?;
         }
         self.context
             .page
@@ -111,7 +114,7 @@ impl Guard<'_> {
     }
 
     /// Adds a lease that a client renews on the old primary to the status.
-    async fn list(&mut self, lease: LeaseId, has_expired: bool) -> Result<(), Failure> {
+    async fn report_lease(&mut self, lease: LeaseId, has_expired: bool) -> Result<(), Failure> {
         if let Some(listed) = self.listed.get_mut(&lease) {
             listed.has_expired = has_expired;
         } else if self.renewals.is_left_behind(lease) && self.listed.len() < LISTED_LEASES {

@@ -36,11 +36,11 @@ pub(super) struct Observation {
 }
 
 #[derive(Debug)]
-pub(super) struct Renewals {
+pub(super) struct RenewalDetector {
     all: Vec<LeaseId>,
     /// The next observation of each lease that may be alive on the old primary.
     schedule: BTreeSet<(Instant, LeaseId)>,
-    watched: BTreeMap<LeaseId, Watched>,
+    watched: BTreeMap<LeaseId, ObservedLease>,
     left_behind: BTreeSet<LeaseId>,
     /// Leases to renew in the new primary.
     owed: BTreeSet<LeaseId>,
@@ -49,7 +49,7 @@ pub(super) struct Renewals {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Watched {
+struct ObservedLease {
     due: Instant,
     /// Unless renewed, the lease expires before this time. `None` before the first observation.
     expires_by: Option<Instant>,
@@ -57,7 +57,7 @@ struct Watched {
     abandoned_at: Option<Instant>,
 }
 
-impl Renewals {
+impl RenewalDetector {
     pub(super) fn new(all: Vec<LeaseId>) -> Self {
         Self {
             all,
@@ -79,7 +79,7 @@ impl Renewals {
     /// Forgets all expiry times. A new leader resets every lease to its full TTL, even an expired
     /// lease.
     fn restart(&mut self, now: Instant) {
-        let unobserved = Watched {
+        let unobserved = ObservedLease {
             due: now,
             expires_by: None,
             abandoned_at: None,
@@ -139,7 +139,7 @@ impl Renewals {
             true => seconds(seen.granted) / 2 + interval + 2 * SECOND,
             false => LONG_TTL_OBSERVED,
         };
-        let watched = Watched {
+        let watched = ObservedLease {
             due: seen.sent + interval,
             expires_by: Some(expires_by),
             abandoned_at: before.abandoned_at.or(Some(seen.received + awaited)),
@@ -153,7 +153,7 @@ impl Renewals {
         self.owed.iter().copied().collect()
     }
 
-    pub(super) fn clear_owed(&mut self) {
+    pub(super) fn clear_pending(&mut self) {
         self.owed.clear();
     }
 
@@ -168,7 +168,7 @@ impl Renewals {
 
     /// True while a client renews a lease on the old primary, or it is too early to tell.
     pub(super) fn needs_guard(&self, now: Instant) -> bool {
-        let is_early = |lease: &Watched| lease.abandoned_at.is_none_or(|at| now < at);
+        let is_early = |lease: &ObservedLease| lease.abandoned_at.is_none_or(|at| now < at);
         self.is_suspended || !self.left_behind.is_empty() || self.watched.values().any(is_early)
     }
 }
@@ -188,7 +188,7 @@ mod tests {
     /// One lease on both clusters. Times are milliseconds since the new primary opened to clients.
     struct Simulation {
         start: Instant,
-        renewals: Renewals,
+        renewals: RenewalDetector,
         ttl: i64,
         term: Term,
         now: i64,
@@ -202,7 +202,7 @@ mod tests {
             let start = Instant::now();
             Self {
                 start,
-                renewals: Renewals::new(vec![LEASE]),
+                renewals: RenewalDetector::new(vec![LEASE]),
                 ttl,
                 term: Term(2),
                 // The guard starts shortly after the new primary opens.
@@ -232,7 +232,7 @@ mod tests {
             if !self.renewals.owed().is_empty() && self.new_expiry > self.now {
                 self.new_expiry = self.now + self.ttl * 1_000;
             }
-            self.renewals.clear_owed();
+            self.renewals.clear_pending();
         }
     }
 

@@ -91,7 +91,7 @@ impl<'a> PageSummary<'a> {
 
 /// A past position of the cursor.
 #[derive(Clone, Debug)]
-struct Mark {
+struct CursorMark {
     keys_read: usize,
     cursor: Bytes,
 }
@@ -107,7 +107,7 @@ pub struct Pager {
     window_pages: usize,
     keys_read: usize,
     /// Oldest first. Their spacing grows with their age, so their number is logarithmic.
-    marks: Vec<Mark>,
+    marks: Vec<CursorMark>,
 }
 
 impl Pager {
@@ -205,7 +205,7 @@ impl Pager {
         let Some(rest) = &self.rest else {
             return;
         };
-        self.marks.push(Mark {
+        self.marks.push(CursorMark {
             keys_read: self.keys_read,
             cursor: rest.start().clone(),
         });

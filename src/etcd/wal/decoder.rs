@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 
 use super::error::RecordProblem;
-use super::frame::{LENGTH_BYTES, Length, lacks_a_sector};
+use super::frame::{LENGTH_BYTES, Length, has_zeroed_sector};
 use super::record::{CRC, WalRecord, envelope};
 use super::segments::{Segment, read_up_to};
 
@@ -89,14 +89,17 @@ impl<R: Read> Decoder<R> {
         };
         let left = left - LENGTH_BYTES;
         if record + padding > left {
-            return Ok(BadRecord::torn(RecordProblem::Beyond { record, left }));
+            return Ok(BadRecord::torn(RecordProblem::PastEndOfFile {
+                record,
+                left,
+            }));
         }
         if record > RECORD_BYTES_MAX {
             return Ok(BadRecord::damage(RecordProblem::TooLong(record)));
         }
         let frame = read_up_to(&mut self.segment.reader, record + padding)?;
         if (frame.len() as u64) < record + padding {
-            return Ok(BadRecord::torn(RecordProblem::Beyond {
+            return Ok(BadRecord::torn(RecordProblem::PastEndOfFile {
                 record,
                 left: frame.len() as u64,
             }));
@@ -110,7 +113,7 @@ impl<R: Read> Decoder<R> {
         let torn = |problem, stated| {
             Decoded::Flaw(BadRecord {
                 problem,
-                torn: lacks_a_sector(&frame, begin),
+                torn: has_zeroed_sector(&frame, begin),
                 stated,
             })
         };
@@ -123,7 +126,7 @@ impl<R: Read> Decoder<R> {
         if envelope.r#type == CRC {
             if self.chain != 0 && self.chain != stated {
                 let chain = self.chain;
-                return BadRecord::damage(RecordProblem::Link { chain, stated });
+                return BadRecord::damage(RecordProblem::BrokenCrcChain { chain, stated });
             }
             self.chain = stated;
             return Decoded::Record(WalRecord::Crc);

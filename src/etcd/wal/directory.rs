@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use super::error::WalError;
-use super::legacy_capture::{MAGIC, OldCapture};
+use super::legacy_capture::{LegacyCaptureReader, MAGIC};
 use super::segment_name::SegmentName;
 use super::segments::{Segment, Segments};
 
@@ -59,10 +59,10 @@ impl Segments for Directory {
     fn names(&self) -> Result<Vec<SegmentName>, WalError> {
         let failed = |source| WalError::Io {
             what: "list",
-            path: self.place(),
+            path: self.location(),
             source,
         };
-        if is_former(&self.path) {
+        if is_legacy_capture(&self.path) {
             return Ok(vec![SegmentName {
                 sequence: 0,
                 index: 0,
@@ -83,12 +83,12 @@ impl Segments for Directory {
             let length = file.metadata()?.len();
             Ok::<_, io::Error>((BufReader::with_capacity(BUFFER_BYTES, file), length))
         };
-        if is_former(&self.path) {
+        if is_legacy_capture(&self.path) {
             let (file, _) = open(&self.path)?;
             return Ok(Segment {
                 // The length after conversion is unknown, so the reader signals the end.
                 length: u64::MAX,
-                reader: Box::new(OldCapture::new(file)),
+                reader: Box::new(LegacyCaptureReader::new(file)),
             });
         }
         let (file, length) = open(&self.path.join(name.to_string()))?;
@@ -98,12 +98,12 @@ impl Segments for Directory {
         })
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.path.display().to_string()
     }
 }
 
-fn is_former(path: &Path) -> bool {
+fn is_legacy_capture(path: &Path) -> bool {
     let mut magic = [0; MAGIC.len()];
     let read = File::open(path).and_then(|mut file| file.read_exact(&mut magic));
     read.is_ok() && magic == MAGIC

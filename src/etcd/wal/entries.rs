@@ -7,7 +7,7 @@ use super::decoder::{Decoded, Decoder};
 use super::error::WalError;
 use super::log_shape::Run;
 use super::record::WalRecord;
-use super::scan::{Start, Wal, io, open};
+use super::scan::{FileStart, Wal, io, open};
 use super::segment_name::SegmentName;
 use super::segments::Segments;
 use crate::etcd::ids::RaftIndex;
@@ -35,7 +35,7 @@ impl<S: Segments> Wal<S> {
         let held = (self.first(), self.last().unwrap_or_default().0);
         if first <= last && (first < held.0 || last > held.1) {
             let wanted = if first < held.0 { first } else { held.1.next() };
-            return Err(WalError::NotHeld {
+            return Err(WalError::EntryNotInLog {
                 wanted,
                 first: held.0,
                 last: held.1,
@@ -56,7 +56,7 @@ impl<'a, S: Segments> WalEntries<'a, S> {
         let runs = wal.log.runs().iter();
         let runs: VecDeque<Run> = runs.filter_map(|run| run.within(first.0, last.0)).collect();
         let wanted = runs.front().map_or(0, |run| run.ordinal);
-        let begins_before = |start: &&Start| start.ordinal <= wanted;
+        let begins_before = |start: &&FileStart| start.ordinal <= wanted;
         let skipped = wal.starts.iter().take_while(begins_before).count();
         let skipped = skipped.saturating_sub(1);
         let starts = wal.starts.get(skipped..).unwrap_or_default();
@@ -80,7 +80,7 @@ impl<'a, S: Segments> WalEntries<'a, S> {
                 None => {
                     let Some(name) = self.files.pop_front() else {
                         return Err(WalError::Changed {
-                            file: self.segments.place(),
+                            file: self.segments.location(),
                         });
                     };
                     let decoder = open(self.segments, name, self.chain)?;

@@ -27,7 +27,7 @@ pub enum WalError {
         "the WAL does not hold entry {wanted}; it holds {first} to {last}: begin with a snapshot \
          that reaches to {first} or further"
     )]
-    NotHeld {
+    EntryNotInLog {
         wanted: RaftIndex,
         first: RaftIndex,
         last: RaftIndex,
@@ -43,7 +43,7 @@ pub enum RecordProblem {
     #[error("{0:02x?} is no length of a record")]
     Length([u8; 8]),
     #[error("a record of {record} bytes in the {left} bytes that are left of the file")]
-    Beyond { record: u64, left: u64 },
+    PastEndOfFile { record: u64, left: u64 },
     #[error("a record of {0} bytes, more than raft can carry")]
     TooLong(u64),
     #[error("checksum {computed:08x} instead of {stated:08x}")]
@@ -52,7 +52,7 @@ pub enum RecordProblem {
         "the file goes on from checksum {stated:08x}, and the file before it ends with {chain:08x}: \
          records at its end are missing, or the two do not belong together"
     )]
-    Link { chain: u32, stated: u32 },
+    BrokenCrcChain { chain: u32, stated: u32 },
     #[error("{what} does not decode: {why}")]
     Undecodable { what: &'static str, why: String },
     #[error("record type {0} is not known")]
@@ -60,7 +60,7 @@ pub enum RecordProblem {
     #[error("{0} is {1}")]
     Number(&'static str, u64),
     #[error("{0:?} is not a release of etcd")]
-    Release(String),
+    EtcdVersion(String),
     #[error("the file does not begin with a checksum record")]
     NoHead,
     #[error("no record says which member wrote this log")]
@@ -70,7 +70,7 @@ pub enum RecordProblem {
     #[error("entry {found} follows entry {last}, and no snapshot stands between")]
     Gap { last: RaftIndex, found: RaftIndex },
     #[error("entry {index} has term {term}, and the one before it {before}")]
-    TermFalls {
+    TermDecreases {
         index: RaftIndex,
         term: Term,
         before: Term,

@@ -40,7 +40,7 @@ impl Length {
 
 /// True if the part of `data` within any one sector is all zeros, which indicates that the sector
 /// was not written. `data` starts at `offset` in the file.
-pub(super) fn lacks_a_sector(data: &[u8], offset: u64) -> bool {
+pub(super) fn has_zeroed_sector(data: &[u8], offset: u64) -> bool {
     let sector = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     let (first, rest) = data.split_at(sector(SECTOR_BYTES - offset % SECTOR_BYTES).min(data.len()));
     let mut parts = std::iter::once(first).chain(rest.chunks(sector(SECTOR_BYTES)));
@@ -86,18 +86,21 @@ mod tests {
     #[test]
     fn a_zero_sector_is_found_wherever_it_lies() {
         let mut data = vec![1; 2000];
-        assert!(!lacks_a_sector(&data, 8));
-        assert!(!lacks_a_sector(&[], 8));
+        assert!(!has_zeroed_sector(&data, 8));
+        assert!(!has_zeroed_sector(&[], 8));
         // The sectors of a frame at offset 8 are 0..504, 504..1016, 1016..1528 and 1528..2000.
         data[504..1016].fill(0);
-        assert!(lacks_a_sector(&data, 8));
-        assert!(lacks_a_sector(&data, 512 * 7 + 8));
-        assert!(!lacks_a_sector(&data, 16), "that part is of two sectors");
+        assert!(has_zeroed_sector(&data, 8));
+        assert!(has_zeroed_sector(&data, 512 * 7 + 8));
+        assert!(!has_zeroed_sector(&data, 16), "that part is of two sectors");
         data[504] = 1;
-        assert!(!lacks_a_sector(&data, 8));
+        assert!(!has_zeroed_sector(&data, 8));
         data[1528..].fill(0);
-        assert!(lacks_a_sector(&data, 8), "the last piece is a part of one");
-        assert!(!lacks_a_sector(&[0, 0, 1], 8));
-        assert!(lacks_a_sector(&[0, 0, 1], 510));
+        assert!(
+            has_zeroed_sector(&data, 8),
+            "the last piece is a part of one"
+        );
+        assert!(!has_zeroed_sector(&[0, 0, 1], 8));
+        assert!(has_zeroed_sector(&[0, 0, 1], 510));
     }
 }

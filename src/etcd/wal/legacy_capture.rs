@@ -62,7 +62,7 @@ struct Captured {
 
 /// Reads a legacy capture file, and yields the bytes of a WAL file with the same entries.
 #[derive(Debug)]
-pub(super) struct OldCapture<R> {
+pub(super) struct LegacyCaptureReader<R> {
     input: R,
     /// File offset of the next frame.
     offset: u64,
@@ -75,10 +75,10 @@ pub(super) struct OldCapture<R> {
     converted: io::Cursor<Vec<u8>>,
     has_ended: bool,
     /// True if the file ends in a torn write.
-    is_cut: bool,
+    is_torn: bool,
 }
 
-impl<R: Read> OldCapture<R> {
+impl<R: Read> LegacyCaptureReader<R> {
     pub(super) fn new(input: R) -> Self {
         Self {
             input,
@@ -88,7 +88,7 @@ impl<R: Read> OldCapture<R> {
             writer: None,
             converted: io::Cursor::default(),
             has_ended: false,
-            is_cut: false,
+            is_torn: false,
         }
     }
 
@@ -103,7 +103,7 @@ impl<R: Read> OldCapture<R> {
             None => {
                 self.has_ended = true;
                 // Emit a partial length field, so that the converted file is torn too.
-                out.extend(self.is_cut.then_some(0));
+                out.extend(self.is_torn.then_some(0));
             }
         }
         self.writer = Some(writer);
@@ -131,7 +131,7 @@ impl<R: Read> OldCapture<R> {
             index: RaftIndex(header.index),
             term: Term(header.term),
             conf_state: header.conf_state.filter(|_| header.index > 0),
-            release: self.release(&header.etcd_version)?,
+            etcd_version: self.parse_version(&header.etcd_version)?,
         };
         writer.head(&start, out);
         Ok(writer)
@@ -154,12 +154,12 @@ impl<R: Read> OldCapture<R> {
             );
             return Err(self.damaged(what));
         }
-        if let Some(release) = self.release(&captured.etcd_version)? {
+        if let Some(release) = self.parse_version(&captured.etcd_version)? {
             let from_here = Snapshot {
                 index: RaftIndex(last),
                 term: Term(term),
                 conf_state: None,
-                release: Some(release),
+                etcd_version: Some(release),
             };
             writer.record(SNAPSHOT, from_here.to_message().encode_to_vec(), out);
         }
@@ -168,7 +168,7 @@ impl<R: Read> OldCapture<R> {
         Ok(())
     }
 
-    fn release(&self, text: &str) -> io::Result<Option<Version>> {
+    fn parse_version(&self, text: &str) -> io::Result<Option<Version>> {
         if text.is_empty() {
             return Ok(None);
         }
@@ -180,7 +180,7 @@ impl<R: Read> OldCapture<R> {
     fn frame(&mut self) -> io::Result<Option<Bytes>> {
         let head = read_up_to(&mut self.input, HEAD_BYTES)?;
         let Some((length, check)) = split_head(&head) else {
-            self.is_cut = !head.is_empty();
+            self.is_torn = !head.is_empty();
             return Ok(None);
         };
         if check != check_of(length) {
@@ -194,7 +194,7 @@ impl<R: Read> OldCapture<R> {
         let bytes = (length + CHECKSUM_BYTES).next_multiple_of(ALIGNMENT as u64);
         let body = read_up_to(&mut self.input, bytes)?;
         if (body.len() as u64) < bytes {
-            self.is_cut = true;
+            self.is_torn = true;
             return Ok(None);
         }
         let (payload, rest) = body.split_at(usize::try_from(length).unwrap_or(body.len()));
@@ -227,7 +227,7 @@ impl<R: Read> OldCapture<R> {
             }
             offset += sector.len() as u64;
         }
-        self.is_cut = lacks_a_sector;
+        self.is_torn = lacks_a_sector;
         match lacks_a_sector {
             true => Ok(None),
             false => Err(self.damaged(format!("{what} is wrong"))),
@@ -240,7 +240,7 @@ impl<R: Read> OldCapture<R> {
     }
 }
 
-impl<R: Read> Read for OldCapture<R> {
+impl<R: Read> Read for LegacyCaptureReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let read = self.converted.read(buffer)?;

@@ -96,7 +96,7 @@ impl LogShape {
         for (index, term) in ahead.into_iter().chain([(index, term)]) {
             let before = self.terms.last().map_or(Term(0), |(_, before)| *before);
             if term < before {
-                return Err(RecordProblem::TermFalls {
+                return Err(RecordProblem::TermDecreases {
                     index,
                     term,
                     before,

@@ -35,7 +35,7 @@ pub struct Snapshot {
     pub conf_state: Option<raftpb::ConfState>,
     /// The etcd version that applies the following entries. Only etcd-syncer's captures have this
     /// field.
-    pub release: Option<Version>,
+    pub etcd_version: Option<Version>,
 }
 
 /// A decoded record with a valid checksum.
@@ -72,8 +72,8 @@ impl WalRecord {
             }
             ENTRY => {
                 let entry: raftpb::Entry = decode("the entry", data)?;
-                counted("an entry's index", entry.index)?;
-                counted("an entry's term", entry.term)?;
+                check_number_limit("an entry's index", entry.index)?;
+                check_number_limit("an entry's term", entry.term)?;
                 if entry.index == 0 {
                     return Err(RecordProblem::Number("an entry's index", 0));
                 }
@@ -82,9 +82,9 @@ impl WalRecord {
             STATE => {
                 let message: storagepb::HardState = decode("the state", data)?;
                 Ok(Self::State(HardState {
-                    term: Term(counted("a term", message.term)?),
+                    term: Term(check_number_limit("a term", message.term)?),
                     vote: MemberId(message.vote),
-                    commit: RaftIndex(counted("a commit index", message.commit)?),
+                    commit: RaftIndex(check_number_limit("a commit index", message.commit)?),
                 }))
             }
             CRC => Ok(Self::Crc),
@@ -92,13 +92,15 @@ impl WalRecord {
                 let message: storagepb::WalSnapshot = decode("the snapshot record", data)?;
                 let release = &message.etcd_version;
                 let release = (!release.is_empty())
-                    .then(|| Version::parse(release).ok_or(RecordProblem::Release(release.clone())))
+                    .then(|| {
+                        Version::parse(release).ok_or(RecordProblem::EtcdVersion(release.clone()))
+                    })
                     .transpose()?;
                 Ok(Self::Snapshot(Snapshot {
-                    index: RaftIndex(counted("a snapshot's index", message.index)?),
-                    term: Term(counted("a snapshot's term", message.term)?),
+                    index: RaftIndex(check_number_limit("a snapshot's index", message.index)?),
+                    term: Term(check_number_limit("a snapshot's term", message.term)?),
                     conf_state: message.conf_state,
-                    release,
+                    etcd_version: release,
                 }))
             }
             unknown => Err(RecordProblem::RecordType(unknown)),
@@ -108,8 +110,12 @@ impl WalRecord {
 
 impl Snapshot {
     pub(super) fn to_message(&self) -> storagepb::WalSnapshot {
-        let release = self.release.map(|release| {
-            let preview = if release.is_preview() { "-preview" } else { "" };
+        let release = self.etcd_version.map(|release| {
+            let preview = if release.is_prerelease() {
+                "-preview"
+            } else {
+                ""
+            };
             format!("{release}{preview}")
         });
         storagepb::WalSnapshot {
@@ -131,7 +137,7 @@ fn decode<M: prost::Message + Default>(
     })
 }
 
-fn counted(what: &'static str, number: u64) -> Result<u64, RecordProblem> {
+fn check_number_limit(what: &'static str, number: u64) -> Result<u64, RecordProblem> {
     if number > NUMBER_MAX {
         return Err(RecordProblem::Number(what, number));
     }

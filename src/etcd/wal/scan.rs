@@ -10,7 +10,7 @@ use super::log_shape::{Gap, LogShape};
 use super::record::{HardState, Metadata, Snapshot, WalRecord};
 use super::segment_name::SegmentName;
 use super::segments::Segments;
-use super::tail::{Remainder, after_length, after_record, rest};
+use super::tail::{TailContent, after_length, after_record, scan_rest};
 use super::writer::WalWriter;
 use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::version::Version;
@@ -41,7 +41,7 @@ pub enum WalEnd {
 
 /// A file's position in the sequence of entry records.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Start {
+pub(super) struct FileStart {
     pub(super) name: SegmentName,
     /// Number of entry records in earlier files.
     pub(super) ordinal: u64,
@@ -51,13 +51,13 @@ pub(super) struct Start {
 #[derive(Debug)]
 pub struct Wal<S> {
     pub(super) segments: S,
-    pub(super) starts: Vec<Start>,
+    pub(super) starts: Vec<FileStart>,
     metadata: Metadata,
     state: HardState,
     snapshots: VecDeque<Snapshot>,
     /// Each etcd version of the primary, with the index after which it ran. Only captured logs have
     /// these.
-    releases: Vec<(RaftIndex, Version)>,
+    etcd_versions: Vec<(RaftIndex, Version)>,
     pub(super) log: LogShape,
     end: WalEnd,
     chain: u32,
@@ -73,30 +73,30 @@ impl<S: Segments> Wal<S> {
             .map_err(|sequence| WalError::SameSequence { sequence })?;
         let (Some(first), Some(last)) = (names.first(), names.last()) else {
             return Err(WalError::NoFiles {
-                path: segments.place(),
+                path: segments.location(),
             });
         };
         let (first, last) = (*first, *last);
-        let mut pass = Pass {
+        let mut pass = FirstPass {
             log: LogShape::new(first.index),
             metadata: None,
             state: HardState::default(),
             snapshots: VecDeque::new(),
-            releases: Vec::new(),
+            etcd_versions: Vec::new(),
         };
         let mut starts = Vec::new();
         let mut chain = 0;
         let mut end = WalEnd::Clean;
         for name in names {
             let ordinal = pass.log.entries;
-            starts.push(Start { name, ordinal });
+            starts.push(FileStart { name, ordinal });
             let decoder = open(&segments, name, chain)?;
             (chain, end) = pass.file(decoder, name, name == last)?;
         }
         let Some(metadata) = pass.metadata else {
             return Err(damaged(first, 0, RecordProblem::NoMetadata));
         };
-        if !pass.releases.is_empty() {
+        if !pass.etcd_versions.is_empty() {
             // Only committed entries are captured.
             let last = pass.log.last().unwrap_or_default().0;
             pass.state.commit = pass.state.commit.max(last);
@@ -108,7 +108,7 @@ impl<S: Segments> Wal<S> {
             metadata,
             state: pass.state,
             snapshots: pass.snapshots,
-            releases: pass.releases,
+            etcd_versions: pass.etcd_versions,
             log: pass.log,
             end,
             chain,
@@ -181,15 +181,15 @@ impl<S: Segments> Wal<S> {
 
     /// The etcd version that applied an entry, if the log is a capture that recorded it.
     #[must_use]
-    pub fn release_of(&self, index: RaftIndex) -> Option<Version> {
-        let after = self.releases.iter().rfind(|(start, _)| *start < index);
+    pub fn etcd_version_at(&self, index: RaftIndex) -> Option<Version> {
+        let after = self.etcd_versions.iter().rfind(|(start, _)| *start < index);
         after.map(|(_, release)| *release)
     }
 
     /// True for a log written by `run --capture`, which contains only committed entries.
     #[must_use]
     pub fn is_captured(&self) -> bool {
-        !self.releases.is_empty()
+        !self.etcd_versions.is_empty()
     }
 
     #[must_use]
@@ -232,15 +232,15 @@ fn damaged(name: SegmentName, offset: u64, problem: RecordProblem) -> WalError {
     }
 }
 
-struct Pass {
+struct FirstPass {
     log: LogShape,
     metadata: Option<Metadata>,
     state: HardState,
     snapshots: VecDeque<Snapshot>,
-    releases: Vec<(RaftIndex, Version)>,
+    etcd_versions: Vec<(RaftIndex, Version)>,
 }
 
-impl Pass {
+impl FirstPass {
     /// Reads one file. Returns the running checksum at its end, and how the file ends.
     fn file<R: Read>(
         &mut self,
@@ -260,13 +260,13 @@ impl Pass {
                 // empty.
                 Decoded::Eof => return Err(damaged(name, offset, RecordProblem::NoHead)),
                 Decoded::Zero => {
-                    let after = rest(&mut decoder);
+                    let after = scan_rest(&mut decoder);
                     let end = match after.map_err(|error| io(name, "read", error))? {
-                        Remainder::Nothing if at_head => {
+                        TailContent::Nothing if at_head => {
                             return Err(damaged(name, offset, RecordProblem::NoHead));
                         }
-                        Remainder::Nothing => WalEnd::Clean,
-                        after @ (Remainder::Bytes | Remainder::Records) => {
+                        TailContent::Nothing => WalEnd::Clean,
+                        after @ (TailContent::Bytes | TailContent::Records) => {
                             suspect(name, offset, None, after)
                         }
                     };
@@ -301,13 +301,13 @@ impl Pass {
             }
             WalRecord::Snapshot(snapshot) => {
                 self.log.snapshot(&snapshot);
-                if let Some(release) = snapshot.release
-                    && self.releases.last().map(|last| last.1) != Some(release)
+                if let Some(release) = snapshot.etcd_version
+                    && self.etcd_versions.last().map(|last| last.1) != Some(release)
                 {
-                    if self.releases.len() == SNAPSHOTS_MAX {
+                    if self.etcd_versions.len() == SNAPSHOTS_MAX {
                         return Err(RecordProblem::TooMany(SNAPSHOTS_MAX, "releases"));
                     }
-                    self.releases.push((snapshot.index, release));
+                    self.etcd_versions.push((snapshot.index, release));
                 }
                 if self.snapshots.len() == SNAPSHOTS_MAX {
                     self.snapshots.pop_front();
@@ -325,19 +325,19 @@ fn torn<R: Read>(
     offset: u64,
     flaw: BadRecord,
 ) -> Result<WalEnd, WalError> {
-    let after = if matches!(flaw.problem, RecordProblem::Beyond { .. }) {
+    let after = if matches!(flaw.problem, RecordProblem::PastEndOfFile { .. }) {
         after_length(decoder)
     } else {
         after_record(decoder, flaw.stated)
     };
     let problem = flaw.problem;
     Ok(match after.map_err(|error| io(file, "read", error))? {
-        Remainder::Nothing => WalEnd::Torn {
+        TailContent::Nothing => WalEnd::Torn {
             file,
             offset,
             problem,
         },
-        after @ (Remainder::Bytes | Remainder::Records) => {
+        after @ (TailContent::Bytes | TailContent::Records) => {
             suspect(file, offset, Some(problem), after)
         }
     })
@@ -347,12 +347,12 @@ fn suspect(
     file: SegmentName,
     offset: u64,
     problem: Option<RecordProblem>,
-    after: Remainder,
+    after: TailContent,
 ) -> WalEnd {
     WalEnd::Suspect {
         file,
         offset,
         problem,
-        records: after == Remainder::Records,
+        records: after == TailContent::Records,
     }
 }

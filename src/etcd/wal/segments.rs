@@ -22,7 +22,7 @@ pub trait Segments {
     fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>>;
 
     /// The location of the files, for error messages.
-    fn place(&self) -> String;
+    fn location(&self) -> String;
 }
 
 #[derive(Clone, Debug, Default)]
@@ -44,7 +44,7 @@ impl Segments for MemorySegments {
         })
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         "memory".to_owned()
     }
 }

@@ -11,7 +11,7 @@ use super::frame::{ALIGNMENT, LENGTH_BYTES, Length};
 use super::segments::read_up_to;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remainder {
+pub(super) enum TailContent {
     /// Only zeros, or the end of the file.
     Nothing,
     /// Non-zero data without a recognizable record.
@@ -25,51 +25,51 @@ pub(super) enum Remainder {
 pub(super) fn after_record<R: Read>(
     decoder: &mut Decoder<R>,
     stated: Option<u32>,
-) -> io::Result<Remainder> {
+) -> io::Result<TailContent> {
     if let Some(stated) = stated {
         decoder.chain = stated;
         match decoder.next()? {
-            Decoded::Record(_) => return Ok(Remainder::Records),
-            Decoded::Eof => return Ok(Remainder::Nothing),
-            Decoded::Flaw(_) => return Ok(Remainder::Bytes),
+            Decoded::Record(_) => return Ok(TailContent::Records),
+            Decoded::Eof => return Ok(TailContent::Nothing),
+            Decoded::Flaw(_) => return Ok(TailContent::Bytes),
             Decoded::Zero => {}
         }
     }
-    rest(decoder)
+    scan_rest(decoder)
 }
 
 /// Inspects the bytes after a length field that exceeds the file. In a truncated file they are the
 /// start of the record, so only further records prove that the length itself is corrupt.
-pub(super) fn after_length<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
-    Ok(match rest(decoder)? {
-        Remainder::Nothing | Remainder::Bytes => Remainder::Nothing,
-        Remainder::Records => Remainder::Records,
+pub(super) fn after_length<R: Read>(decoder: &mut Decoder<R>) -> io::Result<TailContent> {
+    Ok(match scan_rest(decoder)? {
+        TailContent::Nothing | TailContent::Bytes => TailContent::Nothing,
+        TailContent::Records => TailContent::Records,
     })
 }
 
 const CHUNK_BYTES: u64 = 1 << 16;
 /// The bytes needed to recognize a frame: its length, record type, checksum and data length.
-const GLANCE_BYTES: usize = 8 + 2 + 6 + 6;
+const FRAME_PREFIX_BYTES: usize = 8 + 2 + 6 + 6;
 
 /// Scans the rest of the file for frames. The decoder must be at an aligned offset.
-pub(super) fn rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
-    let mut found = Remainder::Nothing;
+pub(super) fn scan_rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<TailContent> {
+    let mut found = TailContent::Nothing;
     let mut window: Vec<u8> = Vec::new();
     loop {
         let chunk = read_up_to(&mut decoder.segment.reader, CHUNK_BYTES)?;
         let is_last = chunk.is_empty();
         if !is_zero(&chunk) {
-            found = Remainder::Bytes;
+            found = TailContent::Bytes;
         } else if !is_last && is_zero(&window) {
             window.clear();
             continue;
         }
         window.extend(chunk);
         let mut at = 0;
-        // At the end of the file, fewer than `GLANCE_BYTES` may remain.
-        while at + GLANCE_BYTES <= window.len() || (is_last && at < window.len()) {
+        // At the end of the file, fewer than `FRAME_PREFIX_BYTES` may remain.
+        while at + FRAME_PREFIX_BYTES <= window.len() || (is_last && at < window.len()) {
             if window.get(at..).is_some_and(looks_like_a_frame) {
-                return Ok(Remainder::Records);
+                return Ok(TailContent::Records);
             }
             at += usize::try_from(ALIGNMENT).unwrap_or(1);
         }

@@ -76,8 +76,8 @@ impl Checkpoint {
             self.revision = done.revision;
             self.ledger.next_journal = done.next_journal;
         }
-        if self.held_before <= self.index {
-            self.held_before = RaftIndex(0);
+        if self.index_before_reset <= self.index {
+            self.index_before_reset = RaftIndex(0);
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
 use crate::etcd::version::Version;
-use crate::pipeline::Span;
+use crate::pipeline::VersionRange;
 use crate::pipeline::scope::{Mode, Prefixes, Rewrite};
 
 /// The format that this release writes. It also reads the formats of all earlier releases.
@@ -136,15 +136,15 @@ impl Checkpoint {
             detaching: u32::from(self.detaching.is_some()),
             time: self.time,
             releases: self
-                .releases
-                .map_or_else(Vec::new, |Span { lowest, highest }| {
+                .etcd_versions
+                .map_or_else(Vec::new, |VersionRange { lowest, highest }| {
                     vec![lowest.to_string(), highest.to_string()]
                 }),
             frozen_by: self.frozen.unwrap_or_default().0,
             holder: self.holder.clone(),
             aligned: u32::from(self.is_aligned()),
             fingerprint: self.fingerprint.map(|Fingerprint(number)| number),
-            held_before: self.held_before.0,
+            held_before: self.index_before_reset.0,
             deletion: self.deletion.as_ref().map(Deletion::encode),
             resync: u32::from(self.resync),
             merged: self.merged().map(Merged::encode),
@@ -202,12 +202,12 @@ impl Checkpoint {
                 .then_some(LeaseId(record.ending_lease)),
             scope: record.scope.map(decode_scope).unwrap_or_default(),
             time: record.time,
-            releases: decode_releases(&record.releases)?,
+            etcd_versions: decode_etcd_versions(&record.releases)?,
             frozen: Some(MemberId(record.frozen_by)).filter(|member| member.0 != 0),
             holder: record.holder,
             numbering,
             fingerprint: record.fingerprint.map(Fingerprint),
-            held_before: RaftIndex(record.held_before),
+            index_before_reset: RaftIndex(record.held_before),
             deletion: record.deletion.as_ref().map(Deletion::decode).transpose()?,
             resync: record.resync != 0,
             backlog: record.backlog,
@@ -229,13 +229,13 @@ fn decode_numbering(record: &checkpointpb::Checkpoint) -> Numbering {
     }
 }
 
-fn decode_releases(releases: &[String]) -> Result<Option<Span>, CheckpointError> {
+fn decode_etcd_versions(releases: &[String]) -> Result<Option<VersionRange>, CheckpointError> {
     let release = |text: &str| Version::parse(text).ok_or(CheckpointError::Unknown);
     match releases {
         [] => Ok(None),
         [lowest, highest] => {
             let (lowest, highest) = (release(lowest)?, release(highest)?);
-            Ok(Some(Span { lowest, highest }))
+            Ok(Some(VersionRange { lowest, highest }))
         }
         _ => Err(CheckpointError::Unknown),
     }

@@ -28,7 +28,7 @@ fn checkpoint() -> Checkpoint {
         detaching: Some(LeaseId(-15)),
         scope: Prefixes::default(),
         time: 16,
-        releases: Some(Span {
+        etcd_versions: Some(VersionRange {
             lowest: Version::new(3, 4, 23),
             highest: Version::new(3, 5, 33),
         }),
@@ -44,7 +44,7 @@ fn checkpoint() -> Checkpoint {
             meant_for: Some(29),
         },
         fingerprint: Some(Fingerprint(0)),
-        held_before: RaftIndex(19),
+        index_before_reset: RaftIndex(19),
         deletion: Some(Deletion {
             lease: LeaseId(20),
             is_attached: true,

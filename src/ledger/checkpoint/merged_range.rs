@@ -27,7 +27,7 @@ impl Merged {
 
     /// The smallest range that contains both ranges.
     #[must_use]
-    pub fn with(self, other: Option<Self>) -> Self {
+    pub fn union_with(self, other: Option<Self>) -> Self {
         other.map_or(self, |other| Self {
             first: self.first.min(other.first),
             last: self.last.max(other.last),
@@ -37,7 +37,7 @@ impl Merged {
     /// The lowest compact revision that hides the range. It is one past the end, because etcd still
     /// serves a watch that starts at the compact revision.
     #[must_use]
-    pub fn hidden_by(self) -> Revision {
+    pub fn required_compaction(self) -> Revision {
         Revision(self.last.0 + 1)
     }
 

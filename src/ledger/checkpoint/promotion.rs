@@ -57,11 +57,11 @@ impl Promotion {
     /// The highest last-seen revision for which a resumed watch starts below the promotion's
     /// compaction, and is therefore cancelled as compacted. None if there is no such revision.
     #[must_use]
-    pub fn told_up_to(&self) -> Option<i64> {
+    pub fn watches_cancelled_up_to(&self) -> Option<i64> {
         let hidden = self
             .checkpoint
             .merged()
-            .map_or(0, |merged| merged.hidden_by().0);
+            .map_or(0, |merged| merged.required_compaction().0);
         Some(self.raised_to.max(hidden) - 2).filter(|revision| *revision > 0)
     }
 
@@ -136,7 +136,7 @@ mod tests {
     fn promotion_round_trips_and_any_flipped_bit_is_detected() {
         for (_, step) in STEPS {
             let written = Promotion {
-                checkpoint: Checkpoint::beginning(ClusterId(7), [1; 32], Prefixes::default()),
+                checkpoint: Checkpoint::initial(ClusterId(7), [1; 32], Prefixes::default()),
                 time: 9,
                 step,
                 fenced_at: 9,

@@ -7,7 +7,7 @@ use super::{Deletion, Holder, LedgerExtent, Numbering, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal};
-use crate::pipeline::Span;
+use crate::pipeline::VersionRange;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::scope::{Prefixes, Scope};
 
@@ -49,7 +49,7 @@ pub struct Checkpoint {
     pub time: u64,
     /// The range of etcd versions that may apply the next entry, unless a member starts before that
     /// entry.
-    pub releases: Option<Span>,
+    pub etcd_versions: Option<VersionRange>,
     /// Set if the primary was frozen for a switchover at `index`: the member id in the freeze's
     /// alarms. While the primary remains frozen, the standby has all of its keys and leases.
     pub frozen: Option<MemberId>,
@@ -58,7 +58,7 @@ pub struct Checkpoint {
     pub numbering: Numbering,
     /// The index that the standby had reached before it was emptied; 0 once it has caught up with
     /// that index, or if it was never emptied.
-    pub held_before: RaftIndex,
+    pub index_before_reset: RaftIndex,
     /// A bulk deletion in progress: keys that the next entry deletes may already be gone. The next
     /// writer must finish it first.
     pub deletion: Option<Deletion>,
@@ -109,7 +109,7 @@ pub enum Basis {
 
 /// Stored in place of the learner's member id when the primary's history has diverged from the
 /// standby's.
-const OF_ANOTHER_HISTORY: MemberId = MemberId(u64::MAX);
+const DIVERGED_MEMBER_ID: MemberId = MemberId(u64::MAX);
 
 impl Checkpoint {
     /// # Errors
@@ -122,7 +122,7 @@ impl Checkpoint {
     /// The checkpoint of a standby to which nothing has been replicated yet. The ledger is empty,
     /// and its digests use `digest_key`.
     #[must_use]
-    pub fn beginning(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
+    pub fn initial(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
         Self {
             source: RecordedSource::Raft,
             primary,
@@ -140,12 +140,12 @@ impl Checkpoint {
             detaching: None,
             scope,
             time: 0,
-            releases: None,
+            etcd_versions: None,
             frozen: None,
             holder: None,
             numbering: Numbering::Own,
             fingerprint: None,
-            held_before: RaftIndex(0),
+            index_before_reset: RaftIndex(0),
             deletion: None,
             resync: false,
             backlog: 0,
@@ -153,7 +153,7 @@ impl Checkpoint {
     }
 
     #[must_use]
-    pub fn is_watched(&self) -> bool {
+    pub fn is_from_watch(&self) -> bool {
         matches!(self.source, RecordedSource::Watch(_))
     }
 
@@ -195,7 +195,7 @@ impl Checkpoint {
                     self.source = RecordedSource::Raft;
                 }
                 (self.term, self.fingerprint) = (term, None);
-                (self.phase, self.releases) = (Phase::Streaming, None);
+                (self.phase, self.etcd_versions) = (Phase::Streaming, None);
             }
             UpdateOrigin::History => {
                 self.revision = update.position.revision;
@@ -211,8 +211,8 @@ impl Checkpoint {
         if let Some(members) = &update.members {
             self.set_members(members);
         }
-        if self.held_before <= self.index {
-            self.held_before = RaftIndex(0);
+        if self.index_before_reset <= self.index {
+            self.index_before_reset = RaftIndex(0);
         }
     }
 
@@ -233,13 +233,13 @@ impl Checkpoint {
 
     /// Records that the primary's history has diverged from the standby's, so that no later
     /// instance resumes automatically, whatever its member id.
-    pub fn disown(&mut self) {
-        self.member = OF_ANOTHER_HISTORY;
+    pub fn mark_diverged(&mut self) {
+        self.member = DIVERGED_MEMBER_ID;
     }
 
     #[must_use]
-    pub fn is_disowned(&self) -> bool {
-        self.member == OF_ANOTHER_HISTORY
+    pub fn is_marked_diverged(&self) -> bool {
+        self.member == DIVERGED_MEMBER_ID
     }
 
     /// True if a member with this raft index and revision is known to have a different history.
@@ -249,13 +249,13 @@ impl Checkpoint {
     pub fn is_other_history(&self, index: RaftIndex, revision: Revision) -> bool {
         let lead = index.0.cast_signed().saturating_sub(revision.0);
         let has_fallen = matches!(self.source, RecordedSource::Watch(Some(known)) if lead < known);
-        self.is_disowned() || (revision > self.revision && has_fallen)
+        self.is_marked_diverged() || (revision > self.revision && has_fallen)
     }
 
     /// Requests a resync: the next instance that replicates compares a snapshot with the standby's
     /// actual keys.
-    pub fn wants_resync(&mut self) {
-        if self.is_whole() {
+    pub fn request_resync(&mut self) {
+        if self.is_consistent() {
             self.resync = true;
         } else {
             self.phase = Phase::BY_CONTENT;
@@ -274,7 +274,7 @@ impl Checkpoint {
     /// True if the standby contains the primary's keys as of one point in time, so that it can be
     /// promoted.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_consistent(&self) -> bool {
         match self.phase {
             Phase::Installing { basis, .. } => basis == Basis::Revisions,
             Phase::Streaming => true,
@@ -291,7 +291,7 @@ mod tests {
     fn backlog_beyond_a_snapshot_remains_after_its_installation() {
         for (index, revision, left) in [(3_000, 3_001, 6_000), (9_000, 11, 0), (20_000, 15_000, 0)]
         {
-            let mut held = Checkpoint::beginning(ClusterId(1), [0; 32], Prefixes::default());
+            let mut held = Checkpoint::initial(ClusterId(1), [0; 32], Prefixes::default());
             held.backlog = 9_000;
             held.expect_snapshot(RaftIndex(index), Revision(revision));
             for (origin, revision) in [

@@ -14,7 +14,7 @@ pub enum Numbering {
         /// The revisions in which the standby's history differs from the primary's.
         merged: Option<Merged>,
         /// The revision at which this record is expected to commit. Cleared when
-        /// [`Checkpoint::landed_at`] has compared it with the actual revision.
+        /// [`Checkpoint::note_committed_at`] has compared it with the actual revision.
         meant_for: Option<i64>,
     },
 }
@@ -50,7 +50,7 @@ impl Checkpoint {
     /// Extends the merged range of an aligned standby by these revisions.
     pub fn add_merged(&mut self, more: Merged) {
         if let Numbering::Aligned { merged, .. } = &mut self.numbering {
-            *merged = Some(more.with(*merged));
+            *merged = Some(more.union_with(*merged));
         }
     }
 
@@ -61,7 +61,7 @@ impl Checkpoint {
     }
 
     /// Sets the standby's revision at which this record is expected to commit.
-    pub fn aim_at(&mut self, at: i64) {
+    pub fn expect_commit_at(&mut self, at: i64) {
         if let Numbering::Aligned { meant_for, .. } = &mut self.numbering {
             *meant_for = Some(at);
         }
@@ -70,7 +70,7 @@ impl Checkpoint {
     /// Takes the standby's revision at which this record committed. If that is not the expected
     /// one, another client's write has shifted the history, and the affected revisions are marked
     /// as merged.
-    pub fn landed_at(&mut self, at: i64) {
+    pub fn note_committed_at(&mut self, at: i64) {
         if let Numbering::Aligned { meant_for, .. } = &mut self.numbering
             && let Some(meant) = meant_for.take().filter(|meant| *meant != at)
         {
@@ -81,8 +81,8 @@ impl Checkpoint {
     /// True if the primary has not yet compacted the revisions that are merged in an aligned
     /// standby.
     #[must_use]
-    pub fn lacks_history(&self) -> bool {
+    pub fn has_uncompacted_merges(&self) -> bool {
         self.merged()
-            .is_some_and(|merged| self.compact_revision < merged.hidden_by())
+            .is_some_and(|merged| self.compact_revision < merged.required_compaction())
     }
 }

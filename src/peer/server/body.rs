@@ -19,9 +19,9 @@ pub(super) enum BodyError {
 }
 
 /// Timeout for each chunk of a body; the same as etcd's read timeout.
-pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) const WHOLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Received bytes, which count against the shared memory limit until this is dropped.
 pub(super) struct BodyBuffer<'a> {
@@ -54,7 +54,7 @@ impl<'a> BodyBuffer<'a> {
     /// Reads `length` bytes. Any that arrive beyond them stay in the buffer.
     pub(super) async fn read(&mut self, body: &mut Incoming, length: usize) -> Option<Bytes> {
         while self.bytes.len() < length {
-            let piece = next_piece(body, PIECE_TIMEOUT).await.ok()??;
+            let piece = next_chunk(body, CHUNK_TIMEOUT).await.ok()??;
             self.push(&piece).ok()?;
         }
         Some(self.bytes.split_to(length).freeze())
@@ -70,7 +70,7 @@ impl<'a> BodyBuffer<'a> {
             return Err(BodyError::TooLong);
         }
         let read = async {
-            while let Some(piece) = next_piece(&mut body, PIECE_TIMEOUT).await? {
+            while let Some(piece) = next_chunk(&mut body, CHUNK_TIMEOUT).await? {
                 if self.bytes.len().saturating_add(piece.len()) > limit_bytes {
                     return Err(BodyError::TooLong);
                 }
@@ -78,12 +78,12 @@ impl<'a> BodyBuffer<'a> {
             }
             Ok(self.bytes.split().freeze())
         };
-        let read = timeout(WHOLE_TIMEOUT, read).await;
+        let read = timeout(BODY_TIMEOUT, read).await;
         read.unwrap_or(Err(BodyError::TimedOut))
     }
 }
 
-pub(super) async fn next_piece(
+pub(super) async fn next_chunk(
     body: &mut Incoming,
     wait: Duration,
 ) -> Result<Option<Bytes>, BodyError> {

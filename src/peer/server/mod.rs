@@ -8,4 +8,4 @@ mod snapshot_envelope;
 mod snapshot_request;
 mod stream;
 
-pub(super) use routes::answer as respond;
+pub(super) use routes::route as respond;

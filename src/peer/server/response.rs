@@ -17,7 +17,7 @@ use crate::peer::handshake::HeaderRefusal;
 /// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("cut the connection")]
-pub(crate) struct HangUp;
+pub(crate) struct AbortConnection;
 
 /// A status that cannot harm a member. For a POST, members treat anything but 204 as a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,13 +35,13 @@ impl SafeStatus {
     pub(super) const UNAVAILABLE: Self = Self(StatusCode::SERVICE_UNAVAILABLE);
 }
 
-pub(super) struct PeerAnswer {
+pub(super) struct PeerResponse {
     status: SafeStatus,
     headers: HeaderMap,
     body: Body,
 }
 
-impl PeerAnswer {
+impl PeerResponse {
     fn new(status: SafeStatus, body: Body) -> Self {
         Self {
             status,
@@ -65,7 +65,7 @@ impl PeerAnswer {
             .header(CONTENT_TYPE, "application/json")
     }
 
-    pub(super) fn taken() -> Self {
+    pub(super) fn no_content() -> Self {
         Self::new(SafeStatus::NO_CONTENT, Body::empty())
     }
 
@@ -73,7 +73,7 @@ impl PeerAnswer {
         Self::text(SafeStatus::NOT_FOUND, "404 page not found")
     }
 
-    pub(super) fn only(method: &'static str) -> Self {
+    pub(super) fn method_not_allowed(method: &'static str) -> Self {
         Self::text(SafeStatus::METHOD_NOT_ALLOWED, "Method Not Allowed").header(ALLOW, method)
     }
 

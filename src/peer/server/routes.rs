@@ -30,7 +30,7 @@ use hyper::{Method, Request, Response};
 use serde_json::json;
 
 use super::body::{BodyBuffer, BodyError};
-use super::response::{HangUp, PeerAnswer, SafeStatus};
+use super::response::{AbortConnection, PeerResponse, SafeStatus};
 use super::snapshot_request;
 use super::stream::ServedStream;
 use crate::etcd::ids::MemberId;
@@ -38,45 +38,46 @@ use crate::peer::codec;
 use crate::peer::handshake::{self, Identity, texts};
 use crate::peer::member_link::StreamKind;
 use crate::peer::reachability::MEMBERS_UNKNOWN;
-use crate::peer::state::Shared;
+use crate::peer::state::TransportState;
 use crate::peer::stats::Channel;
 use crate::peer::version::Version;
 
-pub(in crate::peer) async fn answer(
-    shared: Arc<Shared>,
+pub(in crate::peer) async fn route(
+    shared: Arc<TransportState>,
     request: Request<Incoming>,
-) -> Result<Response<Body>, HangUp> {
+) -> Result<Response<Body>, AbortConnection> {
     if let Some(from) = handshake::sender(request.headers()) {
-        shared.note_visitor(from);
+        shared.record_request(from);
     }
     if let (false, Some(cluster)) = (
         *shared.is_active.borrow(),
         handshake::cluster(request.headers()),
     ) {
-        handshake::peer_urls(request.headers()).for_each(|url| shared.note_caller(cluster, url));
+        handshake::peer_urls(request.headers())
+            .for_each(|url| shared.record_pre_join_sender(cluster, url));
     }
     let answer = match request.uri().path() {
         "/raft" | "/raft/snapshot" => Box::pin(post(&shared, request)).await?,
         "/raft/probing" => probing(),
         "/version" => get_only(&request).unwrap_or_else(|| version(&shared)),
         "/members" => get_only(&request).unwrap_or_else(|| members(&shared)),
-        "/raft/stream" => PeerAnswer::text(SafeStatus::NOT_FOUND, texts::INVALID_PATH),
+        "/raft/stream" => PeerResponse::text(SafeStatus::NOT_FOUND, texts::INVALID_PATH),
         path => match path.strip_prefix("/raft/stream/") {
             Some(rest) => get_only(&request).unwrap_or_else(|| stream(&shared, &request, rest)),
-            None => PeerAnswer::not_found(),
+            None => PeerResponse::not_found(),
         },
     };
     Ok(answer.into_response())
 }
 
 /// Handles a member's dial of one of its two streams.
-fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> PeerAnswer {
+fn stream(shared: &Arc<TransportState>, request: &Request<Incoming>, rest: &str) -> PeerResponse {
     let Some((identity, version)) = shared.joined().filter(|_| *shared.is_active.borrow()) else {
-        return PeerAnswer::not_joined();
+        return PeerResponse::not_joined();
     };
     let headers = handshake::response_headers(identity, version);
     match accept_stream(shared, request.headers(), rest, identity, version) {
-        Ok(stream) => PeerAnswer::stream(stream).with(headers),
+        Ok(stream) => PeerResponse::stream(stream).with(headers),
         Err(refused) => refused.with(headers),
     }
 }
@@ -84,14 +85,14 @@ fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> Peer
 /// Runs the checks in the same order as etcd, but never responds with 410 for a removed member
 /// (rule H1).
 fn accept_stream(
-    shared: &Arc<Shared>,
+    shared: &Arc<TransportState>,
     headers: &HeaderMap,
     rest: &str,
     identity: Identity,
     version: Version,
-) -> Result<ServedStream, PeerAnswer> {
-    handshake::check_request(headers, identity, version).map_err(PeerAnswer::refusal)?;
-    let not_found = |text| PeerAnswer::text(SafeStatus::NOT_FOUND, text);
+) -> Result<ServedStream, PeerResponse> {
+    handshake::check_request(headers, identity, version).map_err(PeerResponse::refusal)?;
+    let not_found = |text| PeerResponse::text(SafeStatus::NOT_FOUND, text);
     let (kind, from) = match rest.split_once('/') {
         Some(("msgapp", from)) => (StreamKind::MsgApp, from),
         Some(("message", from)) => (StreamKind::Message, from),
@@ -101,94 +102,97 @@ fn accept_stream(
     let link = shared
         .link(from)
         .ok_or_else(|| not_found(texts::SENDER_NOT_FOUND))?;
-    handshake::check_to(headers, identity).map_err(PeerAnswer::refusal)?;
-    shared.note_met();
+    handshake::check_to(headers, identity).map_err(PeerResponse::refusal)?;
+    shared.mark_contacted();
     if kind == StreamKind::MsgApp && *shared.is_voter.borrow() {
         let text = "a voter that never votes";
-        return Err(PeerAnswer::text(SafeStatus::UNAVAILABLE, text));
+        return Err(PeerResponse::text(SafeStatus::UNAVAILABLE, text));
     }
     tracing::debug!(member = %from, kind = kind.name(), "serving a stream");
     Ok(ServedStream::new(Arc::clone(shared), &link, kind))
 }
 
 /// Handles both POST routes. An unknown sender is rejected before its body is read.
-async fn post(shared: &Shared, request: Request<Incoming>) -> Result<PeerAnswer, HangUp> {
+async fn post(
+    shared: &TransportState,
+    request: Request<Incoming>,
+) -> Result<PeerResponse, AbortConnection> {
     let (head, body) = request.into_parts();
     if head.method != Method::POST {
-        return Ok(PeerAnswer::only("POST"));
+        return Ok(PeerResponse::method_not_allowed("POST"));
     }
-    let accepts = *shared.is_active.borrow() || shared.acknowledges();
+    let accepts = *shared.is_active.borrow() || shared.acks_for_learner();
     let Some((identity, version)) = shared.joined().filter(|_| accepts) else {
-        return Ok(PeerAnswer::not_joined());
+        return Ok(PeerResponse::not_joined());
     };
     let checked = handshake::check_request(&head.headers, identity, version);
     let link = handshake::sender(&head.headers).and_then(|from| shared.link(from));
     let answer = match (checked, link, head.uri.path()) {
-        (Err(refusal), ..) => PeerAnswer::refusal(refusal),
-        (Ok(()), None, _) => PeerAnswer::text(SafeStatus::NOT_FOUND, texts::SENDER_NOT_FOUND),
+        (Err(refusal), ..) => PeerResponse::refusal(refusal),
+        (Ok(()), None, _) => PeerResponse::text(SafeStatus::NOT_FOUND, texts::SENDER_NOT_FOUND),
         (Ok(()), Some(link), "/raft") => read_posted(shared, body, identity, link.id).await,
-        (Ok(()), Some(link), _) => snapshot_request::take(shared, body, identity, &link).await?,
+        (Ok(()), Some(link), _) => snapshot_request::handle(shared, body, identity, &link).await?,
     };
     Ok(answer.with(handshake::response_headers(identity, version)))
 }
 
 /// Handles `POST /raft`, which a member uses while the learner has not dialled its streams.
 async fn read_posted(
-    shared: &Shared,
+    shared: &TransportState,
     body: Incoming,
     identity: Identity,
     from: MemberId,
-) -> PeerAnswer {
+) -> PeerResponse {
     let mut buffer = BodyBuffer::new(&shared.body_memory);
     let limit_bytes = shared.config.frame_bytes_max;
     match buffer.read_to_end(body, limit_bytes).await {
-        Ok(bytes) => take_posted(shared, identity, from, bytes).await,
+        Ok(bytes) => handle_posted(shared, identity, from, bytes).await,
         Err(BodyError::TooLong) => {
-            PeerAnswer::text(SafeStatus::TOO_LARGE, "request body too large")
+            PeerResponse::text(SafeStatus::TOO_LARGE, "request body too large")
         }
         Err(BodyError::NoRoom) => {
-            PeerAnswer::text(SafeStatus::UNAVAILABLE, "too many request bodies")
+            PeerResponse::text(SafeStatus::UNAVAILABLE, "too many request bodies")
         }
         Err(BodyError::Broken | BodyError::TimedOut) => {
-            PeerAnswer::text(SafeStatus::BAD_REQUEST, texts::UNREADABLE_MESSAGE)
+            PeerResponse::text(SafeStatus::BAD_REQUEST, texts::UNREADABLE_MESSAGE)
         }
     }
 }
 
-async fn take_posted(
-    shared: &Shared,
+async fn handle_posted(
+    shared: &TransportState,
     identity: Identity,
     from: MemberId,
     bytes: Bytes,
-) -> PeerAnswer {
+) -> PeerResponse {
     shared.stats.bytes(Channel::Post).add(bytes.len());
     match codec::decode_message(bytes, shared.config.frame_bytes_max) {
         Ok(message) if message.to != identity.us.0 => {
-            shared.take_message(identity.us, from, message).await;
-            PeerAnswer::text(SafeStatus::REFUSED, texts::REFUSED_MESSAGE)
+            shared.handle_message(identity.us, from, message).await;
+            PeerResponse::text(SafeStatus::REFUSED, texts::REFUSED_MESSAGE)
         }
         Ok(message) => {
-            shared.note_met();
-            shared.take_message(identity.us, from, message).await;
-            PeerAnswer::taken()
+            shared.mark_contacted();
+            shared.handle_message(identity.us, from, message).await;
+            PeerResponse::no_content()
         }
         Err(error) => {
             shared.report_unknown(from, &error).await;
-            PeerAnswer::text(SafeStatus::BAD_REQUEST, texts::UNDECODABLE_MESSAGE)
+            PeerResponse::text(SafeStatus::BAD_REQUEST, texts::UNDECODABLE_MESSAGE)
         }
     }
 }
 
-fn probing() -> PeerAnswer {
+fn probing() -> PeerResponse {
     let now = humantime::format_rfc3339_nanos(SystemTime::now());
-    PeerAnswer::json(&json!({ "OK": true, "Now": now.to_string() }))
+    PeerResponse::json(&json!({ "OK": true, "Now": now.to_string() }))
 }
 
 /// Responds immediately from a cache (rule H12). Up to etcd 3.5, the leader's version monitor waits
 /// without a timeout, and a hung request also blocks the leader's shutdown.
-fn version(shared: &Shared) -> PeerAnswer {
+fn version(shared: &TransportState) -> PeerResponse {
     let Some(versions) = *shared.versions.borrow() else {
-        return PeerAnswer::not_found();
+        return PeerResponse::not_found();
     };
     let mut json = json!({
         "etcdserver": versions.server.to_string(),
@@ -197,19 +201,19 @@ fn version(shared: &Shared) -> PeerAnswer {
     if let Some(storage) = versions.storage {
         json["storage"] = storage.to_string().into();
     }
-    PeerAnswer::json(&json)
+    PeerResponse::json(&json)
 }
 
 /// Never serves a list (rule H14). A bootstrapping member uses the first list that parses, and
 /// exits if it is not in that list. The learner's list can be outdated, whereas an error makes the
 /// member try the next URL (`cluster_util.go` getClusterFromRemotePeers).
-fn members(shared: &Shared) -> PeerAnswer {
+fn members(shared: &TransportState) -> PeerResponse {
     let text = shared
         .joined()
         .map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
-    PeerAnswer::text(SafeStatus::UNAVAILABLE, text)
+    PeerResponse::text(SafeStatus::UNAVAILABLE, text)
 }
 
-fn get_only(request: &Request<Incoming>) -> Option<PeerAnswer> {
-    (request.method() != Method::GET).then(|| PeerAnswer::only("GET"))
+fn get_only(request: &Request<Incoming>) -> Option<PeerResponse> {
+    (request.method() != Method::GET).then(|| PeerResponse::method_not_allowed("GET"))
 }

@@ -15,14 +15,14 @@ use bytes::{Buf, Bytes, BytesMut};
 use hyper::body::Incoming;
 use tokio::time::timeout;
 
-use super::body::{BodyBuffer, WHOLE_TIMEOUT};
+use super::body::{BODY_TIMEOUT, BodyBuffer};
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb::Message;
 use crate::peer::codec;
 use crate::peer::handshake::{Identity, texts};
 use crate::peer::message_kind::MessageKind;
-use crate::peer::snapshot::Offer;
-use crate::peer::state::Shared;
+use crate::peer::snapshot::SnapshotOffer;
+use crate::peer::state::TransportState;
 use crate::peer::stats::Channel;
 
 /// The same limit as in etcd 3.6.14 and 3.7.1.
@@ -30,7 +30,7 @@ const ENVELOPE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug)]
 pub(super) struct Envelope {
-    pub(super) offer: Offer,
+    pub(super) offer: SnapshotOffer,
     /// Contains the snapshot's metadata. Its data, the membership as v2 store JSON, is dropped.
     pub(super) message: Message,
     /// The first bytes of the database, which arrived with the envelope.
@@ -58,7 +58,7 @@ impl EnvelopeError {
 }
 
 pub(super) async fn read(
-    shared: &Shared,
+    shared: &TransportState,
     body: &mut Incoming,
     identity: Identity,
     from: MemberId,
@@ -69,7 +69,7 @@ pub(super) async fn read(
         let length = length.filter(|length| *length <= ENVELOPE_BYTES_MAX)?;
         buffer.read(body, length).await
     };
-    let Ok(Some(bytes)) = timeout(WHOLE_TIMEOUT, read).await else {
+    let Ok(Some(bytes)) = timeout(BODY_TIMEOUT, read).await else {
         return Err(EnvelopeError::Unreadable);
     };
     shared.stats.bytes(Channel::Snapshot).add(bytes.len());
@@ -84,7 +84,7 @@ fn open(mut message: Message, rest: BytesMut, us: Identity, from: MemberId) -> O
     let snapshot = message.snapshot.as_mut()?;
     snapshot.data = Bytes::new();
     let metadata = snapshot.metadata.as_ref()?;
-    let offer = Offer {
+    let offer = SnapshotOffer {
         from,
         term: Term(message.term),
         index: RaftIndex(metadata.index),

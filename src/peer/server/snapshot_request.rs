@@ -13,7 +13,7 @@
 //! - The leader waits for the response without a timeout, but does not compact its in-memory log
 //!   until 30 s after a 204. So a request that is no longer useful is aborted immediately.
 //! - After a failure, a leader resends the whole database at the next heartbeat response (rule
-//!   H13). So responses are withheld for a while (`Pauses`), and the request is aborted only once
+//!   H13). So responses are withheld for a while (`SnapshotBackoff`), and the request is aborted only once
 //!   the leader has had time to mark the learner inactive. An inactive member is sent no snapshot.
 //! - If the request broke off during the installation, the leader does not know that the snapshot
 //!   was installed. Its next snapshot request is aborted and the first snapshot is acknowledged
@@ -35,36 +35,36 @@ use bytes::BytesMut;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::body::{BodyError, next_piece};
-use super::response::{HangUp, PeerAnswer, SafeStatus};
+use super::body::{BodyError, next_chunk};
+use super::response::{AbortConnection, PeerResponse, SafeStatus};
 use super::snapshot_envelope::{self, Envelope};
 use crate::peer::handshake::Identity;
 use crate::peer::inbound::Inbound;
 use crate::peer::member_link::MemberLink;
 use crate::peer::message_kind::MessageKind;
 use crate::peer::snapshot::spool::{self, BLOCK_BYTES, Spool, SpoolFile, SpoolWriter};
-use crate::peer::snapshot::transfer::{OfferRefused, Transfer, pause};
-use crate::peer::snapshot::{Meter, Received};
-use crate::peer::state::Shared;
+use crate::peer::snapshot::transfer::{OfferRefused, Transfer, start_backoff};
+use crate::peer::snapshot::{RateMeter, ReceivedSnapshot};
+use crate::peer::state::TransportState;
 use crate::peer::stats::Channel;
 
-/// The minimum number of bytes that must arrive in each period of `snapshot_silence`.
+/// The minimum number of bytes that must arrive in each period of `snapshot_idle_timeout`.
 const PROGRESS_BYTES_MIN: u64 = 64 << 10;
 
 /// The usual upper bound on the size of a body chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
-pub(super) async fn take(
-    shared: &Shared,
+pub(super) async fn handle(
+    shared: &TransportState,
     mut body: Incoming,
     identity: Identity,
     link: &Arc<MemberLink>,
-) -> Result<PeerAnswer, HangUp> {
+) -> Result<PeerResponse, AbortConnection> {
     let permit = link.snapshots.try_acquire();
-    if permit.is_err() && !shared.acknowledges() {
-        return hold_and_cut(shared, link).await;
+    if permit.is_err() && !shared.acks_for_learner() {
+        return hold_then_abort(shared, link).await;
     }
-    wait_for_turn(shared, link).await?;
+    wait_for_backoff(shared, link).await?;
     let envelope = match snapshot_envelope::read(shared, &mut body, identity, link.id).await {
         Ok(envelope) => envelope,
         Err(snapshot_envelope::EnvelopeError::Codec(error))
@@ -74,61 +74,70 @@ pub(super) async fn take(
         }
         Err(error) => {
             tracing::warn!(member = %link.id, %error, "not a snapshot");
-            pause(&shared.config, link);
+            start_backoff(&shared.config, link);
             until_ended(link, sleep(shared.config.hold_after_mute)).await?;
-            return Ok(PeerAnswer::text(SafeStatus::BAD_REQUEST, error.text()));
+            return Ok(PeerResponse::text(SafeStatus::BAD_REQUEST, error.text()));
         }
     };
     shared.note_received(link.id, MessageKind::Snap, &envelope.message);
-    if shared.acknowledges() {
+    if shared.acks_for_learner() {
         // After this acknowledgement the leader continues from the snapshot's index, whatever the
         // outcome of the request.
         shared.acknowledge(identity.us, MessageKind::Snap, &envelope.message);
-        return Err(HangUp);
+        return Err(AbortConnection);
     }
     let (from, index) = (link.id, envelope.offer.index);
-    if shared.send_early(from) {
+    if shared.send_deferred_ack(from) {
         tracing::debug!(%from, %index, "refused a snapshot: an earlier one is installed");
-        return Err(HangUp);
+        return Err(AbortConnection);
     }
     match shared.transfers.begin(shared, link, envelope.offer) {
         Ok(transfer) => {
             tracing::debug!(%from, %index, "receiving a snapshot");
-            take_one(shared, body, envelope, transfer, link).await
+            run_transfer(shared, body, envelope, transfer, link).await
         }
         Err(refused @ OfferRefused::Stale { .. }) => {
             tracing::debug!(%from, %index, %refused, "refused a snapshot");
-            Err(HangUp)
+            Err(AbortConnection)
         }
         Err(refused @ OfferRefused::SecondLeader { .. }) => {
             tracing::warn!(member = %from, %index, reason = %refused, "refused a snapshot");
-            pause(&shared.config, link);
-            hold_and_cut(shared, link).await
+            start_backoff(&shared.config, link);
+            hold_then_abort(shared, link).await
         }
     }
 }
 
-async fn until_ended<T>(link: &MemberLink, work: impl Future<Output = T>) -> Result<T, HangUp> {
+async fn until_ended<T>(
+    link: &MemberLink,
+    work: impl Future<Output = T>,
+) -> Result<T, AbortConnection> {
     tokio::select! {
         biased;
-        () = link.ended.cancelled() => Err(HangUp),
+        () = link.ended.cancelled() => Err(AbortConnection),
         done = work => Ok(done),
     }
 }
 
-async fn hold_and_cut(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, HangUp> {
+async fn hold_then_abort(
+    shared: &TransportState,
+    link: &MemberLink,
+) -> Result<PeerResponse, AbortConnection> {
     until_ended(link, sleep(shared.config.hold_after_mute)).await?;
-    Err(HangUp)
+    Err(AbortConnection)
 }
 
 /// While the transport is muted or this member is in backoff, holds the request unread. Aborts it
 /// once the leader has had time to mark the learner inactive.
-async fn wait_for_turn(shared: &Shared, link: &MemberLink) -> Result<(), HangUp> {
+async fn wait_for_backoff(
+    shared: &TransportState,
+    link: &MemberLink,
+) -> Result<(), AbortConnection> {
     let hold = shared.config.hold_after_mute;
     let mut muted = shared.muted_since.subscribe();
     loop {
         let muted_since = *muted.borrow_and_update();
-        if shared.acknowledges() {
+        if shared.acks_for_learner() {
             return Ok(());
         }
         let pause = link.pauses().current(Instant::now().into_std());
@@ -147,20 +156,23 @@ async fn wait_for_turn(shared: &Shared, link: &MemberLink) -> Result<(), HangUp>
             }
         };
         if until_ended(link, waited).await? && is_cut {
-            return Err(HangUp);
+            return Err(AbortConnection);
         }
     }
 }
 
 /// Holds the request until the transport has been muted for `hold_after_mute`, then aborts it.
-async fn hold_until_muted(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, HangUp> {
+async fn hold_until_muted(
+    shared: &TransportState,
+    link: &MemberLink,
+) -> Result<PeerResponse, AbortConnection> {
     let mut muted = shared.muted_since.subscribe();
     loop {
         let waited = async { muted.wait_for(Option::is_some).await.is_ok() };
         if !until_ended(link, waited).await? {
-            return Err(HangUp);
+            return Err(AbortConnection);
         }
-        wait_for_turn(shared, link).await?;
+        wait_for_backoff(shared, link).await?;
     }
 }
 
@@ -191,20 +203,20 @@ impl Drop for DisconnectOnDrop<'_> {
 }
 
 /// Spools the database, passes it to the learner, and waits for the installation.
-async fn take_one(
-    shared: &Shared,
+async fn run_transfer(
+    shared: &TransportState,
     body: Incoming,
     envelope: Envelope,
     transfer: Arc<Transfer>,
     link: &MemberLink,
-) -> Result<PeerAnswer, HangUp> {
+) -> Result<PeerResponse, AbortConnection> {
     let _guard = DisconnectOnDrop(&transfer);
     let deliver = async {
         match receive(shared, body, envelope.rest, &transfer).await {
             Ok(file) => {
-                transfer.hold(file.bytes());
-                let received = Received::new(envelope.message, file, Arc::clone(&transfer));
-                shared.pass(Inbound::Snapshot(received)).await;
+                transfer.mark_spooled(file.bytes());
+                let received = ReceivedSnapshot::new(envelope.message, file, Arc::clone(&transfer));
+                shared.notify_learner(Inbound::Snapshot(received)).await;
             }
             Err(failure) => transfer.fail(&failure),
         }
@@ -216,30 +228,30 @@ async fn take_one(
     }
     if let Some(cancelled) = transfer.cancelled() {
         tracing::info!(member = %link.id, reason = %cancelled, "cancelled a leader's snapshot");
-        return Err(HangUp);
+        return Err(AbortConnection);
     }
     if transfer.is_installed() {
-        return Ok(PeerAnswer::taken());
+        return Ok(PeerResponse::no_content());
     }
-    hold_and_cut(shared, link).await
+    hold_then_abort(shared, link).await
 }
 
 /// Writes the database to the spool.
 async fn receive(
-    shared: &Shared,
+    shared: &TransportState,
     mut body: Incoming,
     mut block: BytesMut,
     transfer: &Transfer,
 ) -> Result<SpoolFile, TransferError> {
     let config = &shared.config;
     let limit_bytes = config.snapshot_bytes_max;
-    let within = config.snapshot_silence;
+    let within = config.snapshot_idle_timeout;
     let spool = Spool {
-        folder: config.spool.clone().ok_or(spool::SpoolError::NoFolder)?,
+        dir: config.spool.clone().ok_or(spool::SpoolError::NoDirectory)?,
         free_bytes_min: config.spool_free_bytes_min,
     };
     let mut writer = SpoolWriter::begin(spool, transfer.name());
-    let mut meter = Meter::new(Instant::now().into_std());
+    let mut meter = RateMeter::new(Instant::now().into_std());
     let (mut bytes, mut piece_bytes) = (0, block.len());
     let (mut period_start, mut bytes_before) = (Instant::now(), 0);
     loop {
@@ -255,7 +267,7 @@ async fn receive(
             // Leave room for the last chunk to overshoot the block size.
             block = BytesMut::with_capacity(BLOCK_BYTES + PIECE_BYTES);
         }
-        let piece = match next_piece(&mut body, within).await {
+        let piece = match next_chunk(&mut body, within).await {
             Ok(Some(piece)) => piece,
             Ok(None) if bytes == 0 => return Err(TransferError::Empty),
             Ok(None) => break,

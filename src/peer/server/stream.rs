@@ -12,7 +12,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::peer::member_link::{MemberLink, StreamKind};
-use crate::peer::state::Shared;
+use crate::peer::state::TransportState;
 
 /// Yields queued messages, plus a link heartbeat immediately and then periodically.
 ///
@@ -20,7 +20,7 @@ use crate::peer::state::Shared;
 /// heartbeats, because a member panics on a frame there that it cannot decode (rule H4;
 /// `rafthttp/msgappv2_codec.go` decode).
 pub(super) struct ServedStream {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
     kind: StreamKind,
     queue: mpsc::Receiver<Bytes>,
     heartbeat: Interval,
@@ -28,7 +28,11 @@ pub(super) struct ServedStream {
 }
 
 impl ServedStream {
-    pub(super) fn new(shared: Arc<Shared>, link: &Arc<MemberLink>, kind: StreamKind) -> Self {
+    pub(super) fn new(
+        shared: Arc<TransportState>,
+        link: &Arc<MemberLink>,
+        kind: StreamKind,
+    ) -> Self {
         let mut heartbeat = interval(shared.config.link_heartbeat);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         shared.stats.streams_served.increment();

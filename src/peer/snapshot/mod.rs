@@ -6,7 +6,7 @@ mod received;
 pub(super) mod spool;
 pub(super) mod transfer;
 
-pub(crate) use progress::Meter;
-pub use progress::{Cancelled, Offer, TransferPhase, TransferProgress};
-pub use received::Received;
+pub(crate) use progress::RateMeter;
+pub use progress::{Cancelled, SnapshotOffer, TransferPhase, TransferProgress};
+pub use received::ReceivedSnapshot;
 pub use spool::SpoolFile;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Offer {
+pub struct SnapshotOffer {
     /// The leader that sends the snapshot; `term` is its current term.
     pub from: MemberId,
     pub term: Term,
@@ -17,7 +17,7 @@ pub struct Offer {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferProgress {
-    pub offer: Offer,
+    pub offer: SnapshotOffer,
     /// Bytes of the database received so far. The leader does not send the total size.
     pub bytes: u64,
     /// The receive rate over about the last second.
@@ -65,7 +65,7 @@ pub enum Cancelled {
 
 /// Measures a byte rate over windows of about a second.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub(crate) struct RateMeter {
     since: Instant,
     bytes: u64,
     rate: u64,
@@ -73,7 +73,7 @@ pub(crate) struct Meter {
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-impl Meter {
+impl RateMeter {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             since: now,
@@ -111,7 +111,7 @@ mod tests {
     fn rate_covers_the_last_full_window() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
-        let mut meter = Meter::new(start);
+        let mut meter = RateMeter::new(start);
         assert_eq!(meter.note(at(500), 1_000), 2_000);
         assert_eq!(meter.note(at(1000), 1_000), 2_000);
         assert_eq!(meter.note(at(1500), 10_000), 2_000);

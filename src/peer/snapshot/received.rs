@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use super::progress::{Cancelled, Offer};
+use super::progress::{Cancelled, SnapshotOffer};
 use super::spool::SpoolFile;
 use super::transfer::Transfer;
 use crate::etcd::pb::raftpb::Message;
 
 /// The leader waits without a timeout, and does not compact its raft log meanwhile.
 ///
-/// [`Received::installed`] sends the response. Dropping the handle fails the transfer: responses to
+/// [`ReceivedSnapshot::installed`] sends the response. Dropping the handle fails the transfer: responses to
 /// the leader are withheld for a while, and then its request is aborted.
 #[derive(Debug)]
-pub struct Received {
+pub struct ReceivedSnapshot {
     /// The `MsgSnap` to step once the snapshot is installed. Contains the metadata, but not the
     /// data.
     pub message: Box<Message>,
@@ -21,7 +21,7 @@ pub struct Received {
     transfer: Arc<Transfer>,
 }
 
-impl Received {
+impl ReceivedSnapshot {
     pub(crate) fn new(message: Message, file: SpoolFile, transfer: Arc<Transfer>) -> Self {
         Self {
             message: Box::new(message),
@@ -31,7 +31,7 @@ impl Received {
     }
 
     #[must_use]
-    pub fn offer(&self) -> Offer {
+    pub fn offer(&self) -> SnapshotOffer {
         self.transfer.offer
     }
 
@@ -60,7 +60,7 @@ impl Received {
     }
 }
 
-impl Drop for Received {
+impl Drop for ReceivedSnapshot {
     fn drop(&mut self) {
         if !self.transfer.is_installed() {
             self.transfer.fail(&"it was not installed");
@@ -68,7 +68,7 @@ impl Drop for Received {
     }
 }
 
-impl PartialEq for Received {
+impl PartialEq for ReceivedSnapshot {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.transfer, &other.transfer)
     }

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::progress::Offer;
+use super::progress::SnapshotOffer;
 
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
@@ -33,7 +33,7 @@ const WHOLE: &str = "db";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SpoolError {
     #[error("no spool folder is configured")]
-    NoFolder,
+    NoDirectory,
     #[error(
         "the disk of {} is full: {free_bytes} bytes are free after {written_bytes} were written, \
          and {free_bytes_min} must stay free; make room there for the primary's whole database",
@@ -66,7 +66,7 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SpoolE
 /// The file name of a transfer in the spool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SpoolName {
-    pub(crate) offer: Offer,
+    pub(crate) offer: SnapshotOffer,
     /// A sequence number within this process, because a leader can send the same snapshot twice.
     pub(crate) number: u64,
 }
@@ -79,7 +79,7 @@ impl SpoolName {
     }
 
     /// Whether `path` has the name of a spool file, from any run of etcd-syncer.
-    fn is_one(path: &Path) -> bool {
+    fn is_spool_file(path: &Path) -> bool {
         let is_number =
             |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_hexdigit());
         let is_ours = |stem: &str| stem.split('-').count() == 4 && stem.split('-').all(is_number);
@@ -90,7 +90,7 @@ impl SpoolName {
 }
 
 /// Readable by the owner only: the spool contains the primary's data and password hashes.
-fn make_folder(folder: &Path) -> Result<(), SpoolError> {
+fn create_private_dir(folder: &Path) -> Result<(), SpoolError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(io_error("create", folder))
 }
@@ -104,10 +104,10 @@ fn options() -> OpenOptions {
 /// Removes spool files left by an earlier run, and returns their number.
 pub(crate) fn clear(folder: &Path) -> Result<usize, SpoolError> {
     let mut count = 0;
-    make_folder(folder)?;
+    create_private_dir(folder)?;
     for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
         let path = entry.map_err(io_error("list", folder))?.path();
-        if SpoolName::is_one(&path) {
+        if SpoolName::is_spool_file(&path) {
             fs::remove_file(&path).map_err(io_error("remove", &path))?;
             count += 1;
         }
@@ -154,7 +154,7 @@ fn remove(path: &Path) {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Spool {
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     pub(crate) free_bytes_min: u64,
 }
 
@@ -208,8 +208,8 @@ fn write(
     name: SpoolName,
     queue: mpsc::Receiver<Block>,
 ) -> Result<SpoolFile, SpoolError> {
-    let folder = &spool.folder;
-    make_folder(folder)?;
+    let folder = &spool.dir;
+    create_private_dir(folder)?;
     check_space(spool, 0)?;
     let path = name.path(folder, PARTIAL);
     let file = options().open(&path).map_err(io_error("create", &path))?;
@@ -254,7 +254,7 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolErr
         return io_error("write", &spooled.path)(error);
     }
     SpoolError::NoSpace {
-        folder: spool.folder.clone(),
+        folder: spool.dir.clone(),
         free_bytes: 0,
         free_bytes_min: spool.free_bytes_min,
         written_bytes: spooled.bytes,
@@ -263,7 +263,7 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolErr
 
 /// Called for each block, because the leader does not send the size of the database.
 fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
-    let folder = &spool.folder;
+    let folder = &spool.dir;
     let disk = rustix::fs::statvfs(folder)
         .map_err(|error| io_error("ask for the free space of", folder)(error.into()))?;
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -286,7 +286,7 @@ mod tests {
     use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
     const NAME: SpoolName = SpoolName {
-        offer: Offer {
+        offer: SnapshotOffer {
             from: MemberId(0x535b),
             term: Term(5),
             index: RaftIndex(1000),
@@ -297,13 +297,13 @@ mod tests {
 
     fn spool(folder: &Path) -> Spool {
         Spool {
-            folder: folder.join("spool"),
+            dir: folder.join("spool"),
             free_bytes_min: 0,
         }
     }
 
     fn names(spool: &Spool) -> Vec<String> {
-        let entries = fs::read_dir(&spool.folder).unwrap();
+        let entries = fs::read_dir(&spool.dir).unwrap();
         let mut names: Vec<_> = entries
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
@@ -323,15 +323,15 @@ mod tests {
         let spool = spool(folder.path());
         let mut writer = SpoolWriter::begin(spool.clone(), NAME);
         writer.write(Bytes::from_static(b"one ")).await.unwrap();
-        until(|| spool.folder.exists() && !names(&spool).is_empty()).await;
+        until(|| spool.dir.exists() && !names(&spool).is_empty()).await;
         assert_eq!(names(&spool), ["5-1000-535b-3.part"]);
         writer.write(Bytes::from_static(b"two")).await.unwrap();
         let file = writer.finish().await.unwrap();
         assert_eq!(names(&spool), ["5-1000-535b-3.db"]);
-        assert_eq!(file.path(), spool.folder.join("5-1000-535b-3.db"));
+        assert_eq!(file.path(), spool.dir.join("5-1000-535b-3.db"));
         assert_eq!(fs::read(file.path()).unwrap(), b"one two");
         assert_eq!(file.bytes(), 7);
-        for (path, wanted) in [(file.path(), 0o600), (spool.folder.as_path(), 0o700)] {
+        for (path, wanted) in [(file.path(), 0o600), (spool.dir.as_path(), 0o700)] {
             let mode = fs::metadata(path).unwrap().permissions().mode() & 0o777;
             assert_eq!(mode, wanted, "{}", path.display());
         }
@@ -345,7 +345,7 @@ mod tests {
         let spool = spool(folder.path());
         let mut writer = SpoolWriter::begin(spool.clone(), NAME);
         writer.write(Bytes::from_static(b"one")).await.unwrap();
-        until(|| spool.folder.exists() && !names(&spool).is_empty()).await;
+        until(|| spool.dir.exists() && !names(&spool).is_empty()).await;
         drop(writer);
         until(|| names(&spool).is_empty()).await;
     }
@@ -370,9 +370,9 @@ mod tests {
     fn enospc_is_reported_as_a_full_disk() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
-        fs::create_dir(&spool.folder).unwrap();
+        fs::create_dir(&spool.dir).unwrap();
         let full = File::options().write(true).open("/dev/full").unwrap();
-        let path = spool.folder.join("x.part");
+        let path = spool.dir.join("x.part");
         let mut spooled = SpoolFile { path, bytes: 0 };
         let (blocks, queue) = mpsc::channel(2);
         blocks
@@ -389,7 +389,7 @@ mod tests {
     async fn spool_path_that_is_not_a_directory_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
-        fs::write(&spool.folder, "a file").unwrap();
+        fs::write(&spool.dir, "a file").unwrap();
         let mut writer = SpoolWriter::begin(spool, NAME);
         let error = loop {
             // The first writes succeed because they are only queued.
@@ -407,7 +407,7 @@ mod tests {
     fn clear_removes_only_spool_files() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
-        assert_eq!(clear(&spool.folder).unwrap(), 0);
+        assert_eq!(clear(&spool.dir).unwrap(), 0);
         for name in [
             "5-1000-535b-3.part",
             "5-1000-535b-4.db",
@@ -416,9 +416,9 @@ mod tests {
             "5-1000.db",
             "5-1000--4.db",
         ] {
-            fs::write(spool.folder.join(name), "x").unwrap();
+            fs::write(spool.dir.join(name), "x").unwrap();
         }
-        assert_eq!(clear(&spool.folder).unwrap(), 2);
+        assert_eq!(clear(&spool.dir).unwrap(), 2);
         assert_eq!(
             names(&spool),
             [

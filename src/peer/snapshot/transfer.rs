@@ -11,12 +11,12 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-use super::progress::{Cancelled, Offer, TransferPhase, TransferProgress};
+use super::progress::{Cancelled, SnapshotOffer, TransferPhase, TransferProgress};
 use super::spool::SpoolName;
 use crate::etcd::ids::{MemberId, Term};
 use crate::peer::config::TransportConfig;
 use crate::peer::member_link::{MemberLink, lock};
-use crate::peer::state::Shared;
+use crate::peer::state::TransportState;
 use crate::peer::stats::Stats;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,9 +48,9 @@ impl Transfers {
 
     pub(crate) fn begin(
         &self,
-        shared: &Shared,
+        shared: &TransportState,
         link: &Arc<MemberLink>,
-        offer: Offer,
+        offer: SnapshotOffer,
     ) -> Result<Arc<Transfer>, OfferRefused> {
         let (newest, ref mut latest) = *lock(&self.0);
         let term = offer.term;
@@ -92,7 +92,7 @@ impl Transfers {
 
 #[derive(Debug)]
 pub(crate) struct Transfer {
-    pub(crate) offer: Offer,
+    pub(crate) offer: SnapshotOffer,
     number: u64,
     state: watch::Sender<TransferState>,
     link: Arc<MemberLink>,
@@ -182,8 +182,8 @@ impl Transfer {
     }
 
     /// Records that the database is complete and on disk.
-    pub(crate) fn hold(&self, bytes: u64) {
-        let Offer { from, index, .. } = self.offer;
+    pub(crate) fn mark_spooled(&self, bytes: u64) {
+        let SnapshotOffer { from, index, .. } = self.offer;
         let seconds = self.progress().began.elapsed().as_secs_f64();
         tracing::info!(member = %from, %index, bytes, seconds, "received a snapshot");
         self.stats.snapshots_received.increment();
@@ -199,14 +199,15 @@ impl Transfer {
     /// Marks the transfer as failed, and starts a backoff so that the leader does not resend
     /// immediately (rule H13). No-op if this instance cancelled or replaced the transfer.
     pub(crate) fn fail(&self, why: &dyn Display) {
-        let Offer { from, index, .. } = self.offer;
+        let SnapshotOffer { from, index, .. } = self.offer;
         let cancelled = self.cancelled();
         let is_latest = self.state.borrow().is_latest;
         if !is_latest || !matches!(cancelled, None | Some(Cancelled::Disconnected)) {
             tracing::debug!(%from, %index, ?cancelled, %why, "a cancelled snapshot failed");
             return;
         }
-        let retry_seconds = (pause(&self.config, &self.link) - Instant::now()).as_secs_f64();
+        let retry_seconds =
+            (start_backoff(&self.config, &self.link) - Instant::now()).as_secs_f64();
         tracing::warn!(member = %from, %index, reason = %why, retry_seconds, "snapshot transfer failed");
         let why = why.to_string();
         self.enter(TransferPhase::Failed { why });
@@ -219,7 +220,7 @@ impl Transfer {
 }
 
 /// Starts withholding responses from a member, and returns when the backoff ends.
-pub(crate) fn pause(config: &TransportConfig, link: &MemberLink) -> Instant {
+pub(crate) fn start_backoff(config: &TransportConfig, link: &MemberLink) -> Instant {
     let (min, max) = (config.snapshot_retry_min, config.snapshot_retry_max);
     link.pauses().begin(Instant::now(), min, max).until
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::error::{DecodeProblem, EntryError};
-use super::{Committed, Entry, Header, LeftOut, Op};
+use super::{Committed, Entry, Header, Op, StrippedParts};
 use crate::etcd::pb::{etcdpb, raftpb};
 use crate::etcd::schema::{self, Schema, SchemaError};
 use crate::etcd::version::Version;
@@ -14,7 +14,7 @@ use crate::etcd::wire::{Wire, WireFields};
 ///
 /// Rejects an unknown entry type or request kind, an entry with no request or several, a request
 /// without an id, and any encoding that etcd would not have produced. Unknown parts that a client
-/// can add to its own request are dropped instead, and recorded in [`LeftOut`].
+/// can add to its own request are dropped instead, and recorded in [`StrippedParts`].
 ///
 /// # Errors
 /// Reports the entry's index and the part that was not understood. The stream must halt, because
@@ -36,7 +36,7 @@ pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
     })
 }
 
-fn decode_payload(committed: &Committed) -> Result<(Header, Op, LeftOut), DecodeProblem> {
+fn decode_payload(committed: &Committed) -> Result<(Header, Op, StrippedParts), DecodeProblem> {
     let data = &committed.data;
     let op = match committed.kind {
         ENTRY_NORMAL if data.is_empty() => Op::Empty,
@@ -54,7 +54,7 @@ fn decode_payload(committed: &Committed) -> Result<(Header, Op, LeftOut), Decode
             });
         }
     };
-    Ok((Header::default(), op, LeftOut::default()))
+    Ok((Header::default(), op, StrippedParts::default()))
 }
 
 fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), DecodeProblem> {
@@ -114,9 +114,9 @@ fn decode_v2(data: &Bytes) -> Result<Op, DecodeProblem> {
     })
 }
 
-fn decode_request(data: &Bytes) -> Result<(Header, Op, LeftOut), DecodeProblem> {
+fn decode_request(data: &Bytes) -> Result<(Header, Op, StrippedParts), DecodeProblem> {
     let (sifted, left_out) = schema::ETCDPB_INTERNALRAFTREQUEST
-        .sift("request", data)
+        .strip_ignored("request", data)
         .map_err(|finding| found(&finding))?;
     let data = sifted.map_or_else(|| data.clone(), Bytes::from);
     let mut request = etcdpb::InternalRaftRequest::decode(data.clone())

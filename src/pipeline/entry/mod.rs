@@ -11,7 +11,7 @@ mod op;
 #[cfg(test)]
 mod tests;
 
-pub use crate::etcd::schema::LeftOut;
+pub use crate::etcd::schema::StrippedParts;
 pub use decode::decode;
 pub use error::{DecodeProblem, EntryError};
 pub use op::{Entry, Header, Op};

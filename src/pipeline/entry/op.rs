@@ -2,7 +2,7 @@
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::{etcdpb, raftpb};
-use crate::etcd::schema::LeftOut;
+use crate::etcd::schema::StrippedParts;
 use crate::etcd::version::Version;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -12,7 +12,7 @@ pub struct Entry {
     /// All fields are empty if the entry contains no v3 request.
     pub header: Header,
     pub op: Op,
-    pub left_out: LeftOut,
+    pub left_out: StrippedParts,
 }
 
 /// The request id and the client's credentials, as recorded by the proposing member.

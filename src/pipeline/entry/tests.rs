@@ -554,11 +554,11 @@ fn fields_that_no_client_can_send_are_rejected() {
 /// varint, a number in place of a string, and invalid UTF-8.
 #[test]
 fn fields_that_etcd_ignores_are_dropped() {
-    let fields = LeftOut {
+    let fields = StrippedParts {
         fields: true,
         text: false,
     };
-    let text = LeftOut {
+    let text = StrippedParts {
         fields: false,
         text: true,
     };
@@ -711,7 +711,7 @@ proptest! {
         if let Ok(entry) = decode(&committed(0, data.clone())) {
             let again = Request::decode(data.as_slice()).map(|request| request.encoded_len());
             let known = matches!(entry.op, Op::V2 { .. } | Op::Empty);
-            let is_whole = entry.left_out == LeftOut::default();
+            let is_whole = entry.left_out == StrippedParts::default();
             prop_assert!(known || !is_whole || again == Ok(data.len()));
         }
     }

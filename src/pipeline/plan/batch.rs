@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Size, Update, UpdateOrigin, Write};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
-use crate::pipeline::Span;
+use crate::pipeline::VersionRange;
 use crate::pipeline::resolve::{Change, Value};
 use crate::pipeline::scope::Scope;
 
@@ -21,7 +21,7 @@ pub struct Batch {
     /// Keys with a lease do not have to keep their create revisions.
     pub(super) merges_leased: bool,
     /// The etcd versions that may apply the entry after this batch, if known.
-    pub releases: Option<Span>,
+    pub versions: Option<VersionRange>,
     /// Writes that do not correspond to a change on the primary, such as repairs.
     pub repairs: Vec<Write>,
 }
@@ -35,7 +35,7 @@ impl Batch {
             change: Change::default(),
             size: Size::default(),
             merges_leased: false,
-            releases: None,
+            versions: None,
             repairs: Vec::new(),
         };
         updates.into_iter().for_each(|update| batch.add(update));
@@ -70,16 +70,16 @@ impl Batch {
     }
 
     /// True if merging `later` would drop an intermediate state of a key in scope.
-    pub(super) fn hides_a_state(&self, later: &Change) -> bool {
+    pub(super) fn drops_a_state(&self, later: &Change) -> bool {
         let Change { puts, deletes, .. } = &self.change;
         let is_put_twice = |key: &Bytes| puts.contains_key(key) && self.scope.contains(key);
         later.puts.keys().any(is_put_twice)
             || later.deletes.iter().any(|range| deletes.overlaps(range))
-            || self.hides_a_lifetime(later)
+            || self.puts_and_deletes_a_key(later)
     }
 
     /// True if the batch puts a key in scope that `later` deletes, or the other way round.
-    pub(super) fn hides_a_lifetime(&self, later: &Change) -> bool {
+    pub(super) fn puts_and_deletes_a_key(&self, later: &Change) -> bool {
         let (ours, puts, deletes) = (&self.change, later.puts.keys(), later.deletes.iter());
         let recreated = puts.filter(|key| ours.deletes.contains(key));
         let deleted = deletes.flat_map(|range| ours.puts_in(range).map(|(key, _)| key));
@@ -158,7 +158,7 @@ impl Batch {
         (self.updates, self.change, self.size) = (rest.updates, rest.change, rest.size);
         Some(Self {
             merges_leased: self.merges_leased,
-            releases: self.releases,
+            versions: self.versions,
             repairs,
             ..Self::new(&self.scope, updates)
         })

@@ -30,9 +30,9 @@ impl CompactionPolicy {
 
 /// Past pairs of revisions at which the primary and the standby had the same content.
 #[derive(Clone, Debug)]
-pub struct Milestones {
+pub struct RevisionMap {
     /// Strictly ascending in both revisions. The last point is for the latest batch.
-    points: VecDeque<Milestone>,
+    points: VecDeque<RevisionPair>,
     /// One point is retained for every `stride` batches.
     stride: usize,
     /// The number of batches that the last point covers.
@@ -40,21 +40,21 @@ pub struct Milestones {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Milestone {
+struct RevisionPair {
     primary: Revision,
     standby: i64,
 }
 
 /// The maximum number of points. At the limit, every second point is dropped and the stride
 /// doubles. After two weeks at 100 batches per second, the points are about five minutes apart.
-const MILESTONES_MAX: usize = 4096;
+const REVISION_PAIRS_MAX: usize = 4096;
 
-impl Milestones {
+impl RevisionMap {
     /// Starts with one pair of corresponding revisions.
     #[must_use]
     pub fn new(primary: Revision, standby: i64) -> Self {
         Self {
-            points: VecDeque::from([Milestone { primary, standby }]),
+            points: VecDeque::from([RevisionPair { primary, standby }]),
             stride: 1,
             since: 1,
         }
@@ -71,11 +71,11 @@ impl Milestones {
                 self.since = 1;
             }
         }
-        if self.points.len() == MILESTONES_MAX {
+        if self.points.len() == REVISION_PAIRS_MAX {
             self.points = self.points.iter().copied().step_by(2).collect();
             self.stride = self.stride.saturating_mul(2);
         }
-        self.points.push_back(Milestone { primary, standby });
+        self.points.push_back(RevisionPair { primary, standby });
     }
 
     /// The revision at which to compact the standby when the primary is compacted at `compacted`,
@@ -87,7 +87,7 @@ impl Milestones {
         let last = count.checked_sub(1)?;
         self.points.drain(..last);
         // Record points more densely again now that there is room.
-        while self.stride > 1 && self.points.len() < MILESTONES_MAX / 4 {
+        while self.stride > 1 && self.points.len() < REVISION_PAIRS_MAX / 4 {
             self.stride /= 2;
         }
         self.points.front().map(|point| point.standby)
@@ -100,13 +100,13 @@ mod tests {
 
     use super::*;
 
-    fn compact(milestones: &mut Milestones, revision: i64) -> Option<i64> {
+    fn compact(milestones: &mut RevisionMap, revision: i64) -> Option<i64> {
         milestones.compact(Revision(revision))
     }
 
     #[test]
     fn compaction_maps_to_the_last_revision_at_or_before_it() {
-        let mut milestones = Milestones::new(Revision(10), 100);
+        let mut milestones = RevisionMap::new(Revision(10), 100);
         milestones.note(Revision(12), 101);
         milestones.note(Revision(12), 103);
         milestones.note(Revision(20), 104);
@@ -128,12 +128,12 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_and_the_recent_past_is_exact() {
-        let mut milestones = Milestones::new(Revision(1), 3);
+        let mut milestones = RevisionMap::new(Revision(1), 3);
         for n in 2..=1_000_000 {
             milestones.note(Revision(n), 3 * n);
-            assert!(milestones.points.len() <= MILESTONES_MAX);
+            assert!(milestones.points.len() <= REVISION_PAIRS_MAX);
         }
-        assert!(milestones.points.len() > MILESTONES_MAX / 2 - 2);
+        assert!(milestones.points.len() > REVISION_PAIRS_MAX / 2 - 2);
         for (primary, nearest) in [
             (1, 1),
             (500_000, 499_000),
@@ -159,7 +159,7 @@ mod tests {
             steps in prop::collection::vec((0..3_i64, 1..4_i64), 1..60),
             compacted in 0..100_i64,
         ) {
-            let mut milestones = Milestones::new(Revision(1), 1);
+            let mut milestones = RevisionMap::new(Revision(1), 1);
             let mut all = vec![(1, 1)];
             for (primary, standby) in steps {
                 let (last_primary, last_standby) = all[all.len() - 1];

@@ -20,7 +20,7 @@ mod update;
 mod write;
 
 pub use batch::Batch;
-pub use compaction::{CompactionPolicy, Milestones};
+pub use compaction::{CompactionPolicy, RevisionMap};
 pub use txn_nesting::{Nested, capacity, enough_txn_ops, list_max, nest};
 pub use update::{Update, UpdateOrigin};
 pub use write::{Put, Size, Write};
@@ -112,7 +112,7 @@ impl Planner {
         let ops = update.change.writes(&self.scope).count();
         // A revision with only deletes does not have to fit in one transaction.
         let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
-        if self.goes_first(&update, history) || !fits && !self.open().is_empty() {
+        if self.must_flush_before(&update, history) || !fits && !self.open().is_empty() {
             return Ok(Some(update));
         }
         if !fits {
@@ -128,7 +128,7 @@ impl Planner {
     }
 
     /// True if the open batch must be written before `update` is added.
-    fn goes_first(&self, update: &Update, history: HistoryMode) -> bool {
+    fn must_flush_before(&self, update: &Update, history: HistoryMode) -> bool {
         let (open, change, revision) = (&self.open, &update.change, update.position.revision);
         let Some(last) = open.revision() else {
             return false;
@@ -138,7 +138,7 @@ impl Planner {
             // A standby that is ahead has already passed the needed revision, and only realigns by
             // merging.
             let is_needed = end == Revision(i64::MAX) && open.needs_revision().is_some();
-            if last >= end || is_needed || open.hides_a_lifetime(change) {
+            if last >= end || is_needed || open.puts_and_deletes_a_key(change) {
                 return true;
             }
             // Written alone, entries without a revision would add one to an aligned standby.
@@ -148,11 +148,11 @@ impl Planner {
         }
         let Size { ops, bytes } = open.size_with(change);
         let is_full = ops > self.limits.batch_ops_max || bytes > self.limits.batch_bytes_max;
-        let hides = history == HistoryMode::Keep && open.hides_a_state(change);
-        let is_apart = if change.has_users() {
+        let hides = history == HistoryMode::Keep && open.drops_a_state(change);
+        let is_apart = if change.has_auth_changes() {
             open.size().ops > 0
         } else {
-            open.change().has_users() && change.has_writes(&self.scope) && self.end.is_none()
+            open.change().has_auth_changes() && change.has_writes(&self.scope) && self.end.is_none()
         };
         is_apart || !change.is_empty() && (is_full || hides)
     }

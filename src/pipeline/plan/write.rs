@@ -65,27 +65,27 @@ impl Size {
             (Some(Value::Kept), Some(name)) => Some(name.len()),
             (None, _) | (_, None) => None,
         };
-        Self::of_line(key.len(), op).within(scope)
+        Self::of_item(key.len(), op).scaled_for(scope)
     }
 
     pub(super) fn of_range(range: &KeyRange, scope: &Scope) -> Self {
         let bytes = |range: &KeyRange| range.start().len() + range.end().map_or(1, Bytes::len);
-        Self::of_line(
+        Self::of_item(
             bytes(range),
             scope.ranges_to_standby(range).iter().map(bytes),
         )
-        .within(scope)
+        .scaled_for(scope)
     }
 
     /// In a shared scope, each key is written together with a private copy and a compare.
-    fn within(mut self, scope: &Scope) -> Self {
+    fn scaled_for(mut self, scope: &Scope) -> Self {
         if scope.is_shared() {
             self.bytes *= 3;
         }
         self
     }
 
-    fn of_line(bytes: usize, ops: impl IntoIterator<Item = usize>) -> Self {
+    fn of_item(bytes: usize, ops: impl IntoIterator<Item = usize>) -> Self {
         let size = |ops, bytes| Self {
             ops,
             bytes: OVERHEAD_BYTES + bytes,
@@ -135,7 +135,7 @@ impl Change {
         let deletes = deletes.map(|range| Size::of_range(range, scope));
         let reputs = self.reputs.iter().map(|(_, key)| key.len());
         let others = reputs.chain(self.leases.keys().map(|_| 0));
-        let others = others.map(|bytes| Size::of_line(bytes, None));
+        let others = others.map(|bytes| Size::of_item(bytes, None));
         puts.chain(deletes)
             .chain(others)
             .fold(Size::default(), Size::and)

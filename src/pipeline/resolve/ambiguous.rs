@@ -1,5 +1,5 @@
 //! Uses the primary's MVCC history to resolve an entry that one candidate version applies and
-//! another rejects. `Resolver::ask_primary` drives it. Pure.
+//! another rejects. `Resolver::resolve_by_lookup` drives it. Pure.
 //!
 //! If the primary's next revision does not contain the entry's write, the entry was rejected. If it
 //! does, a later entry, such as a client's retry, may have made that write. The later entries are
@@ -25,30 +25,30 @@ pub struct Evidence {
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Settled {
+pub enum LookupVerdict {
     /// The primary applied the entry according to these rules.
     By(Rules),
     NeedsEvidence(Box<Change>),
     NeedsValues(Vec<Bytes>),
     NeedsEntries,
     /// The history is inconclusive.
-    Never,
+    Inconclusive,
 }
 
 impl PrimaryState {
     /// Determines which rules the primary applied to `entry`. `later` yields the following entries,
     /// with `None` for one that may change the rules.
-    pub fn settle(
+    pub fn infer_rules(
         &self,
         entry: &Entry,
         later: impl Iterator<Item = Option<Entry>>,
         values: &Values,
         evidence: &[Evidence],
-    ) -> Settled {
-        let trial = Trial { values, evidence };
+    ) -> LookupVerdict {
+        let trial = Inference { values, evidence };
         trial
             .run(self, entry, later)
-            .map_or_else(|open| open, Settled::By)
+            .map_or_else(|open| open, LookupVerdict::By)
     }
 
     /// Resolves one entry under these rules, ignoring the other candidate versions.
@@ -75,56 +75,59 @@ impl PrimaryState {
     }
 }
 
-struct Trial<'a> {
+struct Inference<'a> {
     values: &'a Values,
     evidence: &'a [Evidence],
 }
 
 /// An entry's effect under some versions, and its rejection under others. At least one is set.
 #[derive(Default)]
-struct Ways {
+struct Outcomes {
     effect: Option<(Rules, Effect)>,
     refusal: Option<Rules>,
 }
 
-impl Trial<'_> {
+impl Inference<'_> {
     fn run(
         &self,
         state: &PrimaryState,
         entry: &Entry,
         later: impl Iterator<Item = Option<Entry>>,
-    ) -> Result<Rules, Settled> {
-        let ways = self.ways(state, entry)?;
-        let ((applies, effect), refuses) = ways.effect.zip(ways.refusal).ok_or(Settled::Never)?;
-        let found = self.evidence(effect.write().ok_or(Settled::Never)?)?;
+    ) -> Result<Rules, LookupVerdict> {
+        let ways = self.outcomes(state, entry)?;
+        let ((applies, effect), refuses) = ways
+            .effect
+            .zip(ways.refusal)
+            .ok_or(LookupVerdict::Inconclusive)?;
+        let found = self.evidence(effect.write().ok_or(LookupVerdict::Inconclusive)?)?;
         if !found.is_there {
             return Ok(refuses);
         }
-        let is_maker = self.is_maker(state, entry, found, later)?;
+        let is_maker = self.created_revision(state, entry, found, later)?;
         Ok(if is_maker { applies } else { refuses })
     }
 
     /// True if `entry`, rather than a later entry, created the revision in which its write was
     /// found.
-    fn is_maker(
+    fn created_revision(
         &self,
         state: &PrimaryState,
         entry: &Entry,
         found: &Evidence,
         mut later: impl Iterator<Item = Option<Entry>>,
-    ) -> Result<bool, Settled> {
+    ) -> Result<bool, LookupVerdict> {
         // The state is only cloned if an intervening entry changes leases, users or alarms.
         let mut copy: Option<PrimaryState> = None;
         for _ in entry.index.0..found.committed.0 {
             let next = later
                 .next()
-                .ok_or(Settled::NeedsEntries)?
-                .ok_or(Settled::Never)?;
+                .ok_or(LookupVerdict::NeedsEntries)?
+                .ok_or(LookupVerdict::Inconclusive)?;
             if copy.is_none() && is_repeat(entry, &next) {
                 continue;
             }
             let refused = copy.as_ref().unwrap_or(state);
-            let ways = self.ways(refused, &next)?;
+            let ways = self.outcomes(refused, &next)?;
             let Some((_, effect)) = ways.effect else {
                 continue;
             };
@@ -135,43 +138,46 @@ impl Trial<'_> {
                     // Unless the revision contains more than `entry` would have written, either
                     // entry may have created it.
                     return match refused.covers(&found.write, rival) {
-                        true => Err(Settled::Never),
+                        true => Err(LookupVerdict::Inconclusive),
                         false => Ok(false),
                     };
                 }
                 (Some(_), None) => break,
                 (Some(_), Some(_)) => {}
                 (None, None) => drop(effect.apply(copy.get_or_insert_with(|| state.clone()))),
-                (None, Some(_)) => return Err(Settled::Never),
+                (None, Some(_)) => return Err(LookupVerdict::Inconclusive),
             }
         }
         Ok(true)
     }
 
-    fn evidence(&self, write: &Change) -> Result<&Evidence, Settled> {
+    fn evidence(&self, write: &Change) -> Result<&Evidence, LookupVerdict> {
         let found = self.evidence.iter().find(|known| known.write == *write);
-        found.ok_or_else(|| Settled::NeedsEvidence(Box::new(write.clone())))
+        found.ok_or_else(|| LookupVerdict::NeedsEvidence(Box::new(write.clone())))
     }
 
-    fn ways(&self, state: &PrimaryState, entry: &Entry) -> Result<Ways, Settled> {
-        let others = state.releases.iter().flat_map(|(_, others)| others);
-        let mut ways = Ways::default();
+    fn outcomes(&self, state: &PrimaryState, entry: &Entry) -> Result<Outcomes, LookupVerdict> {
+        let others = state
+            .candidate_versions
+            .iter()
+            .flat_map(|(_, others)| others);
+        let mut ways = Outcomes::default();
         for rules in others
             .map(|(_, rules)| *rules)
             .chain([state.settings.rules])
         {
             let decided = decide_by_rules(state, &rules, self.values, entry);
             // The caller halts with its original error.
-            match decided.map_err(|_| Settled::Never)?.decision {
+            match decided.map_err(|_| LookupVerdict::Inconclusive)?.decision {
                 Decision::Nothing(_) => ways.refusal = Some(rules),
                 Decision::Effect(effect)
                     if ways.effect.iter().all(|(_, known)| *known == effect) =>
                 {
                     ways.effect = Some((rules, effect))
                 }
-                Decision::Effect(_) => return Err(Settled::Never),
+                Decision::Effect(_) => return Err(LookupVerdict::Inconclusive),
                 Decision::Needs(keys) => {
-                    return Err(Settled::NeedsValues(keys.into_iter().collect()));
+                    return Err(LookupVerdict::NeedsValues(keys.into_iter().collect()));
                 }
             }
         }

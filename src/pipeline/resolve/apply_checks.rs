@@ -7,9 +7,9 @@
 use bytes::Bytes;
 
 use super::alarm::Layers;
-use super::auth::{Access, Right};
+use super::auth::{KeyAccess, PermissionCheck};
 use super::error::NoEffect::{self, Because};
-use super::request_class::Class;
+use super::request_class::RequestClass;
 use super::state::PrimaryState;
 use super::txn::Applier;
 use super::version_rules::Rules;
@@ -21,7 +21,7 @@ use crate::pipeline::entry::Header;
 type Checked = Result<(), NoEffect>;
 
 /// The checks as one particular member performs them.
-pub(super) struct Guard<'a> {
+pub(super) struct ApplyChecks<'a> {
     /// The state before the entry.
     pub(super) state: &'a PrimaryState,
     pub(super) rules: &'a Rules,
@@ -31,17 +31,17 @@ pub(super) struct Guard<'a> {
     pub(super) root: Option<bool>,
 }
 
-impl Guard<'_> {
+impl ApplyChecks<'_> {
     /// Runs the checks in etcd's order: the admin check for auth changes, the CORRUPT layer, the
     /// NOSPACE layer, and then the permissions for keys.
-    pub(super) fn check(&self, request: Class<'_>, header: &Header) -> Checked {
-        let access = Access {
+    pub(super) fn check(&self, request: RequestClass<'_>, header: &Header) -> Checked {
+        let access = PermissionCheck {
             auth: &self.state.auth,
             rules: self.rules,
             header,
             root: self.root,
         };
-        if self.layers.auth && matches!(request, Class::Admin(_)) {
+        if self.layers.auth && matches!(request, RequestClass::Admin(_)) {
             access.admin()?;
         }
         if self.layers.corrupt && is_stopped_when_corrupt(request) {
@@ -57,19 +57,19 @@ impl Guard<'_> {
     }
 
     /// True for the requests that the NOSPACE alarm rejects (`applierV3Capped`).
-    fn takes_space(&self, request: Class<'_>) -> bool {
+    fn takes_space(&self, request: RequestClass<'_>) -> bool {
         match request {
-            Class::Put(_) | Class::LeaseGrant(_) => true,
-            Class::Txn(txn) => self.has_put(txn),
-            Class::DeleteRange(_)
-            | Class::Compaction(_)
-            | Class::LeaseRevoke(_)
-            | Class::LeaseCheckpoint(_)
-            | Class::Alarm(_)
-            | Class::Admin(_)
-            | Class::Range
-            | Class::MemberStarted
-            | Class::Nothing(_) => false,
+            RequestClass::Put(_) | RequestClass::LeaseGrant(_) => true,
+            RequestClass::Txn(txn) => self.has_put(txn),
+            RequestClass::DeleteRange(_)
+            | RequestClass::Compaction(_)
+            | RequestClass::LeaseRevoke(_)
+            | RequestClass::LeaseCheckpoint(_)
+            | RequestClass::Alarm(_)
+            | RequestClass::Admin(_)
+            | RequestClass::Range
+            | RequestClass::MemberStarted
+            | RequestClass::Nothing(_) => false,
         }
     }
 
@@ -85,39 +85,39 @@ impl Guard<'_> {
         })
     }
 
-    fn permit(&self, access: Access<'_>, request: Class<'_>) -> Checked {
+    fn permit(&self, access: PermissionCheck<'_>, request: RequestClass<'_>) -> Checked {
         match request {
-            Class::Put(put) => self.permit_put(access, put),
-            Class::DeleteRange(delete) => permit_delete(access, delete),
-            Class::Txn(txn) => self.permit_txn(access, txn, self.view),
-            Class::LeaseRevoke(revoke) => self.permit_lease(access, LeaseId(revoke.id)),
+            RequestClass::Put(put) => self.permit_put(access, put),
+            RequestClass::DeleteRange(delete) => permit_delete(access, delete),
+            RequestClass::Txn(txn) => self.permit_txn(access, txn, self.view),
+            RequestClass::LeaseRevoke(revoke) => self.permit_lease(access, LeaseId(revoke.id)),
             // A Range has no effect anyway, and auth changes have passed the admin check. etcd
             // checks no permission for the others when it applies them.
-            Class::Range
-            | Class::Admin(_)
-            | Class::Compaction(_)
-            | Class::LeaseGrant(_)
-            | Class::LeaseCheckpoint(_)
-            | Class::Alarm(_)
-            | Class::MemberStarted
-            | Class::Nothing(_) => Ok(()),
+            RequestClass::Range
+            | RequestClass::Admin(_)
+            | RequestClass::Compaction(_)
+            | RequestClass::LeaseGrant(_)
+            | RequestClass::LeaseCheckpoint(_)
+            | RequestClass::Alarm(_)
+            | RequestClass::MemberStarted
+            | RequestClass::Nothing(_) => Ok(()),
         }
     }
 
     /// A put needs write access to its key and to all keys of its lease, and read access for
     /// `prev_kv`. `ignore_value` and `ignore_lease` need no read access (`checkPutAuth`).
-    fn permit_put(&self, access: Access<'_>, put: &PutRequest) -> Checked {
-        access.keys(&put.key, &NO_END, Right::Write)?;
+    fn permit_put(&self, access: PermissionCheck<'_>, put: &PutRequest) -> Checked {
+        access.keys(&put.key, &NO_END, KeyAccess::Write)?;
         self.permit_lease(access, LeaseId(put.lease))?;
         if put.prev_kv {
-            access.keys(&put.key, &NO_END, Right::Read)?;
+            access.keys(&put.key, &NO_END, KeyAccess::Read)?;
         }
         Ok(())
     }
 
     /// Attaching a key to a lease, or revoking the lease, needs write access to all of the lease's
     /// keys. An unknown or empty lease passes with any credentials.
-    fn permit_lease(&self, access: Access<'_>, lease: LeaseId) -> Checked {
+    fn permit_lease(&self, access: PermissionCheck<'_>, lease: LeaseId) -> Checked {
         let Some(lease) = self.state.lease(lease) else {
             return Ok(());
         };
@@ -125,16 +125,16 @@ impl Guard<'_> {
             return Ok(());
         }
         for key in lease.keys() {
-            access.keys(&Bytes::copy_from_slice(key), &NO_END, Right::Write)?;
+            access.keys(&Bytes::copy_from_slice(key), &NO_END, KeyAccess::Write)?;
         }
         Ok(())
     }
 
     /// Every compare needs read access, and the requests of both branches are checked, no matter
     /// which one would run (`checkTxnAuth`).
-    fn permit_txn(&self, access: Access<'_>, txn: &TxnRequest, view: Applier) -> Checked {
+    fn permit_txn(&self, access: PermissionCheck<'_>, txn: &TxnRequest, view: Applier) -> Checked {
         for compare in &txn.compare {
-            access.keys(&compare.key, &compare.range_end, Right::Read)?;
+            access.keys(&compare.key, &compare.range_end, KeyAccess::Read)?;
         }
         for op in txn.success.iter().chain(&txn.failure) {
             self.permit_op(access, op, view)?;
@@ -142,16 +142,16 @@ impl Guard<'_> {
         Ok(())
     }
 
-    fn permit_op(&self, access: Access<'_>, op: &RequestOp, view: Applier) -> Checked {
+    fn permit_op(&self, access: PermissionCheck<'_>, op: &RequestOp, view: Applier) -> Checked {
         match &op.request {
             Some(Request::RequestRange(range)) if view == Applier::Proposer => {
-                access.keys(&range.key, &range.range_end, Right::Read)
+                access.keys(&range.key, &range.range_end, KeyAccess::Read)
             }
             Some(Request::RequestRange(_)) => Ok(()),
             Some(Request::RequestPut(put)) if access.rules.txn_puts_checked_fully => {
                 self.permit_put(access, put)
             }
-            Some(Request::RequestPut(put)) => access.keys(&put.key, &NO_END, Right::Write),
+            Some(Request::RequestPut(put)) => access.keys(&put.key, &NO_END, KeyAccess::Write),
             Some(Request::RequestDeleteRange(delete)) => permit_delete(access, delete),
             // No member drops the Ranges of a nested Txn.
             Some(Request::RequestTxn(inner)) if access.rules.nested_ops_checked => {
@@ -163,30 +163,30 @@ impl Guard<'_> {
 }
 
 /// A delete needs write access to the whole range, and read access for `prev_kv`.
-fn permit_delete(access: Access<'_>, delete: &DeleteRangeRequest) -> Checked {
-    access.keys(&delete.key, &delete.range_end, Right::Write)?;
+fn permit_delete(access: PermissionCheck<'_>, delete: &DeleteRangeRequest) -> Checked {
+    access.keys(&delete.key, &delete.range_end, KeyAccess::Write)?;
     if delete.prev_kv {
-        access.keys(&delete.key, &delete.range_end, Right::Read)?;
+        access.keys(&delete.key, &delete.range_end, KeyAccess::Read)?;
     }
     Ok(())
 }
 
 /// True for the requests that the CORRUPT alarm rejects (`applierV3Corrupt`). These include
 /// LeaseRevoke, so no lease expires while the alarm is active.
-fn is_stopped_when_corrupt(request: Class<'_>) -> bool {
+fn is_stopped_when_corrupt(request: RequestClass<'_>) -> bool {
     match request {
-        Class::Range
-        | Class::Put(_)
-        | Class::DeleteRange(_)
-        | Class::Txn(_)
-        | Class::Compaction(_)
-        | Class::LeaseGrant(_)
-        | Class::LeaseRevoke(_) => true,
-        Class::LeaseCheckpoint(_)
-        | Class::Alarm(_)
-        | Class::Admin(_)
-        | Class::MemberStarted
-        | Class::Nothing(_) => false,
+        RequestClass::Range
+        | RequestClass::Put(_)
+        | RequestClass::DeleteRange(_)
+        | RequestClass::Txn(_)
+        | RequestClass::Compaction(_)
+        | RequestClass::LeaseGrant(_)
+        | RequestClass::LeaseRevoke(_) => true,
+        RequestClass::LeaseCheckpoint(_)
+        | RequestClass::Alarm(_)
+        | RequestClass::Admin(_)
+        | RequestClass::MemberStarted
+        | RequestClass::Nothing(_) => false,
     }
 }
 

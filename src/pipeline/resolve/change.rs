@@ -83,7 +83,7 @@ impl Change {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.lines() == 0
+        self.item_count() == 0
     }
 
     #[must_use]
@@ -93,7 +93,7 @@ impl Change {
 
     /// True if the standby's auth store must be updated.
     #[must_use]
-    pub fn has_users(&self) -> bool {
+    pub fn has_auth_changes(&self) -> bool {
         self.auth.as_ref().is_some_and(|auth| auth.count() > 0)
     }
 
@@ -148,7 +148,7 @@ impl Change {
 
     /// Removes and returns the half that is applied last. Returns `None` if there is only one item.
     pub fn split_off(&mut self) -> Option<Self> {
-        let mut kept = self.lines() / 2;
+        let mut kept = self.item_count() / 2;
         if kept == 0 {
             let auth = Some(self.auth.as_mut()?.split_off()?);
             return Some(Self {
@@ -158,10 +158,10 @@ impl Change {
         }
         let mut deletes: Vec<KeyRange> = self.deletes.iter().cloned().collect();
         let second = Self {
-            deletes: tail(&mut deletes, &mut kept).into_iter().collect(),
-            leases: tail(&mut self.leases, &mut kept),
-            puts: tail(&mut self.puts, &mut kept),
-            reputs: tail(&mut self.reputs, &mut kept),
+            deletes: split_tail(&mut deletes, &mut kept).into_iter().collect(),
+            leases: split_tail(&mut self.leases, &mut kept),
+            puts: split_tail(&mut self.puts, &mut kept),
+            reputs: split_tail(&mut self.reputs, &mut kept),
             auth: self.auth.take_if(|_| kept == 0),
             alarms: self.alarms.take(),
         };
@@ -182,14 +182,14 @@ impl Change {
         vec![self]
     }
 
-    fn lines(&self) -> usize {
+    fn item_count(&self) -> usize {
         let lists = self.deletes.len() + self.leases.len() + self.puts.len() + self.reputs.len();
         lists + usize::from(self.auth.is_some()) + usize::from(self.alarms.is_some())
     }
 }
 
 /// Keeps the first `kept` items, subtracts their number from `kept`, and returns the rest.
-pub(super) fn tail<T, C>(items: &mut C, kept: &mut usize) -> C
+pub(super) fn split_tail<T, C>(items: &mut C, kept: &mut usize) -> C
 where
     C: Default + IntoIterator<Item = T> + Extend<T>,
 {
@@ -221,7 +221,7 @@ impl PrimaryState {
             self.restore_reput(*revision, key);
         }
         if let Some(auth) = &change.auth {
-            self.former.take_in(auth.former.clone());
+            self.stale_users.restore(auth.stale_users.clone());
             self.auth.apply(auth);
         }
         if let Some(alarms) = &change.alarms {
@@ -231,7 +231,7 @@ impl PrimaryState {
 
     /// Drops the re-put records that are already compacted. Call it after the last
     /// [`PrimaryState::apply`].
-    pub fn applied_all(&mut self) {
+    pub fn prune_reputs(&mut self) {
         self.compact(self.position.compact_revision);
     }
 
@@ -244,7 +244,7 @@ impl PrimaryState {
         Change {
             reputs: reputs.collect(),
             auth: Some(AuthChange {
-                former: self.former.parts(),
+                stale_users: self.stale_users.parts(),
                 ..AuthChange::between(&super::AuthState::default(), &self.auth)
             }),
             alarms: Some(self.alarms.clone()),

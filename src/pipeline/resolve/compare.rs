@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::digest::{Digest, Values};
-use super::error::{ResolveProblem, ShownKey};
+use super::error::{DisplayKey, ResolveProblem};
 use super::state::{KeyMeta, PrimaryState};
 use crate::etcd::pb::etcdpb::Compare;
 use crate::etcd::pb::etcdpb::compare::TargetUnion;
@@ -113,7 +113,7 @@ fn fetched<'v>(
         None => Ok(None),
         Some(Some(value)) if state.digest_key().digest(value) == meta.digest => Ok(Some(value)),
         Some(_) => Err(ResolveProblem::StandbyDiffers {
-            key: ShownKey(Bytes::copy_from_slice(key)),
+            key: DisplayKey(Bytes::copy_from_slice(key)),
         }),
     }
 }

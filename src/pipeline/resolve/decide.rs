@@ -6,13 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use super::apply_checks::Guard;
+use super::apply_checks::ApplyChecks;
 use super::auth::{AdminRequest, User};
 use super::digest::Values;
 use super::dispatch;
 use super::effect::Decision;
 use super::error::{NoEffect, ResolveProblem};
-use super::request_class::Class;
+use super::request_class::RequestClass;
 use super::resolved::{Cause, Disagreement};
 use super::state::PrimaryState;
 use super::txn::Applier;
@@ -34,13 +34,13 @@ pub(super) fn decide(
     entry: &Entry,
 ) -> Result<Decided, ResolveProblem> {
     let mut decided = decide_by_rules(state, &state.settings.rules, values, entry);
-    let Some((one, others)) = &state.releases else {
+    let Some((one, others)) = &state.candidate_versions else {
         return decided;
     };
-    let is_about_patches = is_about_patches(state, entry);
-    let mut lines = BTreeSet::from([one.line()]);
+    let is_about_patches = patches_may_differ(state, entry);
+    let mut lines = BTreeSet::from([one.major_minor()]);
     for (other, rules) in others {
-        if !lines.insert(other.line()) && !is_about_patches {
+        if !lines.insert(other.major_minor()) && !is_about_patches {
             continue;
         }
         let theirs = decide_by_rules(state, rules, values, entry);
@@ -52,7 +52,7 @@ pub(super) fn decide(
             (Err(ours), Err(theirs)) if ours == theirs => Err(ours),
             _ => {
                 let (one, other) = (*one, *other);
-                return Err(ResolveProblem::ReleasesDiffer { one, other });
+                return Err(ResolveProblem::VersionsDiffer { one, other });
             }
         };
     }
@@ -62,11 +62,11 @@ pub(super) fn decide(
 /// True if patches of the same minor version may apply the entry differently. Patches differ in
 /// permission checks, in the requests that alarms reject, in compaction, and in whether all their
 /// request fields are known.
-fn is_about_patches(state: &PrimaryState, entry: &Entry) -> bool {
-    let request = Class::of(&entry.op);
+fn patches_may_differ(state: &PrimaryState, entry: &Entry) -> bool {
+    let request = RequestClass::of(&entry.op);
     let is_special = matches!(
         request,
-        Class::Admin(_) | Class::Alarm(_) | Class::Compaction(_)
+        RequestClass::Admin(_) | RequestClass::Alarm(_) | RequestClass::Compaction(_)
     );
     is_special
         || entry.left_out.fields
@@ -77,11 +77,11 @@ fn is_about_patches(state: &PrimaryState, entry: &Entry) -> bool {
 impl PrimaryState {
     /// True if the entry is an auth change that members may have accepted from any user. Up to 3.5,
     /// raising an alarm removes the auth layer.
-    pub(in crate::pipeline) fn is_unchecked(&self, entry: &Entry) -> bool {
+    pub(in crate::pipeline) fn is_unchecked_auth_change(&self, entry: &Entry) -> bool {
         let candidates = self.alarms.candidates(&self.settings.rules);
         self.auth.is_enabled()
             && candidates.layers.iter().any(|layers| !layers.auth)
-            && matches!(Class::of(&entry.op), Class::Admin(_))
+            && matches!(RequestClass::of(&entry.op), RequestClass::Admin(_))
     }
 }
 
@@ -95,10 +95,10 @@ pub(super) fn decide_by_rules(
     if entry.left_out.fields && !rules.unknown_fields_ignored {
         return Err(FIELD_UNKNOWN);
     }
-    let views = views(state, rules, Class::of(&entry.op));
+    let views = views(state, rules, RequestClass::of(&entry.op));
     let candidates = state.alarms.candidates(rules);
     let (reference, others) = candidates.layers.split_first().ok_or(NO_LAYERS)?;
-    let way = |view, layers, root| Guard {
+    let way = |view, layers, root| ApplyChecks {
         state,
         rules,
         layers,
@@ -121,7 +121,7 @@ pub(super) fn decide_by_rules(
         let halt = (!views.is_decidable).then_some(VIEW_UNKNOWN);
         (way(view, *reference, None), Cause::TopLevelRange, halt)
     });
-    let by_record = former_root(state, rules, entry).map(|root| {
+    let by_record = stale_root_role(state, rules, entry).map(|root| {
         let halt = root.then_some(RECORD_UNKNOWN);
         (
             way(views.reference, *reference, Some(root)),
@@ -152,9 +152,9 @@ pub(super) fn decide_by_rules(
 
 /// If members may read a stale record of the requesting user, returns whether that record has the
 /// root role.
-fn former_root(state: &PrimaryState, rules: &Rules, entry: &Entry) -> Option<bool> {
+fn stale_root_role(state: &PrimaryState, rules: &Rules, entry: &Entry) -> Option<bool> {
     let name = &entry.header.username;
-    let is_seen = rules.former_records_seen && state.former.may_be_seen(name);
+    let is_seen = rules.stale_users_visible && state.stale_users.may_be_stale(name);
     if !is_seen || !state.auth.is_enabled() {
         return None;
     }
@@ -162,8 +162,12 @@ fn former_root(state: &PrimaryState, rules: &Rules, entry: &Entry) -> Option<boo
     Some(!user.is_some_and(User::is_root))
 }
 
-fn decide_one(way: Guard<'_>, values: &Values, entry: &Entry) -> Result<Decision, ResolveProblem> {
-    let request = Class::of(&entry.op);
+fn decide_one(
+    way: ApplyChecks<'_>,
+    values: &Values,
+    entry: &Entry,
+) -> Result<Decision, ResolveProblem> {
+    let request = RequestClass::of(&entry.op);
     let effect = way.check(request, &entry.header).and_then(|()| {
         if entry.left_out.text && sets_text(request) {
             return Err(NoEffect::Problem(NO_TEXT));
@@ -180,10 +184,10 @@ fn decide_one(way: Guard<'_>, values: &Values, entry: &Entry) -> Result<Decision
 
 /// True for a request that stores a name or a password. Other requests only look up names, and no
 /// stored name is invalid UTF-8.
-fn sets_text(request: Class<'_>) -> bool {
+fn sets_text(request: RequestClass<'_>) -> bool {
     matches!(
         request,
-        Class::Admin(
+        RequestClass::Admin(
             AdminRequest::AddUser(_) | AdminRequest::ChangePassword(_) | AdminRequest::AddRole(_)
         )
     )
@@ -201,7 +205,7 @@ struct Views {
 /// (`applyEntryNormal`). If such a Range fails its revision or permission check, the proposer
 /// rejects the Txn and all other members apply it, so the primary itself diverges. In 3.7 every
 /// member checks them.
-fn views(state: &PrimaryState, rules: &Rules, request: Class<'_>) -> Views {
+fn views(state: &PrimaryState, rules: &Rules, request: RequestClass<'_>) -> Views {
     let is_stripped = rules.others_drop_ranges && has_top_level_range(request);
     if !is_stripped {
         return Views {
@@ -223,8 +227,8 @@ fn views(state: &PrimaryState, rules: &Rules, request: Class<'_>) -> Views {
     }
 }
 
-fn has_top_level_range(request: Class<'_>) -> bool {
-    let Class::Txn(txn) = request else {
+fn has_top_level_range(request: RequestClass<'_>) -> bool {
+    let RequestClass::Txn(txn) = request else {
         return false;
     };
     let mut ops = txn.success.iter().chain(&txn.failure);

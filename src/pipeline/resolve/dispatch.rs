@@ -4,8 +4,8 @@
 use super::digest::Values;
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because, Problem};
-use super::error::{ResolveProblem, ShownKey};
-use super::request_class::{Class, READ_ONLY};
+use super::error::{DisplayKey, ResolveProblem};
+use super::request_class::{READ_ONLY, RequestClass};
 use super::state::PrimaryState;
 use super::txn::{self, Applier, Step};
 use super::version_rules::Rules;
@@ -17,26 +17,28 @@ pub(super) fn decide(
     state: &PrimaryState,
     rules: &Rules,
     values: &Values,
-    request: Class<'_>,
+    request: RequestClass<'_>,
     view: Applier,
 ) -> Result<Effect, NoEffect> {
     match request {
-        Class::Put(put) => txn::run(state, rules, &[Step::Put(put)], view),
-        Class::DeleteRange(delete) => txn::run(state, rules, &[Step::Delete(delete)], view),
-        Class::Txn(txn) => txn::run(state, rules, &txn::plan(state, values, txn)?, view),
-        Class::Compaction(compaction) => compact(state, rules, Revision(compaction.revision)),
-        Class::LeaseGrant(grant) => lease::grant(state, grant),
-        Class::LeaseRevoke(revoke) => lease::revoke(state, LeaseId(revoke.id)),
-        Class::LeaseCheckpoint(checkpoint) => {
+        RequestClass::Put(put) => txn::run(state, rules, &[Step::Put(put)], view),
+        RequestClass::DeleteRange(delete) => txn::run(state, rules, &[Step::Delete(delete)], view),
+        RequestClass::Txn(txn) => txn::run(state, rules, &txn::plan(state, values, txn)?, view),
+        RequestClass::Compaction(compaction) => {
+            compact(state, rules, Revision(compaction.revision))
+        }
+        RequestClass::LeaseGrant(grant) => lease::grant(state, grant),
+        RequestClass::LeaseRevoke(revoke) => lease::revoke(state, LeaseId(revoke.id)),
+        RequestClass::LeaseCheckpoint(checkpoint) => {
             let left = checkpoint.checkpoints.iter();
             let left = left.map(|one| (LeaseId(one.id), one.remaining_ttl));
             Ok(Effect::Remaining(left.collect()))
         }
-        Class::Alarm(alarm) => state.alarms.decide(rules, alarm).map(Effect::Alarm),
-        Class::Admin(admin) => auth::decide(&state.auth, rules, admin).map(Effect::Auth),
-        Class::MemberStarted => Ok(Effect::MemberStarted),
-        Class::Range => Err(Because(READ_ONLY)),
-        Class::Nothing(reason) => Err(Because(reason)),
+        RequestClass::Alarm(alarm) => state.alarms.decide(rules, alarm).map(Effect::Alarm),
+        RequestClass::Admin(admin) => auth::decide(&state.auth, rules, admin).map(Effect::Auth),
+        RequestClass::MemberStarted => Ok(Effect::MemberStarted),
+        RequestClass::Range => Err(Because(READ_ONLY)),
+        RequestClass::Nothing(reason) => Err(Because(reason)),
     }
 }
 
@@ -62,7 +64,7 @@ fn compact(state: &PrimaryState, rules: &Rules, revision: Revision) -> Result<Ef
         Some((keys, first)) => Err(Problem(ResolveProblem::CompactionLosesKeys {
             revision,
             keys,
-            first: ShownKey(first),
+            first: DisplayKey(first),
         })),
     }
 }

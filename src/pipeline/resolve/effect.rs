@@ -78,7 +78,7 @@ impl Effect {
     pub(super) fn apply(self, state: &mut PrimaryState) -> (EntryOutcome, Change) {
         match &self {
             Self::Auth(update) if !update.users.is_empty() => {
-                state.former.note_users(&state.auth, &update.users);
+                state.stale_users.note_users(&state.auth, &update.users);
             }
             // These do not necessarily write to a member's backend, so they do not advance its
             // batch.
@@ -88,7 +88,7 @@ impl Effect {
             | Self::Grant(_, _)
             | Self::Revoke(_, _)
             | Self::Auth(_)
-            | Self::Alarm(_) => state.former.note_other(),
+            | Self::Alarm(_) => state.stale_users.note_other(),
         }
         if self.write().is_some() {
             state.position.revision.0 += 1;

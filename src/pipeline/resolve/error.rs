@@ -23,8 +23,8 @@ pub struct ResolveError {
 impl ResolveError {
     /// True if the cause is that the etcd version that applied the entry is unknown.
     #[must_use]
-    pub fn is_about_releases(&self) -> bool {
-        matches!(self.problem, ResolveProblem::ReleasesDiffer { .. })
+    pub fn is_version_ambiguity(&self) -> bool {
+        matches!(self.problem, ResolveProblem::VersionsDiffer { .. })
     }
 }
 
@@ -32,7 +32,7 @@ impl ToMessage for ResolveError {
     fn to_message(&self) -> Message {
         let (index, kind, problem) = (self.index, self.kind, &self.problem);
         let cause = message!["resolve entry {index} ({kind}): {problem}"];
-        if !self.is_about_releases() {
+        if !self.is_version_ambiguity() {
             return cause;
         }
         message![
@@ -63,8 +63,8 @@ pub enum ResolveProblem {
     )]
     MembersDisagree(&'static str),
     /// Two candidate versions apply the entry differently.
-    #[error("{}", releases_differ(*.one, *.other))]
-    ReleasesDiffer { one: Version, other: Version },
+    #[error("{}", versions_differ(*.one, *.other))]
+    VersionsDiffer { one: Version, other: Version },
     /// The effect depends on something that is not in the log.
     #[error("{0}; install a snapshot taken after the entry")]
     Undecided(&'static str),
@@ -77,14 +77,14 @@ pub enum ResolveProblem {
     CompactionLosesKeys {
         revision: Revision,
         keys: usize,
-        first: ShownKey,
+        first: DisplayKey,
     },
     /// A value fetched from the standby does not match the digest of the primary's value.
     #[error(
         "the standby's value of {key} is not the primary's: something else writes to the standby; \
          stop it, run a check, then install a snapshot"
     )]
-    StandbyDiffers { key: ShownKey },
+    StandbyDiffers { key: DisplayKey },
     #[error("{0} cannot grow any more; install a snapshot of the primary")]
     Overflow(&'static str),
 }
@@ -107,7 +107,7 @@ impl From<ResolveProblem> for NoEffect {
     }
 }
 
-fn releases_differ(one: Version, other: Version) -> String {
+fn versions_differ(one: Version, other: Version) -> String {
     if one.is_beyond_known() {
         return format!(
             "etcd {one} is newer than this version of etcd-syncer, which cannot tell what it did with \
@@ -122,9 +122,9 @@ fn releases_differ(one: Version, other: Version) -> String {
 
 /// Formats a key for a message: escaped, and truncated if long.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownKey(pub Bytes);
+pub struct DisplayKey(pub Bytes);
 
-impl fmt::Display for ShownKey {
+impl fmt::Display for DisplayKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = self.0.get(..SHOWN_KEY_BYTES_MAX).unwrap_or(&self.0);
         f.write_str(&shown.in_quotes())?;

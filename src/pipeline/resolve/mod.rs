@@ -57,16 +57,16 @@ mod tests;
 
 pub use crate::etcd::version::Version;
 pub use alarm::{Alarms, CLEAR as CLEAR_ALARM, Layers};
-pub use ambiguous::{Evidence, Settled};
+pub use ambiguous::{Evidence, LookupVerdict};
 pub use auth::{
-    AuthChange, AuthState, Former, FormerParts, Login, Password, Permission, ROOT, Role, User,
+    AuthChange, AuthState, Login, Password, Permission, ROOT, Role, StaleUser, StaleUsers, User,
 };
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
-pub use error::{ResolveError, ResolveProblem, ShownKey};
+pub use error::{DisplayKey, ResolveError, ResolveProblem};
 pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
 pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings};
-pub(in crate::pipeline) use version_rules::{LAST_KNOWN, known_releases};
+pub(in crate::pipeline) use version_rules::{LAST_KNOWN, known_versions};
 pub use version_rules::{Rules, UnknownVersion};
 
 use bytes::Bytes;
@@ -123,7 +123,10 @@ impl PrimaryState {
             return Err(failed(ResolveProblem::OutOfOrder { expected }));
         }
         let decided = decide(self).map_err(failed)?;
-        let before = self.told.clone().unwrap_or_else(|| self.side());
+        let before = self
+            .side_in_ledger
+            .clone()
+            .unwrap_or_else(|| self.side_state());
         let (outcome, mut change) = match decided.decision {
             Decision::Nothing(reason) => (EntryOutcome::None(reason), Change::default()),
             Decision::Effect(effect) => effect.apply(self),
@@ -133,13 +136,13 @@ impl PrimaryState {
             }
         };
         self.position.index = entry.index;
-        let now = self.side();
-        if change.auth.is_some() || now.former != before.former {
+        let now = self.side_state();
+        if change.auth.is_some() || now.stale_user_changes != before.stale_user_changes {
             let auth = change.auth.get_or_insert_with(|| self.auth.unchanged());
-            auth.former = self.former.parts();
+            auth.stale_users = self.stale_users.parts();
         }
         change.alarms = Some(now.alarms).filter(|alarms| *alarms != before.alarms);
-        self.told = None;
+        self.side_in_ledger = None;
         Ok(Resolution::Done(Resolved {
             index: entry.index,
             revision: self.position.revision,

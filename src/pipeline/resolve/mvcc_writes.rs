@@ -104,7 +104,7 @@ impl<'a> EntryWriter<'a> {
             written,
             deleted,
         } = self;
-        let held = |range: &&KeyRange| state.holds_any(range);
+        let held = |range: &&KeyRange| state.has_key_in(range);
         let mut change = Change::deleting(deleted.iter().filter(held).cloned());
         if written.is_empty() && change.is_empty() {
             return None;

@@ -7,7 +7,7 @@ use crate::pipeline::entry::Op;
 
 /// A request, classified by the checks that it must pass and the state that it changes.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Class<'a> {
+pub(super) enum RequestClass<'a> {
     Put(&'a etcdpb::PutRequest),
     DeleteRange(&'a etcdpb::DeleteRangeRequest),
     Txn(&'a etcdpb::TxnRequest),
@@ -25,7 +25,7 @@ pub(super) enum Class<'a> {
     Nothing(&'static str),
 }
 
-impl<'a> Class<'a> {
+impl<'a> RequestClass<'a> {
     pub(super) fn of(op: &'a Op) -> Self {
         if op.started_member().is_some() {
             return Self::MemberStarted;

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::alarm::Alarms;
-use super::auth::{AuthState, FormerRecords};
+use super::auth::{AuthState, StaleUserTracker};
 use super::digest::{Digest, DigestKey};
 use super::version_rules::{Rules, UnknownVersion};
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
@@ -116,19 +116,19 @@ pub struct PrimaryState {
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     reputs: BTreeMap<Revision, BTreeSet<Box<[u8]>>>,
     pub(super) auth: AuthState,
-    pub(super) former: FormerRecords,
+    pub(super) stale_users: StaleUserTracker,
     pub(super) alarms: Alarms,
     /// The version whose rules are in `settings`, and other versions that may apply the next entry.
-    pub(super) releases: Option<(Version, Vec<(Version, Rules)>)>,
+    pub(super) candidate_versions: Option<(Version, Vec<(Version, Rules)>)>,
     /// The side state as the ledger has it. Set when a change of rules alters the alarms, so that
     /// the next entry reports the difference.
-    pub(super) told: Option<Side>,
+    pub(super) side_in_ledger: Option<SideState>,
 }
 
-/// See [`PrimaryState::side`].
+/// See [`PrimaryState::side_state`].
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Side {
-    pub(super) former: u64,
+pub(super) struct SideState {
+    pub(super) stale_user_changes: u64,
     pub(super) alarms: Alarms,
 }
 
@@ -143,10 +143,10 @@ impl PrimaryState {
             leases: BTreeMap::new(),
             reputs: BTreeMap::new(),
             auth: AuthState::default(),
-            former: FormerRecords::default(),
+            stale_users: StaleUserTracker::default(),
             alarms: Alarms::default(),
-            releases: None,
-            told: None,
+            candidate_versions: None,
+            side_in_ledger: None,
         }
     }
 
@@ -219,8 +219,8 @@ impl PrimaryState {
     /// its lowest version.
     pub fn set_rules(&mut self, rules: Rules) {
         if self.settings.rules != rules {
-            if self.told.is_none() {
-                self.told = Some(self.side());
+            if self.side_in_ledger.is_none() {
+                self.side_in_ledger = Some(self.side_state());
             }
             self.settings.rules = rules;
             // A change of version implies that members restarted.
@@ -230,7 +230,7 @@ impl PrimaryState {
 
     /// Sets the candidate versions for the following entries. The rules of the first are used, and
     /// an entry resolves only if the others agree.
-    pub fn set_releases(&mut self, releases: &[Version]) -> Result<(), UnknownVersion> {
+    pub fn set_candidate_versions(&mut self, releases: &[Version]) -> Result<(), UnknownVersion> {
         let Some((first, others)) = releases.split_first() else {
             return Ok(());
         };
@@ -243,7 +243,7 @@ impl PrimaryState {
             }
         }
         self.set_rules(rules);
-        self.releases = Some((*first, different));
+        self.candidate_versions = Some((*first, different));
         Ok(())
     }
 
@@ -326,7 +326,7 @@ impl PrimaryState {
         Some((keys.len(), Bytes::copy_from_slice(first)))
     }
 
-    pub(super) fn holds_any(&self, range: &KeyRange) -> bool {
+    pub(super) fn has_key_in(&self, range: &KeyRange) -> bool {
         self.keys_in(range).next().is_some()
     }
 
@@ -380,9 +380,9 @@ impl PrimaryState {
 
     /// The parts of the state that entries change as a side effect. Compared before and after an
     /// entry, so that its change includes them.
-    pub(super) fn side(&self) -> Side {
-        Side {
-            former: self.former.changes(),
+    pub(super) fn side_state(&self) -> SideState {
+        SideState {
+            stale_user_changes: self.stale_users.changes(),
             alarms: self.alarms.clone(),
         }
     }

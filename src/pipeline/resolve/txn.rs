@@ -53,10 +53,10 @@ pub(super) fn plan<'a>(
     values: &Values,
     txn: &'a TxnRequest,
 ) -> Result<Vec<Step<'a>>, NoEffect> {
-    refuse_unset(txn)?;
+    reject_unset_requests(txn)?;
     let mut steps = Vec::new();
     let mut needed = BTreeSet::new();
-    choose(state, values, txn, Level::Top, &mut steps, &mut needed)?;
+    select_branches(state, values, txn, Level::Top, &mut steps, &mut needed)?;
     if needed.is_empty() {
         Ok(steps)
     } else {
@@ -70,7 +70,7 @@ enum Level {
     Nested,
 }
 
-fn choose<'a>(
+fn select_branches<'a>(
     state: &PrimaryState,
     values: &Values,
     txn: &'a TxnRequest,
@@ -95,7 +95,7 @@ fn choose<'a>(
                 is_nested: level == Level::Nested,
             }),
             Some(Request::RequestTxn(inner)) => {
-                choose(state, values, inner, Level::Nested, steps, needed)?;
+                select_branches(state, values, inner, Level::Nested, steps, needed)?;
             }
             None => return Err(UNSET),
         }
@@ -105,10 +105,10 @@ fn choose<'a>(
 
 /// Fails if any request is unset. Checks both branches at every level, because members crash before
 /// they select a branch.
-fn refuse_unset(txn: &TxnRequest) -> Result<(), ResolveProblem> {
+fn reject_unset_requests(txn: &TxnRequest) -> Result<(), ResolveProblem> {
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
-            Some(Request::RequestTxn(inner)) => refuse_unset(inner)?,
+            Some(Request::RequestTxn(inner)) => reject_unset_requests(inner)?,
             Some(
                 Request::RequestPut(_) | Request::RequestDeleteRange(_) | Request::RequestRange(_),
             ) => {}

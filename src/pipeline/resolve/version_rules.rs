@@ -9,8 +9,8 @@ impl Version {
     #[must_use]
     pub fn last_known(self) -> Option<Self> {
         let mut known = LAST_KNOWN.into_iter();
-        let known = known.find(|known| known.line() == self.line());
-        known.filter(|_| !self.is_preview())
+        let known = known.find(|known| known.major_minor() == self.major_minor());
+        known.filter(|_| !self.is_prerelease())
     }
 
     /// True for a patch version that is newer than the rules here. It is assumed to apply entries
@@ -32,7 +32,7 @@ pub(in crate::pipeline) const LAST_KNOWN: [Version; 4] = [
 ];
 
 /// All versions whose rules are known, in ascending order.
-pub(in crate::pipeline) fn known_releases() -> impl Iterator<Item = Version> {
+pub(in crate::pipeline) fn known_versions() -> impl Iterator<Item = Version> {
     LAST_KNOWN.iter().flat_map(|last| {
         let patches = 0..=last.patch;
         patches.map(|patch| Version::new(last.major, last.minor, patch))
@@ -46,12 +46,12 @@ pub enum UnknownVersion {
         "how etcd {0} applies entries is not known, only 3.4 to 3.7 are; \
          use a version of etcd-syncer that supports it"
     )]
-    Release(Version),
+    Unsupported(Version),
     #[error(
         "a member runs a preview of etcd {0}, and how previews apply entries is not known; \
          run a release there"
     )]
-    Preview(Version),
+    PreRelease(Version),
 }
 
 /// The apply behaviour of one etcd version, limited to the points on which versions differ.
@@ -106,9 +106,9 @@ pub struct Rules {
     pub compaction_loses_reputs: bool,
     /// A nested Range with an undefined sort target crashes the members.
     pub undefined_sort_crashes: bool,
-    /// Members may read a stale record of the requesting user; see `FormerRecords`. Of the 3.4
+    /// Members may read a stale record of the requesting user; see `StaleUserTracker`. Of the 3.4
     /// versions, only 3.4.23 is known to be unaffected.
-    pub former_records_seen: bool,
+    pub stale_users_visible: bool,
     /// In a user's permission tree, intervals with the same start are ordered by their ends.
     pub permission_ties_by_end: bool,
     /// Request fields that etcd-syncer does not know have no effect.
@@ -118,10 +118,10 @@ pub struct Rules {
 impl Rules {
     pub fn of(version: Version) -> Result<Self, UnknownVersion> {
         if version.major != 3 || !(4..=7).contains(&version.minor) {
-            return Err(UnknownVersion::Release(version));
+            return Err(UnknownVersion::Unsupported(version));
         }
-        if version.is_preview() {
-            return Err(UnknownVersion::Preview(version));
+        if version.is_prerelease() {
+            return Err(UnknownVersion::PreRelease(version));
         }
         Ok(Self::table(version))
     }
@@ -162,7 +162,7 @@ impl Rules {
             optionless_change_crashes: version.minor == 5 && version.patch < 8,
             compaction_loses_reputs: since(Some(34), Some(16), all, all),
             undefined_sort_crashes: since(all, all, all, None),
-            former_records_seen: since(Some(24), Some(3), None, None),
+            stale_users_visible: since(Some(24), Some(3), None, None),
             permission_ties_by_end: since(None, None, None, all),
             unknown_fields_ignored: !version.is_beyond_known(),
         }
@@ -199,7 +199,7 @@ mod tests {
             ('n', r.compaction_loses_reputs),
             ('o', r.undefined_sort_crashes),
             ('p', r.permission_ties_by_end),
-            ('q', r.former_records_seen),
+            ('q', r.stale_users_visible),
             ('r', r.alarms_keep_auth),
         ]
         .into_iter()
@@ -260,7 +260,7 @@ mod tests {
     fn patch_versions_differ_only_in_auth_alarms_and_compaction() {
         const OF_PATCHES: &str = "abcdehlmnqr";
         let of_line = |version| letters(version).replace(|letter| OF_PATCHES.contains(letter), "");
-        for version in known_releases() {
+        for version in known_versions() {
             let first = Version::new(version.major, version.minor, 0);
             assert_eq!(of_line(version), of_line(first), "{version}");
         }
@@ -270,12 +270,12 @@ mod tests {
     fn unsupported_versions_are_rejected() {
         for (major, minor, patch) in [(3, 3, 27), (3, 8, 0), (2, 5, 0), (4, 4, 0)] {
             let version = Version::new(major, minor, patch);
-            let unknown = UnknownVersion::Release(version);
+            let unknown = UnknownVersion::Unsupported(version);
             assert_eq!(Rules::of(version), Err(unknown));
         }
         let preview = Version::parse("3.7.0-rc.1").expect("is a version");
         let refused = Rules::of(preview).expect_err("is refused");
-        assert_eq!(refused, UnknownVersion::Preview(preview));
+        assert_eq!(refused, UnknownVersion::PreRelease(preview));
         assert_eq!(
             refused.to_string(),
             "a member runs a preview of etcd 3.7.0, and how previews apply entries is not known; \

@@ -44,7 +44,7 @@ pub enum ScopeProblem {
         "--include-prefix {}: these are keys of etcd-syncer itself, which are never replicated; \
          leave it out", show(.0)
     )]
-    OurOwn(Bytes),
+    IncludesReserved(Bytes),
     #[error(
         "--exclude-prefix {}: no key that is included begins so; correct it, or leave it out",
         show(.0)

@@ -144,7 +144,7 @@ impl Scope {
         let mut ranges: Vec<KeyRange> = near
             .filter_map(|part| {
                 let keys = part.primary.intersection(range)?;
-                Some(part.rewrite.image(&keys))
+                Some(part.rewrite.rewrite_range(&keys))
             })
             .collect();
         ranges.sort_by(|a, b| a.start().cmp(b.start()));
@@ -159,7 +159,7 @@ impl Scope {
         let part = parts.find(|part| part.standby.contains(range.start()))?;
         let Rewrite { from, to } = part.rewrite.clone();
         let back = Rewrite { from: to, to: from };
-        back.image(range).intersection(&part.primary)
+        back.rewrite_range(range).intersection(&part.primary)
     }
 
     /// The standby ranges that can contain replicated keys. They are ascending, and neither overlap
@@ -206,7 +206,7 @@ impl Part {
 
 impl Rewrite {
     /// Rewrites a range whose keys all start with `from`.
-    fn image(&self, keys: &KeyRange) -> KeyRange {
+    fn rewrite_range(&self, keys: &KeyRange) -> KeyRange {
         let Self { from, to } = self;
         if from == to {
             return keys.clone();
@@ -250,7 +250,7 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
         }
         let taken = rest.iter().filter_map(|keys| keys.intersection(&region));
         parts.extend(taken.map(|primary| Part {
-            standby: rewrite.image(&primary),
+            standby: rewrite.rewrite_range(&primary),
             primary,
             rewrite: rewrite.clone(),
         }));

@@ -444,7 +444,7 @@ fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
             };
             assert!(begins(prefix).all(|key| model(&without, &key).is_none()));
         }
-        ScopeProblem::Excluded(prefix) | ScopeProblem::OurOwn(prefix) => {
+        ScopeProblem::Excluded(prefix) | ScopeProblem::IncludesReserved(prefix) => {
             assert!(!begins(prefix).any(|key| in_scope(&key)));
         }
         ScopeProblem::Nothing => assert!(!keys(3).iter().any(in_scope)),

@@ -49,7 +49,7 @@ impl Prefixes {
             let region = self.mode.region(prefix).into_iter();
             let region: Vec<_> = region.flat_map(|range| range.without(&ours)).collect();
             if region.is_empty() {
-                return Err(ScopeProblem::OurOwn(prefix.clone()).into());
+                return Err(ScopeProblem::IncludesReserved(prefix.clone()).into());
             }
             region.into_iter().for_each(|range| keys.insert(range));
         }

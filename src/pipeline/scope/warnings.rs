@@ -8,7 +8,7 @@ impl Prefixes {
     /// One warning for each prefix that ends with `*` or a quote. Shells and other tools interpret
     /// those characters, but here they are part of the key.
     #[must_use]
-    pub fn doubts(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         if self.mode == Mode::ZooKeeper {
             // The status already reports a prefix that matches no node.
             return Vec::new();
@@ -19,7 +19,7 @@ impl Prefixes {
         let rewrites = rewrites.flat_map(|one| [(REWRITE, &one.from), (REWRITE, &one.to)]);
         let all = include.chain(exclude).chain(rewrites);
         all.filter_map(|(option, prefix)| {
-            let meant = match likely(prefix)? {
+            let meant = match suggested_prefix(prefix)? {
                 b"" => "leave the option out if every key is meant".to_owned(),
                 likely => format!("did you mean {}?", show(likely)),
             };
@@ -33,7 +33,7 @@ impl Prefixes {
 }
 
 /// The prefix without wildcards and quotes, if it ends with any.
-fn likely(prefix: &[u8]) -> Option<&[u8]> {
+fn suggested_prefix(prefix: &[u8]) -> Option<&[u8]> {
     let is_quote = |byte: u8| b"\"'`".contains(&byte);
     let mut rest = prefix;
     while let Some((last, before)) = rest.split_last()
@@ -68,7 +68,7 @@ mod tests {
             ("\"a\"/", None),
             ("", None),
         ] {
-            let found = likely(prefix.as_bytes());
+            let found = suggested_prefix(prefix.as_bytes());
             assert_eq!(found, meant.map(str::as_bytes), "{prefix}");
         }
         let prefixes = Prefixes {
@@ -78,7 +78,7 @@ mod tests {
             ],
             ..Prefixes::default()
         };
-        let doubts = prefixes.doubts();
+        let doubts = prefixes.warnings();
         assert_eq!(doubts.len(), 1, "{doubts:?}");
         let doubt = &doubts[0];
         assert!(

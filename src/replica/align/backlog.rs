@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::merge_policy::{self, Decision, Merging, ReplayLimit};
+use super::merge_policy::{self, Decision, MergePolicy, ReplayLimit};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::{Replica, Signal, WriteError};
 use crate::standby::{Leases, Standby};
@@ -17,9 +17,9 @@ pub const FILES_REPLAY_LIMIT: ReplayLimit = ReplayLimit::Fixed(Duration::from_se
 /// The limit on exact replay while a command is waiting.
 pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
 /// Timeout for checking a signal, which blocks replication.
-const SIGNAL_PATIENCE: Duration = Duration::from_secs(1);
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for recording the unapplied entries when replication halts.
-const RECORD_PATIENCE: Duration = Duration::from_secs(3);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a replica with unapplied entries checks whether a promotion has started.
 pub(in crate::replica) const UNAPPLIED_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Merges with fewer exact revisions between them are logged as one.
@@ -27,7 +27,7 @@ const EXACT_AGAIN: i64 = 100;
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Backlog {
-    pub(in crate::replica) merging: Merging,
+    pub(in crate::replica) merging: MergePolicy,
     /// The start of a merge has been logged, and its end has not.
     is_reported: bool,
     /// Replication has halted at an entry, and the checkpoint can still be written.
@@ -39,12 +39,12 @@ impl<S: Standby + Leases> Replica<S> {
     /// merged fully.
     pub(in crate::replica) async fn decide_merge(&mut self, received: usize) -> Decision {
         let recorded = usize::try_from(self.checkpoint.backlog).unwrap_or(usize::MAX);
-        let backlog = merge_policy::Backlog {
+        let backlog = merge_policy::BacklogSample {
             now: Instant::now().into_std(),
             received,
             known: received.max(recorded),
-            is_owing: self.is_owing(),
-            deadline: *self.shown.replay_deadline.borrow(),
+            is_owing: self.needs_padding(),
+            deadline: *self.status.replay_deadline.borrow(),
         };
         let merging = &mut self.backlog.merging;
         merging.note_chain_len_max(self.writer.standby().chain_len_max());
@@ -71,10 +71,12 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// While replication is halted at an entry, the primary continues to accept writes. Records the
     /// growing backlog in the checkpoint whenever a promotion signals that it is waiting.
-    pub async fn answer_while_halted(&mut self) -> Infallible {
+    pub async fn record_backlog_while_halted(&mut self) -> Infallible {
         while self.backlog.is_halted {
             tokio::time::sleep(UNAPPLIED_CHECK_EVERY).await;
-            let behind = self.checkpoint.distance_to(*self.shown.head.borrow());
+            let behind = self
+                .checkpoint
+                .distance_to(*self.status.primary_revision.borrow());
             if behind > self.checkpoint.backlog && self.is_hurried().await {
                 self.try_record_unapplied().await;
             }
@@ -85,7 +87,7 @@ impl<S: Standby + Leases> Replica<S> {
     /// Records the unapplied entries of a halted replica. A failure is only logged, so that it does
     /// not hide the reason for the halt.
     pub(in crate::replica) async fn try_record_unapplied(&mut self) {
-        let error = match timeout(RECORD_PATIENCE, Box::pin(self.record_unapplied())).await {
+        let error = match timeout(RECORD_TIMEOUT, Box::pin(self.record_unapplied())).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),
@@ -108,7 +110,7 @@ impl<S: Standby + Leases> Replica<S> {
             return Ok(());
         }
         next.batch += 1;
-        next.aim_at(self.at + 1);
+        next.expect_commit_at(self.standby_revision + 1);
         let written = self.writer.write(Vec::new(), next.encode()).await?;
         self.advance(&self.batch(None), next, written.revision);
         Ok(())
@@ -117,12 +119,12 @@ impl<S: Standby + Leases> Replica<S> {
     /// True if this instance is shutting down, or a command has raised `Signal::Hurry`. Errors are
     /// ignored, since the next write reports them.
     pub(in crate::replica) async fn is_hurried(&mut self) -> bool {
-        if *self.shown.is_ending.borrow() {
+        if *self.status.is_shutting_down.borrow() {
             return true;
         }
         let looking = Signal::Hurry.is_raised(self.writer.standby(), &self.options.stream);
         matches!(
-            timeout(SIGNAL_PATIENCE, Box::pin(looking)).await,
+            timeout(SIGNAL_TIMEOUT, Box::pin(looking)).await,
             Ok(Ok(true))
         )
     }
@@ -131,7 +133,7 @@ impl<S: Standby + Leases> Replica<S> {
 impl<S> Replica<S> {
     /// Records in `checkpoint` how far the primary is known to be ahead of it.
     pub(in crate::replica) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
-        let behind = checkpoint.distance_to(*self.shown.head.borrow());
+        let behind = checkpoint.distance_to(*self.status.primary_revision.borrow());
         let known = behind.max(self.pipeline.unwritten() as u64);
         checkpoint.backlog = checkpoint.backlog.max(known);
     }
@@ -147,7 +149,7 @@ impl<S> Replica<S> {
                 after = %before.revision,
                 "revisions are merged: a promotion compacts the standby past them"
             );
-        } else if self.backlog.is_reported && self.at >= merged.last.0 + EXACT_AGAIN {
+        } else if self.backlog.is_reported && self.standby_revision >= merged.last.0 + EXACT_AGAIN {
             self.backlog.is_reported = false;
             tracing::info!(after = %merged.last, "revisions are exact again");
         }

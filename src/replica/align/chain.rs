@@ -49,7 +49,7 @@ impl<S: Standby + Leases> Replica<S> {
         batches: &mut Vec<Batch>,
     ) -> Result<Option<Written>, WriteError> {
         let len_max = self.writer.standby().chain_len_max();
-        if batches.len().min(len_max) < 2 || self.owed() != Some(0) {
+        if batches.len().min(len_max) < 2 || self.owed_revisions() != Some(0) {
             return Ok(None);
         }
         // A long chain means that the standby is behind, and folding the ledger would slow it
@@ -57,7 +57,7 @@ impl<S: Standby + Leases> Replica<S> {
         let is_deferred = batches.len() > len_max / 4 && self.ledger.can_defer();
         let folds = self.is_streaming() && !is_deferred;
         let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
-        let (mut ledger, mut at) = (self.ledger.clone(), self.at);
+        let (mut ledger, mut at) = (self.ledger.clone(), self.standby_revision);
         let (mut links, mut prepared) = (Vec::new(), Vec::new());
         let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
         let mut group = None;
@@ -68,7 +68,7 @@ impl<S: Standby + Leases> Replica<S> {
                 let changes = rest.take(GROUP_CHANGES_MAX).map(|it| it.change());
                 group = ledger.group(changes, self.pipeline.state().digest_key());
             }
-            let grouped = ledger.place().grouped as usize;
+            let grouped = ledger.extent().grouped as usize;
             let group = group.as_ref().filter(|group| grouped < group.changes());
             let before = prepared.last().map_or(&self.checkpoint, |(_, last)| last);
             let takes_step = folds && at % step_every == 0;
@@ -81,7 +81,7 @@ impl<S: Standby + Leases> Replica<S> {
                 break;
             };
             at += 1;
-            ledger.recorded(record.clone());
+            ledger.mark_written(record.clone());
             links.push(link);
             prepared.push((record, checkpoint));
         }
@@ -103,7 +103,7 @@ impl<S: Standby + Leases> Replica<S> {
         let done = batches.split_off(batches.len() - count);
         for (batch, (record, checkpoint)) in done.iter().rev().zip(prepared) {
             let at = checkpoint.revision.0 + foreign;
-            self.ledger.recorded(record);
+            self.ledger.mark_written(record);
             self.advance(batch, checkpoint, at);
         }
         Ok(Some(written))

@@ -19,32 +19,32 @@ const ATTEMPTS: usize = 3;
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// Publishes that only deferred entries are unwritten, and answers the liveness probes among
     /// them.
-    pub(in crate::replica) async fn cover(&mut self) {
-        let open = self.pipeline.open();
+    pub(in crate::replica) async fn publish_covered(&mut self) {
+        let open = self.pipeline.open_updates();
         let covered = open
             .last()
             .map(|update| update.position.index)
             .unwrap_or_default();
-        if show_news(&self.shown.covered, covered) {
-            self.shown.history.send_modify(|history| {
+        if send_if_changed(&self.status.covered, covered) {
+            self.status.history.send_modify(|history| {
                 for update in open {
                     history.push(update.position.index, update.position.revision);
                 }
             });
-            self.show();
+            self.publish_progress();
         }
-        for question in std::mem::take(&mut self.pipeline.resolver.questions) {
-            self.answer(question).await;
+        for question in std::mem::take(&mut self.pipeline.resolver.liveness_probes) {
+            self.answer_probe(question).await;
         }
     }
 
     /// Answers a switchover's liveness probe by granting a lease, which creates no revision.
-    async fn answer(&mut self, question: MemberId) {
-        let answer = [(liveness_probe::answer(question), ANSWER_TTL)];
+    async fn answer_probe(&mut self, question: MemberId) {
+        let answer = [(liveness_probe::ack_lease(question), ANSWER_TTL)];
         for _ in 0..ATTEMPTS {
             let standby = self.writer.standby();
             match standby.grant(&answer).await.pop() {
-                Some(Err(Failure::Already(_)) | Ok(())) | None => return,
+                Some(Err(Failure::AlreadyDone(_)) | Ok(())) | None => return,
                 Some(Err(failure)) => {
                     tracing::warn!(error = %failure, "cannot answer a switch-over");
                     standby.try_another_endpoint();
@@ -54,13 +54,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Publishes the members whose etcd version must be queried.
-    pub(in crate::replica) fn show_unknown(&self) {
+    pub(in crate::replica) fn publish_unknown_versions(&self) {
         let unknown = self.pipeline.resolver.unknown_members();
-        show_news(&self.shown.unknown, unknown);
+        send_if_changed(&self.status.unknown_versions, unknown);
     }
 }
 
 /// Sets the value and notifies receivers only if it changed. Returns whether it did.
-fn show_news<T: PartialEq>(shown: &tokio::sync::watch::Sender<T>, value: T) -> bool {
+fn send_if_changed<T: PartialEq>(shown: &tokio::sync::watch::Sender<T>, value: T) -> bool {
     shown.send_if_modified(|known| std::mem::replace(known, value) != *known)
 }

@@ -16,10 +16,10 @@ pub(in crate::replica) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> boo
         let is_due = !is_part && update.position.revision.0 == at;
         !update.is_merged && (is_due || !update.change.has_writes(scope))
     };
-    batch.updates().iter().all(fits) && !batch.repairs.iter().any(is_seen)
+    batch.updates().iter().all(fits) && !batch.repairs.iter().any(is_visible_to_clients)
 }
 
 /// False for a write to etcd-syncer's reserved keys, which no client watches.
-pub(in crate::replica) fn is_seen(write: &Write) -> bool {
+pub(in crate::replica) fn is_visible_to_clients(write: &Write) -> bool {
     !write.first_key().starts_with(reserved::PREFIX.as_bytes())
 }

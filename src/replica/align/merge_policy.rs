@@ -8,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::replay_rate::Pace;
+use super::replay_rate::ReplayRate;
 
 /// The value of `--exact-replay-max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,23 +25,23 @@ const LAG_AFTER_MERGE_MAX: Duration = Duration::from_millis(250);
 const RECENTLY: Duration = Duration::from_secs(3);
 
 /// With a fixed limit, a backlog of up to this many entries is never merged.
-const FEW: usize = 500;
+const UNMERGED_ENTRIES_MAX: usize = 500;
 /// Minimum time between two estimates.
 const ESTIMATE_EVERY: Duration = Duration::from_millis(100);
 /// A backlog that exceeds a fixed limit within this time arrived all at once, as after an outage,
 /// and is merged immediately. One that grows slowly is tolerated for half the limit, because the
 /// standby may be slow for only a few seconds.
-const AT_ONCE: Duration = Duration::from_secs(2);
+const SUDDEN_BACKLOG_AGE: Duration = Duration::from_secs(2);
 /// With a fixed limit, a backlog this soon after a merge and its padding belongs to the same burst.
 const SAME_BURST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Merging {
-    exact: Pace,
+pub(in crate::replica) struct MergePolicy {
+    exact: ReplayRate,
     /// The maximum chain length at the time `exact` was measured.
     chain_len_max: usize,
     /// The rate of merged batches that still end where a key is deleted and created again.
-    merged: Pace,
+    merged: ReplayRate,
     stage: Stage,
     estimated: Option<Instant>,
 }
@@ -58,7 +58,7 @@ enum Stage {
 
 /// The state of replication before a write.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct Backlog {
+pub(in crate::replica) struct BacklogSample {
     pub(in crate::replica) now: Instant,
     /// Entries or revisions that are received but not written.
     pub(in crate::replica) received: usize,
@@ -84,7 +84,7 @@ pub(in crate::replica) enum Decision {
     MergedFully,
 }
 
-impl Merging {
+impl MergePolicy {
     /// Records the duration of an exact write that left a backlog.
     pub(in crate::replica) fn note_exact(&mut self, now: Instant, entries: usize, took: Duration) {
         self.exact.note(now, entries, took);
@@ -99,7 +99,7 @@ impl Merging {
     /// differ too much in speed.
     pub(in crate::replica) fn note_chain_len_max(&mut self, len: usize) {
         if std::mem::replace(&mut self.chain_len_max, len) != len {
-            self.exact = Pace::default();
+            self.exact = ReplayRate::default();
         }
     }
 
@@ -116,17 +116,23 @@ impl Merging {
         matches!(self.stage, Stage::Merging | Stage::Merged(_))
     }
 
-    pub(in crate::replica) fn decide(&mut self, backlog: Backlog, limit: ReplayLimit) -> Decision {
+    pub(in crate::replica) fn decide(
+        &mut self,
+        backlog: BacklogSample,
+        limit: ReplayLimit,
+    ) -> Decision {
         match limit {
-            ReplayLimit::Auto => self.by_default(backlog),
-            ReplayLimit::Fixed(Duration::ZERO) if backlog.received > FEW => Decision::Merged,
+            ReplayLimit::Auto => self.decide_auto(backlog),
+            ReplayLimit::Fixed(Duration::ZERO) if backlog.received > UNMERGED_ENTRIES_MAX => {
+                Decision::Merged
+            }
             ReplayLimit::Fixed(Duration::ZERO) => Decision::Exact,
-            ReplayLimit::Fixed(limit) => self.within(backlog, limit),
+            ReplayLimit::Fixed(limit) => self.decide_fixed(backlog, limit),
         }
     }
 
-    fn by_default(&mut self, backlog: Backlog) -> Decision {
-        let Backlog { now, received, .. } = backlog;
+    fn decide_auto(&mut self, backlog: BacklogSample) -> Decision {
+        let BacklogSample { now, received, .. } = backlog;
         let earned = backlog.deadline.map(|it| it.saturating_duration_since(now));
         let limit = earned.unwrap_or_default().max(LIVE_LAG_MAX);
         if backlog.is_owing {
@@ -160,9 +166,9 @@ impl Merging {
         }
     }
 
-    fn within(&mut self, backlog: Backlog, limit: Duration) -> Decision {
-        let Backlog { now, is_owing, .. } = backlog;
-        match (self.stage, backlog.received > FEW) {
+    fn decide_fixed(&mut self, backlog: BacklogSample, limit: Duration) -> Decision {
+        let BacklogSample { now, is_owing, .. } = backlog;
+        match (self.stage, backlog.received > UNMERGED_ENTRIES_MAX) {
             (Stage::Merging, true) => return Decision::Merged,
             (Stage::Merging, false) => self.stage = Stage::Merged(now),
             (Stage::Merged(then), true) if is_owing || now - then < SAME_BURST => {
@@ -174,7 +180,7 @@ impl Merging {
             (Stage::Merged(_), _) | (_, false) => self.end(),
             (Stage::Following, true) => self.stage = Stage::Behind(now),
             (Stage::Behind(since), true) => {
-                let is_patient = (AT_ONCE..limit / 2).contains(&(now - since));
+                let is_patient = (SUDDEN_BACKLOG_AGE..limit / 2).contains(&(now - since));
                 return match self.estimate(backlog) {
                     Some(time) if time > limit && !is_patient => Decision::TooLong(limit),
                     Some(time) => Decision::Takes(time),
@@ -186,7 +192,7 @@ impl Merging {
     }
 
     /// The estimated duration of exact replay. `None` if it is unknown, or was estimated recently.
-    fn estimate(&mut self, Backlog { now, known, .. }: Backlog) -> Option<Duration> {
+    fn estimate(&mut self, BacklogSample { now, known, .. }: BacklogSample) -> Option<Duration> {
         if self.estimated.is_some_and(|at| now - at < ESTIMATE_EVERY) {
             return None;
         }
@@ -217,7 +223,7 @@ mod tests {
     /// Runs the steps against a standby that writes 1,000 entries per second exactly, or 5,000
     /// merged. The outage deadline is `earned` milliseconds after the start.
     fn play(limit: ReplayLimit, earned: u64, steps: impl IntoIterator<Item = Step>) {
-        let (mut merging, zero) = (Merging::default(), Instant::now());
+        let (mut merging, zero) = (MergePolicy::default(), Instant::now());
         let mut is_measured = true;
         for (at, waiting, is_owing, expected) in steps {
             let now = zero + millis(at);
@@ -225,7 +231,7 @@ mod tests {
                 merging.note_exact(now, 8, millis(8));
                 merging.note_merged(now, 40, millis(8));
             }
-            let backlog = Backlog {
+            let backlog = BacklogSample {
                 now,
                 received: waiting,
                 known: waiting,
@@ -284,7 +290,10 @@ mod tests {
 
     #[test]
     fn a_merge_lasts_until_its_backlog_is_written() {
-        let steps = [(9_000, FEW + 1, false, Merged), (9_001, FEW, true, Exact)];
+        let steps = [
+            (9_000, UNMERGED_ENTRIES_MAX + 1, false, Merged),
+            (9_001, UNMERGED_ENTRIES_MAX, true, Exact),
+        ];
         play(FIXED, 0, ABSENCE.into_iter().chain(steps));
     }
 

@@ -30,7 +30,7 @@ use crate::pipeline::resolve::{Change, Row};
 use crate::standby::{KeyValue, Standby};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Revisions {
+pub enum RevisionMode {
     /// Keep the primary's revisions, if the standby started with them.
     Same,
     /// Use the standby's own revisions, as few as possible.
@@ -48,39 +48,39 @@ pub(super) const AHEAD_MAX: i64 = 1_000;
 impl<S: Standby> Replica<S> {
     /// The checkpoint's primary revision minus the standby's revision: negative if the standby is
     /// ahead. `None` if the standby is not aligned.
-    pub(super) fn owed(&self) -> Option<i64> {
+    pub(super) fn owed_revisions(&self) -> Option<i64> {
         let aligned = self.checkpoint.is_aligned();
-        aligned.then_some(self.checkpoint.revision.0 - self.at)
+        aligned.then_some(self.checkpoint.revision.0 - self.standby_revision)
     }
 
     /// True if the standby is aligned and needs padding.
-    pub(super) fn is_owing(&self) -> bool {
-        self.owed().is_some_and(|owed| owed > 0)
+    pub(super) fn needs_padding(&self) -> bool {
+        self.owed_revisions().is_some_and(|owed| owed > 0)
     }
 
     /// How the standby's next revision relates to the primary's. `None` if it is not aligned.
     pub(super) fn alignment(&self) -> Option<Alignment> {
-        Some(match self.owed()? {
-            ..=0 => Alignment::Next(Revision(self.at + 1)),
-            1..=PADDED_FOR_LEASE_MAX => Alignment::Owing,
-            _ => Alignment::OwingMany,
+        Some(match self.owed_revisions()? {
+            ..=0 => Alignment::Next(Revision(self.standby_revision + 1)),
+            1..=PADDED_FOR_LEASE_MAX => Alignment::Behind,
+            _ => Alignment::FarBehind,
         })
     }
 
     /// Records the standby's revision after a transaction, and gives up alignment after too many
     /// writes by other clients.
     pub(super) fn note_revision(&mut self, at: i64) {
-        let not_ours = at - self.at - 1;
-        self.at = at;
-        let ahead = self.owed().map_or(0, |owed| -owed).max(0);
+        let not_ours = at - self.standby_revision - 1;
+        self.standby_revision = at;
+        let ahead = self.owed_revisions().map_or(0, |owed| -owed).max(0);
         if ahead > 0 {
             let (index, primary) = (self.checkpoint.index, self.checkpoint.revision);
             tracing::debug!(%index, %primary, standby = at, ahead, "the standby is ahead");
         }
         // A snapshot installation can also put the standby ahead. In both cases, merging revisions
         // absorbs the lead.
-        self.others = (self.others + not_ours).min(ahead);
-        if self.others > AHEAD_MAX {
+        self.foreign_revisions = (self.foreign_revisions + not_ours).min(ahead);
+        if self.foreign_revisions > AHEAD_MAX {
             tracing::warn!(
                 standby = at,
                 primary = %self.checkpoint.revision,
@@ -93,7 +93,7 @@ impl<S: Standby> Replica<S> {
 
     /// Counts the leased keys that standby revision `at` created, but that have a different create
     /// revision on the primary. Call before advancing the checkpoint.
-    pub(super) fn note_strayed(&mut self, change: &Change, at: i64) {
+    pub(super) fn count_misaligned_keys(&mut self, change: &Change, at: i64) {
         if !self.checkpoint.is_aligned() {
             return;
         }
@@ -104,7 +104,7 @@ impl<S: Standby> Replica<S> {
         });
         let strayed = strayed.count();
         if strayed > 0 {
-            self.strayed += strayed;
+            self.misaligned_leased_keys += strayed;
             tracing::debug!(
                 standby = at,
                 strayed,
@@ -114,7 +114,7 @@ impl<S: Standby> Replica<S> {
     }
 
     /// True if the key is leased and its create revision differs from the primary's.
-    pub(super) fn has_strayed(&self, there: &KeyValue) -> bool {
+    pub(super) fn is_misaligned(&self, there: &KeyValue) -> bool {
         let (scope, state) = (&self.options.scope, self.pipeline.state());
         let key = scope.to_primary(&there.key);
         let known = key.and_then(|key| state.key(&key));
@@ -131,27 +131,29 @@ impl<S: Standby> Replica<S> {
             .needs_revision()
             .filter(|_| self.checkpoint.is_aligned());
         match needed.map(|revision| revision.0 - 1) {
-            Some(to) if to - self.at <= PADDED_FOR_LEASE_MAX => self.pad(to).await,
+            Some(to) if to - self.standby_revision <= PADDED_FOR_LEASE_MAX => self.pad(to).await,
             Some(_) | None => Ok(()),
         }
     }
 
     /// Writes one round of padding revisions, if any are owed.
-    pub(super) async fn pay(&mut self) -> Result<(), WriteError> {
+    pub(super) async fn pad_owed(&mut self) -> Result<(), WriteError> {
         let (began, held) = (Instant::now(), self.checkpoint.revision);
-        let count = self.padding.round(held, self.owed().unwrap_or(0).max(0));
-        self.pad(self.at + count).await?;
-        self.padding.note(began.elapsed());
+        let count = self
+            .padding
+            .next_round(held, self.owed_revisions().unwrap_or(0).max(0));
+        self.pad(self.standby_revision + count).await?;
+        self.padding.record_duration(began.elapsed());
         Ok(())
     }
 
     async fn pad(&mut self, to: i64) -> Result<(), WriteError> {
-        if self.at >= to {
+        if self.standby_revision >= to {
             return Ok(());
         }
-        let (began, before) = (Instant::now(), self.at);
-        self.at = self.writer.raise_revision(&self.options.stream, to).await?;
-        tracing::debug!(before, now = self.at, took = ?began.elapsed(), "padded the revision");
+        let (began, before) = (Instant::now(), self.standby_revision);
+        self.standby_revision = self.writer.raise_revision(&self.options.stream, to).await?;
+        tracing::debug!(before, now = self.standby_revision, took = ?began.elapsed(), "padded the revision");
         Ok(())
     }
 }

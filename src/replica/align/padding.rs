@@ -35,7 +35,7 @@ impl Default for Padding {
 
 impl Padding {
     /// The size of the next round, when the checkpoint is at revision `held`.
-    pub(in crate::replica) fn round(&mut self, held: Revision, owed: i64) -> i64 {
+    pub(in crate::replica) fn next_round(&mut self, held: Revision, owed: i64) -> i64 {
         let added = held.0 - std::mem::replace(&mut self.held, held).0;
         let wanted = if added > 0 {
             added + owed / DEBT_SHARE + EXTRA
@@ -46,7 +46,7 @@ impl Padding {
         self.last
     }
 
-    pub(in crate::replica) fn note(&mut self, took: Duration) {
+    pub(in crate::replica) fn record_duration(&mut self, took: Duration) {
         if took > ROUND_MAX {
             self.limit = (self.limit * 3 / 4).max(4 * EXTRA);
         } else {
@@ -66,9 +66,9 @@ mod tests {
         let mut all = Vec::new();
         while at < held && all.len() < 10_000 {
             held += rate * all.last().unwrap_or(&0);
-            let count = padding.round(Revision(held), held - at);
+            let count = padding.next_round(Revision(held), held - at);
             let millis = 3 + count / 10;
-            padding.note(Duration::from_millis(millis as u64));
+            padding.record_duration(Duration::from_millis(millis as u64));
             at += count;
             all.push(millis);
         }

@@ -19,7 +19,7 @@ const VALID_FOR: Duration = Duration::from_secs(10);
 const OUTLIER: u32 = 8;
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Pace(VecDeque<Sample>);
+pub(in crate::replica) struct ReplayRate(VecDeque<Sample>);
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
@@ -28,7 +28,7 @@ struct Sample {
     per_entry: Duration,
 }
 
-impl Pace {
+impl ReplayRate {
     /// Records a write of `entries` entries that has just completed.
     pub(in crate::replica) fn note(&mut self, now: Instant, entries: usize, took: Duration) {
         let began = now.checked_sub(took).unwrap_or(now);
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     /// Records consecutive writes of 8 entries each.
-    fn write(pace: &mut Pace, now: &mut Instant, writes: usize, millis: u64) {
+    fn write(pace: &mut ReplayRate, now: &mut Instant, writes: usize, millis: u64) {
         for _ in 0..writes {
             *now += Duration::from_millis(millis);
             pace.note(*now, 8, Duration::from_millis(millis));
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn estimate_caps_a_pause_but_tracks_a_slower_standby() {
-        let (mut pace, mut now) = (Pace::default(), Instant::now());
+        let (mut pace, mut now) = (ReplayRate::default(), Instant::now());
         write(&mut pace, &mut now, 1, 60_000);
         assert_eq!(pace.time_for(now, 10_000), None);
         for (millis, writes, seconds) in [(4, 34, 6), (40, 52, 50)] {
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn few_slow_writes_give_an_estimate_that_expires() {
-        let (mut pace, mut now) = (Pace::default(), Instant::now());
+        let (mut pace, mut now) = (ReplayRate::default(), Instant::now());
         write(&mut pace, &mut now, 3, 80);
         assert_eq!(pace.time_for(now, 100), Some(Duration::from_secs(1)));
         now += 2 * VALID_FOR;

@@ -45,8 +45,8 @@ pub fn differences(
     seen: &KeyRange,
     page: Vec<KeyValue>,
 ) -> Vec<Difference> {
-    let pairs =
-        known(scope, state, seen).merge_join_by(page, |(name, ..), there| name.cmp(&there.key));
+    let pairs = expected_keys(scope, state, seen)
+        .merge_join_by(page, |(name, ..), there| name.cmp(&there.key));
     let differences = pairs.filter_map(|pair| {
         let (name, expected, found) = match pair {
             Left((name, key, meta)) => (name, Some((key, meta)), KeyMismatch::Nothing),
@@ -72,7 +72,7 @@ pub fn differences(
 
 /// The keys that the standby should have in a range, in ascending order: the name in the standby,
 /// the name on the primary, and the metadata.
-pub fn known<'a>(
+pub fn expected_keys<'a>(
     scope: &'a Scope,
     state: &'a PrimaryState,
     range: &KeyRange,

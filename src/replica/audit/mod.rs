@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::stray::{KEYS_PER_REPAIR, corrections};
 use super::{CommitError, Replica, ReplicaOptions, WriteError};
-use crate::client::Members;
+use crate::client::MemberClients;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::reserved;
@@ -33,11 +33,11 @@ const PAGE_EVERY: Duration = Duration::from_millis(100);
 const TIME_SHARE: u32 = 10;
 const PAGE_EVERY_MAX: Duration = Duration::from_secs(2);
 /// The interval between pages while `check --repair` is waiting.
-const PAGE_EVERY_ASKED: Duration = Duration::from_millis(5);
+const PAGE_EVERY_ON_REQUEST: Duration = Duration::from_millis(5);
 /// The longest delay of the first audit, and of the audit after a repair.
 const SOON: Duration = Duration::from_secs(60);
 /// How often to poll for a request from `check --repair`.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const REQUEST_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How often to restore shared keys that other writers have deleted.
 const PUT_BACK_EVERY: Duration = Duration::from_millis(50);
 /// The maximum number of passes per request. A pass is repeated if it repaired some keys and left
@@ -46,7 +46,7 @@ const PASSES_MAX: u32 = 5;
 
 /// The schedule and progress of the audit.
 #[derive(Debug)]
-pub(super) struct Checks {
+pub(super) struct Auditor {
     every: Option<Duration>,
     next: Instant,
     /// When to poll for a request next.
@@ -56,7 +56,7 @@ pub(super) struct Checks {
     /// A stack of the standby ranges that remain to be compared.
     rest: Vec<KeyRange>,
     pages: Option<Pages>,
-    found: Checked,
+    found: AuditResult,
     /// The number of leased keys with a different create revision when the pass started.
     strayed_before: usize,
     /// When to restore deleted shared keys next. `None` unless the scope is shared.
@@ -67,26 +67,26 @@ pub(super) struct Checks {
 
 /// The result of one audit pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct AuditResult {
     pub keys: usize,
     /// Keys that other clients had created, changed, deleted or attached to a lease.
     pub differed: usize,
     /// Differing keys that were not repaired.
     pub left: usize,
     /// Leased keys whose create revision in an aligned standby differs from the primary's.
-    pub strayed: usize,
+    pub misaligned_leased_keys: usize,
     /// When the pass completed.
     pub finished: Option<Instant>,
 }
 
-impl Checked {
+impl AuditResult {
     /// True if the pass repaired some keys, so that another pass may find fewer differences.
-    fn is_mending(&self) -> bool {
+    fn has_repaired(&self) -> bool {
         self.differed > self.left
     }
 }
 
-impl Checks {
+impl Auditor {
     pub(super) fn new(options: &ReplicaOptions) -> Self {
         let every = options.check_every;
         let first = every.unwrap_or_default().min(SOON);
@@ -98,7 +98,7 @@ impl Checks {
             asked: None,
             rest: Vec::new(),
             pages: None,
-            found: Checked::default(),
+            found: AuditResult::default(),
             strayed_before: 0,
             put_back: options.scope.is_shared().then_some(now),
             damaged: Vec::new(),
@@ -119,47 +119,47 @@ impl Checks {
 impl<S: Standby + Leases> Replica<S> {
     /// Handles stray writes and deleted shared keys. Then compares the next page, if it is due and
     /// all resolved entries are written.
-    pub async fn check_some(
+    pub async fn audit_step(
         &mut self,
-        primary: Option<&Members>,
+        primary: Option<&MemberClients>,
         stop: &CancellationToken,
     ) -> Result<(), CommitError> {
-        self.tend_strays(primary, stop).await?;
+        self.handle_strays(primary, stop).await?;
         let now = Instant::now();
-        if self.checks.put_back.is_some_and(|due| due <= now) {
-            self.checks.put_back = Some(now + PUT_BACK_EVERY);
-            self.put_back_deleted().await?;
+        if self.auditor.put_back.is_some_and(|due| due <= now) {
+            self.auditor.put_back = Some(now + PUT_BACK_EVERY);
+            self.restore_deleted_keys().await?;
         }
-        if self.checks.comparison_due().is_none_or(|due| due > now) {
+        if self.auditor.comparison_due().is_none_or(|due| due > now) {
             return Ok(());
         }
-        if self.checks.look <= now {
+        if self.auditor.look <= now {
             // Return after polling, so that users are repaired before the first page.
-            let looked = stop.run_until_cancelled(self.look_for_request()).await;
+            let looked = stop.run_until_cancelled(self.poll_repair_request()).await;
             return Ok(looked.transpose().map(drop)?);
         }
-        self.checks.next = now
-            + match self.checks.asked {
-                Some(_) => PAGE_EVERY_ASKED,
+        self.auditor.next = now
+            + match self.auditor.asked {
+                Some(_) => PAGE_EVERY_ON_REQUEST,
                 None => PAGE_EVERY,
             };
-        if self.pipeline.is_ahead() {
+        if self.pipeline.has_unbatched_writes() {
             return Ok(());
         }
-        if self.checks.rest.is_empty() {
-            self.begin_check();
+        if self.auditor.rest.is_empty() {
+            self.begin_pass();
         }
         // This waits while the standby is down. Cancelling it loses nothing.
         let Some(differences) = stop.run_until_cancelled(self.next_page()).await else {
             return Ok(());
         };
-        if self.checks.asked.is_none() {
+        if self.auditor.asked.is_none() {
             let rested = now + (now.elapsed() * TIME_SHARE).min(PAGE_EVERY_MAX);
-            self.checks.next = self.checks.next.max(rested);
+            self.auditor.next = self.auditor.next.max(rested);
         }
-        self.mend(differences?, primary).await?;
-        if self.checks.rest.is_empty() {
-            self.finish_check().await?;
+        self.repair_keys(differences?, primary).await?;
+        if self.auditor.rest.is_empty() {
+            self.finish_pass().await?;
         }
         Ok(())
     }
@@ -168,86 +168,90 @@ impl<S: Standby + Leases> Replica<S> {
     ///
     /// # Errors
     /// If another process writes the stream, or the standby refuses.
-    pub async fn mend_all(&mut self, primary: &Members) -> Result<Checked, CommitError>
+    pub async fn audit_and_repair(
+        &mut self,
+        primary: &MemberClients,
+    ) -> Result<AuditResult, CommitError>
     where
         S: Auth,
     {
         if self.state().auth().is_used() {
-            self.reconcile().await?;
-            if self.ledger.has_news() {
+            self.reconcile_auth().await?;
+            if self.ledger.needs_journal() {
                 self.repair(Vec::new()).await?;
             }
         }
-        self.put_back_deleted().await?;
+        self.restore_deleted_keys().await?;
         for _ in 0..PASSES_MAX {
-            self.begin_check();
-            while !self.checks.rest.is_empty() {
+            self.begin_pass();
+            while !self.auditor.rest.is_empty() {
                 let differences = self.next_page().await?;
-                self.mend(differences, Some(primary)).await?;
+                self.repair_keys(differences, Some(primary)).await?;
             }
-            if self.checks.found.left == 0 || !self.checks.found.is_mending() {
+            if self.auditor.found.left == 0 || !self.auditor.found.has_repaired() {
                 break;
             }
         }
-        Ok(self.checks.found)
+        Ok(self.auditor.found)
     }
 
-    async fn look_for_request(&mut self) -> Result<(), WriteError> {
+    async fn poll_repair_request(&mut self) -> Result<(), WriteError> {
         let key = reserved::repair_key(&self.options.stream);
         let request = self.writer.read(&key).await?;
         let now = Instant::now();
-        self.checks.look = now + LOOK_EVERY;
-        if request.is_some() && self.checks.asked.is_none() {
+        self.auditor.look = now + REQUEST_POLL_INTERVAL;
+        if request.is_some() && self.auditor.asked.is_none() {
             tracing::info!("somebody asks for a comparison of the standby with the ledger");
-            self.check_now();
+            self.request_audit();
         }
         Ok(())
     }
 
-    /// Makes [`Self::check_some`] start a new pass immediately, at the faster rate.
-    pub fn check_now(&mut self) {
-        self.checks.asked = Some(0);
-        self.checks.next = Instant::now();
+    /// Makes [`Self::audit_step`] start a new pass immediately, at the faster rate.
+    pub fn request_audit(&mut self) {
+        self.auditor.asked = Some(0);
+        self.auditor.next = Instant::now();
         // Pages compared before the request do not count.
-        self.checks.rest.clear();
-        self.auth.read_again();
+        self.auditor.rest.clear();
+        self.auth.schedule_reread();
     }
 
     /// Takes the keys that a ZooKeeper source must write again.
     pub fn take_damaged(&mut self) -> Vec<Bytes> {
-        std::mem::take(&mut self.checks.damaged)
+        std::mem::take(&mut self.auditor.damaged)
     }
 
-    fn begin_check(&mut self) {
+    fn begin_pass(&mut self) {
         let parts = self.options.scope.parts();
-        self.checks.rest = parts.map(|(_, standby)| standby.clone()).collect();
-        self.checks.rest.reverse();
-        self.checks.pages = None;
-        self.checks.found = Checked::default();
-        self.checks.strayed_before = self.strayed;
+        self.auditor.rest = parts.map(|(_, standby)| standby.clone()).collect();
+        self.auditor.rest.reverse();
+        self.auditor.pages = None;
+        self.auditor.found = AuditResult::default();
+        self.auditor.strayed_before = self.misaligned_leased_keys;
     }
 
-    async fn finish_check(&mut self) -> Result<(), CommitError> {
-        self.tending.note_compared();
+    async fn finish_pass(&mut self) -> Result<(), CommitError> {
+        self.stray_repair.note_compared();
         // Keys that were left unrepaired on an earlier page may have been repaired since.
-        if self.tracks_strays() && self.tending.is_settled() {
-            self.checks.found.left = 0;
+        if self.tracks_strays() && self.stray_repair.is_settled() {
+            self.auditor.found.left = 0;
         }
-        let checks = &mut self.checks;
+        let checks = &mut self.auditor;
         let now = Instant::now();
         checks.found.finished = Some(now);
         let found = checks.found;
         // Keys that got a different create revision during the pass may be counted twice, until the
         // next pass.
-        self.strayed = found.strayed + self.strayed - checks.strayed_before;
+        self.misaligned_leased_keys =
+            found.misaligned_leased_keys + self.misaligned_leased_keys - checks.strayed_before;
         let every = checks.every.unwrap_or_default();
         checks.next = now
-            + if found.is_mending() {
+            + if found.has_repaired() {
                 every.min(SOON)
             } else {
                 every
             };
-        let before = self.shown.follow.borrow().checked;
+        let before = self.status.follow.borrow().last_audit;
         // The status shows every result, so log only the first one and changes.
         if (found.differed, found.left) != (before.differed, before.left)
             || before.finished.is_none()
@@ -259,11 +263,13 @@ impl<S: Standby + Leases> Replica<S> {
                 "checked all keys of the standby"
             );
         }
-        self.shown.follow.send_modify(|view| view.checked = found);
+        self.status
+            .follow
+            .send_modify(|view| view.last_audit = found);
         let Some(passes) = checks.asked else {
             return Ok(());
         };
-        if found.left > 0 && found.is_mending() && passes + 1 < PASSES_MAX {
+        if found.left > 0 && found.has_repaired() && passes + 1 < PASSES_MAX {
             checks.asked = Some(passes + 1);
             checks.next = now;
             return Ok(());
@@ -276,14 +282,14 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// The differences in the next page, at most `KEYS_PER_REPAIR`.
     async fn next_page(&mut self) -> Result<Vec<Difference>, WriteError> {
-        let Some(range) = self.checks.rest.pop() else {
+        let Some(range) = self.auditor.rest.pop() else {
             return Ok(Vec::new());
         };
-        let pages = self.checks.pages.take();
+        let pages = self.auditor.pages.take();
         let mut pages = pages.unwrap_or_else(|| Pages::new(range.clone()));
         let page = self.writer.page(&mut pages).await?;
-        let strayed = page.iter().filter(|there| self.has_strayed(there));
-        self.checks.found.strayed += strayed.count();
+        let strayed = page.iter().filter(|there| self.is_misaligned(there));
+        self.auditor.found.misaligned_leased_keys += strayed.count();
         let seen = pages.rest().and_then(|rest| range.without(rest).pop());
         let seen = seen.unwrap_or(range);
         let names: Vec<_> = page.iter().map(|there| there.key.clone()).collect();
@@ -291,7 +297,7 @@ impl<S: Standby + Leases> Replica<S> {
         let mut differing = differences(scope, self.pipeline.state(), &seen, page);
         let later = differing.get(KEYS_PER_REPAIR).map(|it| it.name.clone());
         differing.truncate(KEYS_PER_REPAIR);
-        self.checks.found.keys += match later {
+        self.auditor.found.keys += match later {
             Some(later) => {
                 pages.seek(&later);
                 names.partition_point(|name| *name < later)
@@ -299,16 +305,16 @@ impl<S: Standby + Leases> Replica<S> {
             None => names.len(),
         };
         if let Some(rest) = pages.rest() {
-            self.checks.rest.push(rest.clone());
-            self.checks.pages = Some(pages);
+            self.auditor.rest.push(rest.clone());
+            self.auditor.pages = Some(pages);
         }
         Ok(differing)
     }
 
-    async fn mend(
+    async fn repair_keys(
         &mut self,
         differences: Vec<Difference>,
-        primary: Option<&Members>,
+        primary: Option<&MemberClients>,
     ) -> Result<(), CommitError> {
         let count = differences.len();
         if count == 0 {
@@ -319,18 +325,18 @@ impl<S: Standby + Leases> Replica<S> {
             first = differences.first().map(|it| it.name.escaped()),
             "somebody else changed keys of the standby"
         );
-        self.checks.found.differed += count;
+        self.auditor.found.differed += count;
         if self.tracks_strays() {
             let names: Vec<_> = differences.into_iter().map(|it| it.name).collect();
-            self.checks.found.left += Box::pin(self.repair_strays(&names, primary)).await?;
+            self.auditor.found.left += Box::pin(self.repair_strays(&names, primary)).await?;
             return Ok(());
         }
         let needed = differences.iter().filter_map(Difference::needs_value);
         let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
         let writes = corrections(differences, self.pipeline.state(), primary).await;
         match self.options.scope.prefixes().mode {
-            Mode::ZooKeeper => self.checks.damaged.extend(keys),
-            Mode::Exclusive | Mode::Shared => self.checks.found.left += count - writes.len(),
+            Mode::ZooKeeper => self.auditor.damaged.extend(keys),
+            Mode::Exclusive | Mode::Shared => self.auditor.found.left += count - writes.len(),
         }
         if !writes.is_empty() {
             self.repair(writes).await?;

@@ -1,13 +1,13 @@
 //! The read-only checks at first contact with a standby: its identity, its contents, and whether
 //! the stream may write to it.
 
-use super::error::{Claim, ContactError, failed};
+use super::error::{Claim, ContactError, contact_error};
 use super::overlap;
 use crate::etcd::ids::ClusterId;
 use crate::ledger::checkpoint::{Checkpoint, RecordedSource, StreamRecord};
 use crate::pipeline::scope::Mode;
 use crate::replica::read_record;
-use crate::standby::{About, Guard, Standby};
+use crate::standby::{ClusterHeader, Guard, Standby};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
@@ -32,26 +32,26 @@ pub async fn first_contact<S: Standby>(
     claim: &Claim<'_>,
 ) -> Result<Contact, ContactError> {
     standby.set_scope(claim.stream, claim.scope);
-    let About { cluster, revision } = standby.about().await.map_err(failed)?;
+    let ClusterHeader { cluster, revision } = standby.about().await.map_err(contact_error)?;
     if cluster == claim.primary {
         return Err(ContactError::SameCluster(cluster));
     }
-    let (guard, checkpoint) = match unless_promoted(standby, claim.stream).await? {
-        Some((record, guard)) if has_new_nodes(&record, claim) => {
+    let (guard, checkpoint) = match read_active_checkpoint(standby, claim.stream).await? {
+        Some((record, guard)) if is_zookeeper_rescope(&record, claim) => {
             check_no_overlap(standby, claim).await?;
             (guard, Some(rescoped(record, claim)))
         }
-        Some((record, guard)) => (guard, Some(belongs(record, claim)?)),
+        Some((record, guard)) => (guard, Some(check_primary_and_scope(record, claim)?)),
         None => {
-            check_nothing_there(standby, cluster, claim).await?;
-            (Guard::NothingThere, None)
+            check_scope_empty(standby, cluster, claim).await?;
+            (Guard::EmptyScope, None)
         }
     };
-    let txn_ops_max = standby.txn_ops_max().await.map_err(failed)?;
+    let txn_ops_max = standby.txn_ops_max().await.map_err(contact_error)?;
     let ranges = claim.scope.standby_ranges().len();
     // Two comparisons are needed for the checkpoint and the promotion record.
     let most = txn_ops_max.saturating_sub(2);
-    if guard == Guard::NothingThere && ranges > most {
+    if guard == Guard::EmptyScope && ranges > most {
         return Err(ContactError::TooManyRanges { ranges, most });
     }
     Ok(Contact {
@@ -68,22 +68,22 @@ pub async fn check_not_promoted<S: Standby>(
     standby: &mut S,
     stream: &str,
 ) -> Result<(), ContactError> {
-    unless_promoted(standby, stream).await.map(drop)
+    read_active_checkpoint(standby, stream).await.map(drop)
 }
 
 /// The checkpoint and its guard, if the stream exists. Fails if the standby was promoted.
-pub(in crate::replica) async fn unless_promoted<S: Standby>(
+pub(in crate::replica) async fn read_active_checkpoint<S: Standby>(
     standby: &mut S,
     stream: &str,
 ) -> Result<Option<(Checkpoint, Guard)>, ContactError> {
-    let Some((record, guard)) = read_record(standby, stream).await.map_err(failed)? else {
+    let Some((record, guard)) = read_record(standby, stream).await.map_err(contact_error)? else {
         return Ok(None);
     };
     let stream = stream.to_owned();
     match record {
         Ok(StreamRecord::Following(checkpoint)) => Ok(Some((checkpoint, guard))),
         Ok(StreamRecord::Promoted(promotion)) => Err(ContactError::Promoted {
-            cluster: standby.about().await.map_err(failed)?.cluster,
+            cluster: standby.about().await.map_err(contact_error)?.cluster,
             stream,
             primary: promotion.checkpoint.primary,
             index: promotion.checkpoint.index,
@@ -92,7 +92,7 @@ pub(in crate::replica) async fn unless_promoted<S: Standby>(
     }
 }
 
-fn has_new_nodes(record: &Checkpoint, claim: &Claim<'_>) -> bool {
+fn is_zookeeper_rescope(record: &Checkpoint, claim: &Claim<'_>) -> bool {
     let wanted = claim.scope.prefixes();
     record.scope != *wanted && [record.scope.mode, wanted.mode] == [Mode::ZooKeeper; 2]
 }
@@ -115,7 +115,7 @@ pub async fn check_no_overlap<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
 ) -> Result<(), ContactError> {
-    if let Some(other) = overlap::sharing(standby, claim).await? {
+    if let Some(other) = overlap::find_overlap(standby, claim).await? {
         return Err(ContactError::OtherStream {
             stream: claim.stream.to_owned(),
             other: other.stream,
@@ -126,7 +126,7 @@ pub async fn check_no_overlap<S: Standby>(
     Ok(())
 }
 
-async fn check_nothing_there<S: Standby>(
+async fn check_scope_empty<S: Standby>(
     standby: &mut S,
     cluster: ClusterId,
     claim: &Claim<'_>,
@@ -135,7 +135,10 @@ async fn check_nothing_there<S: Standby>(
     if claim.scope.is_shared() {
         return Ok(());
     }
-    let keys = standby.foreign_keys(KEYS_SHOWN).await.map_err(failed)?;
+    let keys = standby
+        .foreign_keys(KEYS_SHOWN)
+        .await
+        .map_err(contact_error)?;
     if !keys.is_empty() {
         return Err(ContactError::NotEmpty {
             cluster,
@@ -146,7 +149,10 @@ async fn check_nothing_there<S: Standby>(
     Ok(())
 }
 
-fn belongs(record: Checkpoint, claim: &Claim<'_>) -> Result<Checkpoint, ContactError> {
+fn check_primary_and_scope(
+    record: Checkpoint,
+    claim: &Claim<'_>,
+) -> Result<Checkpoint, ContactError> {
     let stream = claim.stream.to_owned();
     let expected = claim.scope.prefixes();
     if record.primary != claim.primary && record.scope.mode == expected.mode {

@@ -10,7 +10,7 @@ use crate::etcd::range::KeyRange;
 use crate::exit::Exit;
 use crate::ledger::checkpoint;
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::ShownKey;
+use crate::pipeline::resolve::DisplayKey;
 use crate::pipeline::scope::{self, Scope};
 use crate::standby::Failure;
 use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
@@ -65,7 +65,7 @@ pub enum ContactError {
         "a replay, a resync or a promotion has taken stream {0:?} from the replica that wrote it: \
          this one ends, too; start it again after a replay or a resync"
     )]
-    TakenAway(String),
+    TakenByCommand(String),
     /// The checkpoint belongs to a different primary.
     #[error(
         "the checkpoint of stream {stream:?} was made from cluster {found}, and this primary is \
@@ -109,7 +109,7 @@ pub enum ContactError {
     },
     #[error(
         "read the checkpoint of stream {stream:?}: {why}; {}",
-        if_unreadable(.stream)
+        unreadable_checkpoint_hint(.stream)
     )]
     Unreadable {
         stream: String,
@@ -130,7 +130,7 @@ impl ContactError {
             Self::Unreachable(_) => None,
             Self::Refused(_) | Self::TooManyRanges { .. } => Some(Exit::StandbyRefuses),
             Self::SameCluster(_) => Some(Exit::SameCluster),
-            Self::TakenAway(_) => Some(Exit::Fenced),
+            Self::TakenByCommand(_) => Some(Exit::Fenced),
             Self::NotEmpty { .. } | Self::OtherStream { .. } | Self::Promoted { .. } => {
                 Some(Exit::StandbyNotEmpty)
             }
@@ -154,7 +154,7 @@ impl ToMessage for ContactError {
                 shared,
                 time,
             } => {
-                let (keys, time) = (range_for_people(shared), last_wrote(*time));
+                let (keys, time) = (display_range(shared), last_wrote(*time));
                 let (delete, name) = (delete_records(other), other.escaped());
                 message![
                     "stream \"{name}\" writes to the same keys of the standby ({keys}) as stream \
@@ -177,7 +177,7 @@ impl ToMessage for ContactError {
             Self::SameCluster(_)
             | Self::NotEmpty { .. }
             | Self::Promoted { .. }
-            | Self::TakenAway(_)
+            | Self::TakenByCommand(_)
             | Self::OtherPrimary { .. }
             | Self::OtherScope { .. }
             | Self::TooManyRanges { .. }
@@ -193,7 +193,7 @@ fn delete_records(stream: &str) -> Command {
 /// The remedy for an unreadable checkpoint. It does not suggest deleting keys, because clients may
 /// be using that cluster.
 #[must_use]
-pub fn if_unreadable(stream: &str) -> String {
+pub fn unreadable_checkpoint_hint(stream: &str) -> String {
     format!(
         "the version of this program that wrote it can go on; to begin stream {stream:?} again \
          instead, name an empty cluster as the standby"
@@ -211,7 +211,7 @@ fn last_wrote(time: u64) -> String {
     })
 }
 
-pub(in crate::replica) fn failed(failure: Failure) -> ContactError {
+pub(in crate::replica) fn contact_error(failure: Failure) -> ContactError {
     if let Failure::Refused(_) = failure {
         return ContactError::Refused(failure);
     }
@@ -219,7 +219,7 @@ pub(in crate::replica) fn failed(failure: Failure) -> ContactError {
 }
 
 /// A full scope is split around the reserved range, so its first part is shown as "every key".
-fn range_for_people(range: &KeyRange) -> String {
+fn display_range(range: &KeyRange) -> String {
     let is_first = range.start().iter().all(|byte| *byte == 0);
     if is_first && range.end() == Some(reserved::range().start()) {
         return "every key".to_owned();
@@ -228,6 +228,6 @@ fn range_for_people(range: &KeyRange) -> String {
 }
 
 fn shown(keys: &[Bytes]) -> String {
-    let shown = keys.iter().map(|key| ShownKey(key.clone()).to_string());
+    let shown = keys.iter().map(|key| DisplayKey(key.clone()).to_string());
     format!("{}, ..", shown.collect::<Vec<_>>().join(", "))
 }

@@ -11,7 +11,7 @@ use crate::etcd::backoff::Backoff;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase};
-use crate::ledger::{Damaged, Ledger, Loaded, Loader};
+use crate::ledger::{Ledger, LedgerDamage, Loaded, Loader};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
@@ -23,22 +23,22 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 enum LoadError {
     Standby(Failure),
-    Damaged(Damaged),
+    Damaged(LedgerDamage),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum LedgerParts {
     Everything,
     /// Only leases with their keys, users and roles. Keys without a lease are skipped.
     Leases,
 }
 
 /// Loads the ledger at a checkpoint that is no longer advancing, in one attempt.
-pub(in crate::replica) async fn ledger_of<S: Standby>(
+pub(in crate::replica) async fn load_ledger<S: Standby>(
     standby: &mut S,
     stream: &str,
     checkpoint: &Checkpoint,
-    wanted: Wanted,
+    wanted: LedgerParts,
 ) -> Result<Loaded, Fatal> {
     let loaded = load_once(standby, stream, checkpoint, Rules::newest(), wanted).await;
     loaded.map_err(|error| match error {
@@ -58,11 +58,11 @@ pub(super) async fn load<S: Standby>(
     let Some(checkpoint) = &contact.checkpoint else {
         return Ok(Some(begin(claim, contact, rules)));
     };
-    load_held(standby, claim.stream, checkpoint, rules, stop).await
+    load_existing(standby, claim.stream, checkpoint, rules, stop).await
 }
 
 /// Like [`load`], for an existing checkpoint.
-async fn load_held<S: Standby>(
+async fn load_existing<S: Standby>(
     standby: &mut S,
     stream: &str,
     checkpoint: &Checkpoint,
@@ -75,7 +75,7 @@ async fn load_held<S: Standby>(
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     let started = Instant::now();
     loop {
-        let loading = load_once(standby, stream, checkpoint, rules, Wanted::Everything);
+        let loading = load_once(standby, stream, checkpoint, rules, LedgerParts::Everything);
         let Some(loaded) = stop.run_until_cancelled(loading).await else {
             return Ok(None);
         };
@@ -124,12 +124,12 @@ pub(super) async fn load_again<S: Standby>(
     stop: &CancellationToken,
 ) -> Result<Option<(Checkpoint, Loaded)>, Fatal> {
     // The state is empty in this case, and the checkpoint already refers to its new ledger.
-    if checkpoint.is_by_content() && before.ledger.place() == &checkpoint.ledger {
+    if checkpoint.is_by_content() && before.ledger.extent() == &checkpoint.ledger {
         return Ok(Some((checkpoint, before)));
     }
     let rules = before.state.settings().rules;
     drop(before);
-    load_held(standby, stream, &checkpoint, rules, stop).await
+    load_existing(standby, stream, &checkpoint, rules, stop).await
 }
 
 fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loaded) {
@@ -139,7 +139,7 @@ fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loa
         // An empty standby is at revision 1, like the primary before its first entry. So it is
         // aligned if the log is replayed from the start.
         numbering: Numbering::new(contact.revision == 1),
-        ..Checkpoint::beginning(claim.primary, *digest_key.random(), scope)
+        ..Checkpoint::initial(claim.primary, *digest_key.random(), scope)
     };
     let ledger = Ledger::new(claim.stream, None, &digest_key);
     // The log starts with the entries that add the initial members.
@@ -156,7 +156,7 @@ pub(super) fn without_ledger(
     let digest_key = new_digest_key();
     let ledger = Ledger::new(stream, Some(&checkpoint.ledger), &digest_key);
     let mut checkpoint = checkpoint.clone();
-    checkpoint.ledger = ledger.place().clone();
+    checkpoint.ledger = ledger.extent().clone();
     checkpoint.phase = Phase::BY_CONTENT;
     checkpoint.resync = false;
     let voters = checkpoint.voters.len().max(1);
@@ -182,10 +182,10 @@ async fn load_once<S: Standby>(
     stream: &str,
     checkpoint: &Checkpoint,
     rules: Rules,
-    wanted: Wanted,
+    wanted: LedgerParts,
 ) -> Result<Loaded, LoadError> {
     // The members may have run a different etcd version when the state was recorded.
-    let before = checkpoint.releases.map(|releases| releases.lowest);
+    let before = checkpoint.etcd_versions.map(|releases| releases.lowest);
     let rules = before
         .and_then(|version| Rules::of(version).ok())
         .unwrap_or(rules);
@@ -204,8 +204,8 @@ async fn load_once<S: Standby>(
     );
     let group = KeyRange::single(&reserved::ledger_group(stream, place.next_journal));
     let mut loader = Loader::new(stream, place, settings, position);
-    if wanted == Wanted::Leases {
-        loader = loader.without_other_keys();
+    if wanted == LedgerParts::Leases {
+        loader = loader.leased_keys_only();
     }
     for range in [Some(base), journals, Some(group)].into_iter().flatten() {
         let mut pages = Pages::new(range.clone());

@@ -22,30 +22,30 @@ use tokio_util::sync::CancellationToken;
 
 use super::align::backlog::Backlog;
 use super::align::padding::Padding;
-use super::audit::Checks;
-use super::bulk_delete::Deleting;
-use super::lookup::lease_ttl::Doubts;
-use super::stray::{self, Tending};
+use super::audit::Auditor;
+use super::bulk_delete::BulkDelete;
+use super::lookup::lease_ttl::TtlChecks;
+use super::stray::{self, StrayRepair};
 use super::writer::StreamWriter;
-use super::{Reconciler, Replica, ReplicaOptions, Revisions, Shown, pipeline};
+use super::{AuthReconciler, Replica, ReplicaOptions, ReplicaStatus, RevisionMode, pipeline};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::exit::Fatal;
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
-use crate::pipeline::plan::auth::Given;
-use crate::pipeline::plan::{Milestones, Nested};
+use crate::pipeline::plan::auth::KnownPasswords;
+use crate::pipeline::plan::{Nested, RevisionMap};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::standby::{Guard, Leases, Standby};
 
-pub use load::Wanted;
-pub(super) use load::ledger_of;
+pub use load::LedgerParts;
+pub(super) use load::load_ledger;
 
-pub(super) use contact::unless_promoted;
+pub(super) use contact::read_active_checkpoint;
 pub use contact::{Contact, check_no_overlap, check_not_promoted, first_contact};
-pub(super) use error::failed;
-pub use error::{Claim, ContactError, if_unreadable};
+pub(super) use error::contact_error;
+pub use error::{Claim, ContactError, unreadable_checkpoint_hint};
 
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ pub struct Claimable<S> {
 impl<S: Standby> Claimable<S> {
     /// Checks that the stream may write to the standby, and loads its state. Retries while the
     /// standby is unavailable, and passes the reason to `show`. `None` if cancelled.
-    pub async fn search(
+    pub async fn inspect(
         mut standby: S,
         options: ReplicaOptions,
         (primary, rules): (ClusterId, Rules),
@@ -80,7 +80,7 @@ impl<S: Standby> Claimable<S> {
             return Ok(None);
         };
         if let (Some(checkpoint), Guard::WrittenAt(at)) = (&mut contact.checkpoint, contact.guard) {
-            checkpoint.landed_at(at);
+            checkpoint.note_committed_at(at);
         }
         show("loading the ledger from the standby");
         let held = contact.checkpoint.as_ref();
@@ -89,7 +89,7 @@ impl<S: Standby> Claimable<S> {
             Some(held) => Some(load::without_ledger(&options.stream, held, rules)),
             None => Box::pin(load::load(&mut standby, &claim, &contact, rules, stop)).await?,
         };
-        let keeps_revisions = options.revisions == Revisions::Same && !options.scope.is_shared();
+        let keeps_revisions = options.revisions == RevisionMode::Same && !options.scope.is_shared();
         Ok(loaded.map(|(checkpoint, held)| Self {
             standby,
             options,
@@ -121,7 +121,7 @@ impl<S: Standby> Claimable<S> {
     /// True if the standby has no checkpoint of this stream yet.
     #[must_use]
     pub fn is_first(&self) -> bool {
-        self.contact.guard == Guard::NothingThere
+        self.contact.guard == Guard::EmptyScope
     }
 
     /// Records the learner's member id in the primary.
@@ -150,7 +150,7 @@ impl<S: Standby + Leases> Claimable<S> {
     /// cancelled.
     pub async fn take(
         self,
-        shown: Shown,
+        shown: ReplicaStatus,
         stop: &CancellationToken,
     ) -> Result<Option<Replica<S>>, Fatal> {
         let Self {
@@ -160,19 +160,19 @@ impl<S: Standby + Leases> Claimable<S> {
             mut checkpoint,
             held,
         } = self;
-        let reading = Box::pin(stray::baseline(&mut standby, &options));
+        let reading = Box::pin(stray::initial_watermark(&mut standby, &options));
         let Some(verified) = stop.run_until_cancelled(reading).await.transpose()? else {
             return Ok(None);
         };
         (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
         let key = reserved::checkpoint_key(&options.stream);
-        let mut writer = StreamWriter::new(standby, key, contact.guard, shown.trouble.clone());
+        let mut writer = StreamWriter::new(standby, key, contact.guard, shown.write_error.clone());
         // If this write succeeds, the loaded state is still current, because the ledger only
         // changes together with the checkpoint. An aligned standby skips the write, which would
         // cost a revision, and relies on the lock until the first batch. Another process may have
         // written its last batch after `contact.revision` was read.
         let mut at = contact.revision.max(writer.written_at().unwrap_or(0));
-        let is_first = contact.guard == Guard::NothingThere;
+        let is_first = contact.guard == Guard::EmptyScope;
         let record = first_record(&contact, &checkpoint);
         if is_first || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
             let watermark = verified.map(|it| Nested::Op(it.to_write(&options.stream)));
@@ -188,30 +188,30 @@ impl<S: Standby + Leases> Claimable<S> {
             return Ok(None);
         };
         let ledger::Loaded { state, ledger } = held;
-        let given = Given::restored(state.auth(), ledger.not_carried());
-        let (view, trouble) = (shown.auth.clone(), shown.trouble.clone());
-        let auth = Reconciler::new(&options.user, options.access, given, view, trouble);
-        let tending = Tending::new(writer.standby().client(), &options, verified, &shown);
+        let given = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
+        let (view, trouble) = (shown.auth.clone(), shown.write_error.clone());
+        let auth = AuthReconciler::new(&options.user, options.access, given, view, trouble);
+        let tending = StrayRepair::new(writer.standby().client(), &options, verified, &shown);
         let mut replica = Replica {
-            tending: Box::new(tending),
+            stray_repair: Box::new(tending),
             writer,
-            milestones: Milestones::new(checkpoint.revision, at),
+            revision_map: RevisionMap::new(checkpoint.revision, at),
             compacted: Revision(checkpoint.compact_revision.0),
             checkpoint,
-            at,
-            others: 0,
-            strayed: 0,
+            standby_revision: at,
+            foreign_revisions: 0,
+            misaligned_leased_keys: 0,
             backlog: Backlog::default(),
             padding: Padding::default(),
             ledger,
-            checks: Checks::new(&options),
-            doubts: Doubts::default(),
-            former: Vec::new(),
+            auditor: Auditor::new(&options),
+            ttl_checks: TtlChecks::default(),
+            legacy_leases: Vec::new(),
             pipeline: pipeline(&options, contact.txn_ops_max, state),
             auth,
             options,
             txn_ops_max: contact.txn_ops_max,
-            shown,
+            status: shown,
         };
         let detaching = Box::pin(replica.detach_keys());
         let detached = stop.run_until_cancelled(detaching).await.transpose();
@@ -249,7 +249,7 @@ async fn finish<S: Standby + Leases>(
     }
     // A resync is only requested. Until the snapshot arrives, the standby can still be promoted.
     let waits_for_snapshot = checkpoint.is_by_content() && !record.is_by_content();
-    let mut deleting = Deleting {
+    let mut deleting = BulkDelete {
         writer,
         options,
         txn_ops_max,
@@ -277,7 +277,7 @@ async fn contact<S: Standby>(
     stop: &CancellationToken,
     show: &mut impl FnMut(&str),
 ) -> Result<Option<Contact>, Fatal> {
-    let mut patience = Patience::default();
+    let mut patience = StandbyRetry::default();
     show("asking the standby");
     loop {
         let asked = first_contact(standby, claim);
@@ -297,12 +297,12 @@ async fn contact<S: Standby>(
 
 /// Backoff for an unavailable standby, which logs each new error only once.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct StandbyRetry {
     backoff: Backoff,
     said: String,
 }
 
-impl Default for Patience {
+impl Default for StandbyRetry {
     fn default() -> Self {
         Self {
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
@@ -311,7 +311,7 @@ impl Default for Patience {
     }
 }
 
-impl Patience {
+impl StandbyRetry {
     /// The delay before the next attempt, or an error if retrying cannot help.
     pub(super) fn after<S: Standby>(
         &mut self,
@@ -323,7 +323,7 @@ impl Patience {
             return Err(Fatal::new(exit, error));
         }
         let what = format!("{error}; is it up at --standby-endpoints?");
-        if self.is_news(&what) {
+        if self.is_new_message(&what) {
             tracing::warn!("{what}");
         }
         show(&what);
@@ -332,7 +332,7 @@ impl Patience {
     }
 
     /// True if `what` differs from the previous message.
-    pub(super) fn is_news(&mut self, what: &str) -> bool {
+    pub(super) fn is_new_message(&mut self, what: &str) -> bool {
         let is_news = self.said != what;
         what.clone_into(&mut self.said);
         is_news

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::error::{Claim, ContactError, failed};
+use super::error::{Claim, ContactError, contact_error};
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::reserved;
@@ -11,7 +11,7 @@ use crate::pipeline::scope::Scope;
 use crate::standby::Standby;
 
 /// Another stream that writes some of the same keys.
-pub(super) struct Sharing {
+pub(super) struct Overlap {
     pub(super) stream: String,
     /// One overlapping range.
     pub(super) keys: KeyRange,
@@ -23,13 +23,13 @@ pub(super) struct Sharing {
 ///
 /// # Errors
 /// [`ContactError::Unreadable`] if a checkpoint cannot be decoded, so that its scope is unknown.
-pub(super) async fn sharing<S: Standby>(
+pub(super) async fn find_overlap<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
-) -> Result<Option<Sharing>, ContactError> {
+) -> Result<Option<Overlap>, ContactError> {
     let mut rest = Some(reserved::range());
     while let Some(range) = rest.take() {
-        let found = standby.read_range(&range, 1).await.map_err(failed)?;
+        let found = standby.read_range(&range, 1).await.map_err(contact_error)?;
         let Some(found) = found.first() else {
             break;
         };
@@ -40,7 +40,7 @@ pub(super) async fn sharing<S: Standby>(
                 // A delayed write may have created this stream's own checkpoint meanwhile. The
                 // guard of the first transaction then fails.
                 if stream != claim.stream
-                    && let Some(stored) = standby.read(&key).await.map_err(failed)?
+                    && let Some(stored) = standby.read(&key).await.map_err(contact_error)?
                     && let Some(shared) = shared(stream, &stored.value, claim.scope)?
                 {
                     return Ok(Some(shared));
@@ -57,7 +57,7 @@ pub(super) async fn sharing<S: Standby>(
     Ok(None)
 }
 
-fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Sharing>, ContactError> {
+fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Overlap>, ContactError> {
     let record = StreamRecord::decode(record).map_err(|why| ContactError::Unreadable {
         stream: stream.to_owned(),
         why,
@@ -77,7 +77,7 @@ fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Sharing>
         let theirs = theirs.standby_ranges().iter();
         theirs.filter_map(|theirs| theirs.intersection(ours))
     });
-    Ok(both.into_iter().next().map(|keys| Sharing {
+    Ok(both.into_iter().next().map(|keys| Overlap {
         stream: stream.to_owned(),
         keys,
         time: record.time,

@@ -40,7 +40,7 @@ pub async fn read_guard_policy(
 
 /// Decodes the checkpoint of an active stream. Fails with the exit code `promoted` if the record is
 /// a promotion.
-pub fn following(record: &[u8], promoted: Exit) -> Result<Checkpoint, Fatal> {
+pub fn decode_active_checkpoint(record: &[u8], promoted: Exit) -> Result<Checkpoint, Fatal> {
     Checkpoint::decode(record).map_err(|why| match why == checkpoint::CheckpointError::Promoted {
         true => Fatal::new(promoted, why.to_string()),
         false => Fatal::new(Exit::ForeignCheckpoint, why.to_string()),

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Wanted, ledger_of};
+use super::{LedgerParts, load_ledger};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
-use crate::replica::following;
+use crate::replica::decode_active_checkpoint;
 use crate::standby::Standby;
 
 /// The primary state at a checkpoint.
@@ -34,9 +34,9 @@ pub async fn state_at<S: Standby>(
     standby: &mut S,
     stream: &str,
     checkpoint: &Checkpoint,
-    wanted: Wanted,
+    wanted: LedgerParts,
 ) -> Result<PrimaryState, Fatal> {
-    let loaded = ledger_of(standby, stream, checkpoint, wanted).await?;
+    let loaded = load_ledger(standby, stream, checkpoint, wanted).await?;
     Ok(loaded.state)
 }
 
@@ -45,10 +45,10 @@ pub async fn state_at<S: Standby>(
 /// # Errors
 /// If the standby has no such stream or rejects the reads; with [`Exit::CannotResume`] if the
 /// ledger is damaged.
-pub async fn known<S: Standby>(
+pub async fn read_recorded_state<S: Standby>(
     standby: &mut S,
     stream: &str,
-    wanted: Wanted,
+    wanted: LedgerParts,
 ) -> Result<RecordedState, Fatal> {
     let mut attempts = 0;
     loop {
@@ -58,16 +58,16 @@ pub async fn known<S: Standby>(
             let message = format!("the standby has no stream {stream:?}: name it with --stream");
             Fatal::new(Exit::CannotTell, message)
         })?;
-        let mut checkpoint = following(&stored.value, Exit::CannotTell)?;
-        checkpoint.landed_at(stored.mod_revision);
-        match ledger_of(standby, stream, &checkpoint, wanted).await {
+        let mut checkpoint = decode_active_checkpoint(&stored.value, Exit::CannotTell)?;
+        checkpoint.note_committed_at(stored.mod_revision);
+        match load_ledger(standby, stream, &checkpoint, wanted).await {
             Ok(loaded) => {
                 return Ok(RecordedState {
                     checkpoint,
                     record: stored.value,
                     written_at: stored.mod_revision,
                     state: loaded.state,
-                    not_carried: loaded.ledger.not_carried().clone(),
+                    not_carried: loaded.ledger.unreplicated_passwords().clone(),
                 });
             }
             // The running instance may have folded ledger records during the read, so retry.

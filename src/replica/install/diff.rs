@@ -22,7 +22,7 @@ const LEASES_MAX: usize = 20_000;
 const ROW_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct InstallCounts {
     /// Revisions of the primary that were replayed individually.
     pub revisions: usize,
     /// Keys of the snapshot that were compared.
@@ -48,12 +48,12 @@ const UNREAD: [u8; 16] = [0; 16];
 
 impl<S: PageSource> Diff<'_, S> {
     /// Sends the new leases, then the changed keys. A part may be empty. Returns the snapshot's
-    /// state, to be passed to [`rest`].
+    /// state, to be passed to [`remaining_change`].
     pub(super) fn walk(
         &self,
         settings: ResolverSettings,
-        tally: &mut Tally,
-        mut send: impl FnMut(Change, Tally),
+        tally: &mut InstallCounts,
+        mut send: impl FnMut(Change, InstallCounts),
     ) -> Result<PrimaryState, bbolt::BboltError> {
         let leases = new_leases(self.contents, self.before);
         for part in leases.split_until(&|part| part.leases.len() <= LEASES_MAX) {
@@ -110,7 +110,7 @@ impl<S: PageSource> Diff<'_, S> {
         wanted: Vec<(ValueAt, usize)>,
         change: &mut Change,
         digests: &mut [Digest],
-        tally: &mut Tally,
+        tally: &mut InstallCounts,
     ) -> Result<(), bbolt::BboltError> {
         let mut values = ValueReader::new(self.source, wanted);
         while let Some((place, value)) = values.next_value()? {
@@ -151,7 +151,7 @@ pub(super) fn new_leases(contents: &Contents, before: &PrimaryState) -> Change {
 }
 
 /// The remaining difference: everything except keys and new leases.
-pub(super) fn rest(before: &PrimaryState, after: &PrimaryState) -> Change {
+pub(super) fn remaining_change(before: &PrimaryState, after: &PrimaryState) -> Change {
     let ended = before.leases().filter(|(id, _)| after.lease(*id).is_none());
     let auth = AuthChange::between(before.auth(), after.auth());
     Change {

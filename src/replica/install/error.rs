@@ -2,7 +2,7 @@
 
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Exit, Halt};
-use crate::pipeline::resolve::ShownKey;
+use crate::pipeline::resolve::DisplayKey;
 use crate::replica::{CommitError, WriteError};
 use crate::snapshot;
 use crate::standby::Failure;
@@ -39,7 +39,7 @@ pub enum InstallError {
     /// The primary has rewritten a revision that the standby has already replicated.
     #[error("{}", self.to_message())]
     Rewritten {
-        key: ShownKey,
+        key: DisplayKey,
         revision: Revision,
         /// The checkpoint's revision.
         held: Revision,

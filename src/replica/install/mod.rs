@@ -27,8 +27,8 @@ mod replay_history;
 mod run;
 mod standby_keys;
 
-pub use diff::Tally;
+pub use diff::InstallCounts;
 pub use error::InstallError;
 pub use progress::{Progress, Stage};
-pub use reader::Target;
-pub(super) use standby_keys::content_of;
+pub use reader::SnapshotFile;
+pub(super) use standby_keys::state_from_keys;

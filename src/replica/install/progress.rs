@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::diff::Tally;
+use super::diff::InstallCounts;
 use crate::etcd::ids::RaftIndex;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -18,7 +18,7 @@ pub struct Progress {
     pub finished: Option<Instant>,
     /// Live keys in the snapshot; 0 until it has been read.
     pub keys: usize,
-    pub tally: Tally,
+    pub tally: InstallCounts,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

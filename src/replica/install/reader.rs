@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::diff::{Diff, Tally, rest};
+use super::diff::{Diff, InstallCounts, remaining_change};
 use super::error::InstallError;
 use super::history_check::{contradiction, never_written};
 use super::replay_history;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
 use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings, ShownKey};
+use crate::pipeline::resolve::{Change, DisplayKey, Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DbFile, LeaseRecord};
@@ -26,7 +26,7 @@ const QUEUE_LEN: usize = 16;
 /// A database file to install, with its position in the primary's log and the membership at that
 /// position.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Target {
+pub struct SnapshotFile {
     pub path: PathBuf,
     pub index: RaftIndex,
     pub term: Term,
@@ -38,7 +38,7 @@ pub struct Target {
 pub(super) struct Baseline {
     pub(super) before: PrimaryState,
     /// The primary revision that the standby has replicated completely, if any.
-    pub(super) held: Option<Revision>,
+    pub(super) replicated_revision: Option<Revision>,
     /// `held` came from this primary's log, so the snapshot's history must agree with the standby
     /// up to that revision.
     pub(super) is_followed: bool,
@@ -54,12 +54,12 @@ pub(super) struct Baseline {
 
 pub(super) enum Message {
     Contents { keys: usize, revision: Revision },
-    Update(Box<Update>, Tally),
-    End(Box<(Update, PrimaryState, Tally)>),
+    Update(Box<Update>, InstallCounts),
+    End(Box<(Update, PrimaryState, InstallCounts)>),
 }
 
 pub(super) fn start(
-    target: &Target,
+    target: &SnapshotFile,
     known: Baseline,
     settings: ResolverSettings,
     bytes_max: usize,
@@ -76,12 +76,12 @@ pub(super) fn start(
 }
 
 /// A database file whose reads fail once the installation is cancelled.
-struct Awaited<'a> {
+struct CancellableFile<'a> {
     file: DbFile,
     messages: &'a mpsc::Sender<Message>,
 }
 
-impl PageSource for Awaited<'_> {
+impl PageSource for CancellableFile<'_> {
     fn size(&self) -> u64 {
         self.file.size()
     }
@@ -96,17 +96,17 @@ impl PageSource for Awaited<'_> {
 
 /// Must run on a blocking thread: it reads files and compares many keys.
 fn read(
-    target: &Target,
+    target: &SnapshotFile,
     mut known: Baseline,
     settings: ResolverSettings,
     bytes_max: usize,
     messages: &mpsc::Sender<Message>,
 ) -> Result<(), InstallError> {
     let file = DbFile::open(&target.path)?;
-    let source = Awaited { file, messages };
+    let source = CancellableFile { file, messages };
     let mut contents = snapshot::read(&source)?;
     check(&source, &contents, target, &known)?;
-    if contents.is_composed() {
+    if contents.is_from_client_api() {
         contents.auth = known.before.auth().clone();
     } else if known.is_polled {
         keep_polled(&mut contents, target, &known)?;
@@ -122,11 +122,11 @@ fn read(
         revision,
         ..Position::START
     };
-    let held = at(known.held.unwrap_or_default());
+    let held = at(known.replicated_revision.unwrap_or_default());
     let mut last = Update::new(UpdateOrigin::History, held, Change::default());
-    let mut tally = Tally::default();
+    let mut tally = InstallCounts::default();
     let replays = || known.replays.load(Ordering::Relaxed);
-    if replays() && replay_history::reach_back(&contents, held.revision) {
+    if replays() && replay_history::has_history_since(&contents, held.revision) {
         replay_history::replay(&source, &contents, &mut known.before, &mut last, |update| {
             tally.revisions += 1;
             send(Message::Update(Box::new(update), tally)) && replays()
@@ -143,7 +143,7 @@ fn read(
         let update = Update::new(UpdateOrigin::Difference, at(revision), change);
         send(Message::Update(Box::new(update), tally));
     })?;
-    last.change.merge(&rest(&known.before, &state));
+    last.change.merge(&remaining_change(&known.before, &state));
     let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
     let end = Update {
         // Keys may have been created and deleted in the skipped revisions.
@@ -165,7 +165,7 @@ fn read(
 /// no keys, and expires or is removed by the next poll.
 fn keep_polled(
     contents: &mut Contents,
-    target: &Target,
+    target: &SnapshotFile,
     known: &Baseline,
 ) -> Result<(), InstallError> {
     let has_older_users = contents.auth.revision() < known.before.auth().revision();
@@ -179,7 +179,7 @@ fn keep_polled(
     if has_older_users {
         contents.auth = known.before.auth().clone();
     }
-    if known.held == Some(contents.revision) {
+    if known.replicated_revision == Some(contents.revision) {
         let polled = known.before.leases().map(|(id, lease)| LeaseRecord {
             id,
             ttl: lease.ttl(),
@@ -196,7 +196,7 @@ fn keep_polled(
 fn check(
     source: &impl PageSource,
     contents: &Contents,
-    target: &Target,
+    target: &SnapshotFile,
     known: &Baseline,
 ) -> Result<(), InstallError> {
     let found = contents.raft.index;
@@ -207,7 +207,7 @@ fn check(
         let said = target.index;
         return Err(InstallError::Index { said, found });
     }
-    let Some(held) = known.held else {
+    let Some(held) = known.replicated_revision else {
         return Ok(());
     };
     if contents.revision < held {
@@ -226,7 +226,7 @@ fn check(
     match found {
         None => Ok(()),
         Some((key, revision)) => Err(InstallError::Rewritten {
-            key: ShownKey(key),
+            key: DisplayKey(key),
             revision,
             held,
         }),
@@ -245,7 +245,7 @@ mod tests {
         written.write_all(&[7; 64]).unwrap();
         let (messages, receiver) = mpsc::channel(1);
         let file = DbFile::open(written.path()).unwrap();
-        let source = Awaited {
+        let source = CancellableFile {
             file,
             messages: &messages,
         };

@@ -11,7 +11,7 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, KeyMeta, PrimaryState, Row, Value};
 use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, Contents, Made};
+use crate::snapshot::{self, Contents, RevisionChanges};
 
 /// Up to this many compacted revisions are merged into one, in memory, and the history after them
 /// is still replayed. An old primary that rejoins is missing a few revisions that the promotion
@@ -19,7 +19,7 @@ use crate::snapshot::{self, Contents, Made};
 const GAP_MAX: i64 = 100;
 
 /// Whether the snapshot contains all, or nearly all, revisions after `held`.
-pub(super) fn reach_back(contents: &Contents, held: Revision) -> bool {
+pub(super) fn has_history_since(contents: &Contents, held: Revision) -> bool {
     contents.compaction.revision().0 <= held.0 + GAP_MAX
 }
 
@@ -39,7 +39,7 @@ pub(super) fn replay<S: PageSource + ?Sized>(
     last.is_merged = held < compacted;
     let gap = last.is_merged.then(|| gap(source, before, held, compacted));
     let mut goes_on = true;
-    let mut replay = |made: Made| {
+    let mut replay = |made: RevisionChanges| {
         if !goes_on {
             return;
         }
@@ -63,7 +63,7 @@ fn gap<S: PageSource + ?Sized>(
     before: &PrimaryState,
     held: Revision,
     compacted: Revision,
-) -> Result<Made, snapshot::DatabaseError> {
+) -> Result<RevisionChanges, snapshot::DatabaseError> {
     let deleted = before
         .keys()
         .map(|(key, _)| (Bytes::copy_from_slice(key), None));
@@ -75,13 +75,13 @@ fn gap<S: PageSource + ?Sized>(
             keys.extend(made.keys);
         }
     })?;
-    Ok(Made {
+    Ok(RevisionChanges {
         revision: compacted,
         keys,
     })
 }
 
-fn change(made: Made, before: &PrimaryState) -> Change {
+fn change(made: RevisionChanges, before: &PrimaryState) -> Change {
     let mut change = Change::default();
     for (key, kept) in made.keys {
         let Some(kept) = kept else {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use super::diff::Tally;
+use super::diff::InstallCounts;
 use super::error::InstallError;
 use super::progress::{Progress, Stage};
-use super::reader::{Baseline, Message, Target, start};
-use super::standby_keys::content_of;
+use super::reader::{Baseline, Message, SnapshotFile, start};
+use super::standby_keys::state_from_keys;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::ledger::checkpoint::{Basis, Numbering, Phase};
 use crate::pipeline::Alignment;
@@ -49,8 +49,14 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe: the replica is unusable if the future is dropped.
-    pub async fn install(&mut self, target: Target, rules: Rules) -> Result<(), InstallError> {
-        self.shown.install.send_replace(Some(beginning(&target)));
+    pub async fn install(
+        &mut self,
+        target: SnapshotFile,
+        rules: Rules,
+    ) -> Result<(), InstallError> {
+        self.status
+            .install
+            .send_replace(Some(initial_progress(&target)));
         let settings = ResolverSettings {
             rules,
             voters: target.voters.len().max(1),
@@ -65,7 +71,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if self.checkpoint.index == RaftIndex(0) {
             self.checkpoint.numbering = Numbering::Own;
         }
-        let known = self.known(basis, &settings).await?;
+        let known = self.load_baseline(basis, &settings).await?;
         let mut pending = Pending {
             replays: Arc::clone(&known.replays),
             ..Pending::default()
@@ -81,20 +87,20 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 }
                 Message::Update(update, tally) => {
                     self.install_update(*update, &mut pending).await?;
-                    self.show_install(|progress| progress.tally = tally);
+                    self.publish_install(|progress| progress.tally = tally);
                 }
                 Message::End(end) => {
                     let (end, state, tally) = *end;
                     self.replay_chain(&mut pending).await?;
-                    self.show_install(|progress| progress.tally = tally);
+                    self.publish_install(|progress| progress.tally = tally);
                     self.set_state(state);
                     // Auth must be applied before the final commit. The ledger stores no password
                     // hashes, so a later instance could not apply them.
                     if had_auth || self.state().auth().is_used() {
-                        self.reconcile().await?;
+                        self.reconcile_auth().await?;
                     }
                     self.commit(vec![self.batch(pending.with(end))]).await?;
-                    self.begin_milestones();
+                    self.reset_revision_map();
                     is_whole = true;
                 }
             }
@@ -104,12 +110,18 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Err(InstallError::Panicked);
         }
         self.backlog.merging.end();
-        self.show_installed();
+        self.publish_installed();
         Ok(())
     }
 
     /// Enters the writing stage, once the snapshot's revision and number of keys are known.
-    fn begin_writing(&mut self, target: &Target, basis: Basis, revision: Revision, keys: usize) {
+    fn begin_writing(
+        &mut self,
+        target: &SnapshotFile,
+        basis: Basis,
+        revision: Revision,
+        keys: usize,
+    ) {
         self.checkpoint.expect_snapshot(target.index, revision);
         // A primary that was rolled back reuses revisions that the standby already has.
         if revision < self.checkpoint.revision {
@@ -121,7 +133,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             term: target.term,
             basis,
         };
-        self.show_install(|progress| {
+        self.publish_install(|progress| {
             progress.stage = Stage::Writing;
             progress.keys = keys;
             progress.read = Some(Instant::now());
@@ -129,14 +141,14 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Builds the standby's current state from the ledger or from its keys.
-    async fn known(
+    async fn load_baseline(
         &mut self,
         basis: Basis,
         settings: &ResolverSettings,
     ) -> Result<Baseline, InstallError> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);
-        let ledger_scope = match self.checkpoint.is_watched() {
+        let ledger_scope = match self.checkpoint.is_from_watch() {
             true => Arc::clone(&scope),
             false => Arc::default(),
         };
@@ -144,28 +156,28 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         // followed this log.
         let is_followed = self.checkpoint.index > RaftIndex(1);
         // A watch that has found no key may not have counted its second update yet.
-        let is_empty_watch = self.checkpoint.is_watched() && by_ledger.keys().len() == 0;
+        let is_empty_watch = self.checkpoint.is_from_watch() && by_ledger.keys().len() == 0;
         Ok(match basis {
             Basis::Ledger | Basis::Revisions => Baseline {
                 before: by_ledger,
-                held: Some(self.checkpoint.revision),
+                replicated_revision: Some(self.checkpoint.revision),
                 is_followed: is_followed || is_empty_watch,
-                is_polled: is_followed && self.checkpoint.is_watched(),
+                is_polled: is_followed && self.checkpoint.is_from_watch(),
                 // Do not replay history over a half-written diff, where it would overwrite later
                 // states, or while much padding is owed, when it would get the wrong revisions.
                 replays: Arc::new(AtomicBool::new(
-                    self.checkpoint.is_whole()
+                    self.checkpoint.is_consistent()
                         && matches!(
                             self.alignment(),
-                            Some(Alignment::Next(_) | Alignment::Owing)
+                            Some(Alignment::Next(_) | Alignment::Behind)
                         ),
                 )),
                 scope,
                 ledger_scope,
             },
             Basis::Content => Baseline {
-                before: content_of(&mut self.writer, &scope, settings.clone()).await?,
-                held: None,
+                before: state_from_keys(&mut self.writer, &scope, settings.clone()).await?,
+                replicated_revision: None,
                 is_followed: false,
                 is_polled: false,
                 replays: Arc::default(),
@@ -184,10 +196,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if update.origin == UpdateOrigin::Difference {
             self.replay_chain(pending).await?;
             if !update.change.is_empty() {
-                self.show_install(|progress| progress.stage = Stage::Writing);
+                self.publish_install(|progress| progress.stage = Stage::Writing);
                 self.commit(vec![self.batch(pending.with(update))]).await?;
             }
-        } else if update.position.revision.0 <= self.at {
+        } else if update.position.revision.0 <= self.standby_revision {
             pending.merged.push(update);
         } else {
             let batch = self.batch(pending.with(update));
@@ -207,7 +219,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
         self.commit(std::mem::take(&mut pending.chain).batches)
             .await?;
-        self.show_install(|progress| progress.stage = Stage::Replaying);
+        self.publish_install(|progress| progress.stage = Stage::Replaying);
         let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
         let (now, took) = (tokio::time::Instant::now().into_std(), started.elapsed());
         self.backlog.merging.note_exact(now, count, took);
@@ -217,18 +229,18 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    fn show_installed(&self) {
-        self.show_install(|progress| {
+    fn publish_installed(&self) {
+        self.publish_install(|progress| {
             progress.stage = Stage::Done;
             progress.finished = Some(Instant::now());
         });
-        if let Some(progress) = self.shown.install.borrow().as_ref() {
+        if let Some(progress) = self.status.install.borrow().as_ref() {
             report(progress);
         }
     }
 
-    fn show_install(&self, change: impl FnOnce(&mut Progress)) {
-        self.shown.install.send_modify(|progress| {
+    fn publish_install(&self, change: impl FnOnce(&mut Progress)) {
+        self.status.install.send_modify(|progress| {
             if let Some(progress) = progress {
                 change(progress);
             }
@@ -236,7 +248,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 }
 
-fn beginning(target: &Target) -> Progress {
+fn initial_progress(target: &SnapshotFile) -> Progress {
     Progress {
         index: target.index,
         bytes: std::fs::metadata(&target.path).map_or(0, |metadata| metadata.len()),
@@ -245,7 +257,7 @@ fn beginning(target: &Target) -> Progress {
         read: None,
         finished: None,
         keys: 0,
-        tally: Tally::default(),
+        tally: InstallCounts::default(),
     }
 }
 

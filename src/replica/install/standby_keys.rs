@@ -12,7 +12,7 @@ use crate::standby::{Pages, Standby};
 ///
 /// # Errors
 /// [`WriteError::Refused`] if the standby rejects the reads. Other failures are retried.
-pub(in crate::replica) async fn content_of<S: Standby>(
+pub(in crate::replica) async fn state_from_keys<S: Standby>(
     writer: &mut StreamWriter<S>,
     scope: &Scope,
     settings: ResolverSettings,
@@ -26,7 +26,7 @@ pub(in crate::replica) async fn content_of<S: Standby>(
     let mut state = PrimaryState::new(settings, nowhere);
     for range in scope.standby_ranges() {
         let mut pages = Pages::new(range.clone());
-        while !pages.is_over() {
+        while !pages.is_finished() {
             for found in writer.page(&mut pages).await? {
                 if let Some(key) = scope.to_primary(&found.key) {
                     let meta = KeyMeta::of_value(digest_key.digest(&found.value));

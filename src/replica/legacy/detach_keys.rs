@@ -31,7 +31,7 @@ impl<S: Standby + Leases> Replica<S> {
         let scope = std::sync::Arc::clone(&self.options.scope);
         for range in scope.standby_ranges() {
             let mut pages = Pages::new(range.clone());
-            while !pages.is_over() {
+            while !pages.is_finished() {
                 let page = self.writer.page(&mut pages).await?;
                 let leased = page.into_iter().filter(|found| {
                     missing.remove(&found.key);

@@ -21,24 +21,24 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::claim::{ContactError, Patience, failed, unless_promoted};
+use super::claim::{ContactError, StandbyRetry, contact_error, read_active_checkpoint};
 use super::commit::unix_now;
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
-use crate::standby::{Etcd, Failure, Leases, Standby};
-use port_probe::Others;
-use state::{HeldLock, Line, Next, is_unattended};
+use crate::standby::{EtcdStandby, Failure, Leases, Standby};
+use port_probe::PortProbe;
+use state::{HeldLock, LockWaiter, WaiterAction, has_missed_renewal};
 
-pub use state::{Lost, lease_of, thaw_of};
+pub use state::{Lost, lock_lease_id, thaw_lease_id};
 
 /// Polling interval while another instance holds the lock.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between attempts to renew the lock.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct LockRequest {
     pub stream: String,
     /// Identifies the instance across restarts.
     pub replica: u64,
@@ -48,17 +48,17 @@ pub struct Wanted {
     pub is_first: bool,
     /// How long the lock outlives its holder.
     pub ttl: Duration,
-    pub shortcut: Shortcut,
+    pub shortcut: EarlyTakeover,
 }
 
 /// How an instance detects that the holder has exited before the lease expires.
 #[derive(Clone, Copy, Debug)]
-pub enum Shortcut {
+pub enum EarlyTakeover {
     /// Only the holder listens on its peer port.
     PeerPorts,
     /// This instance died holding the lock, and has restarted. The lock cannot expire before this
     /// time, so until then no other instance can hold it.
-    OursUntil(Instant),
+    OwnLockUntil(Instant),
     None,
 }
 
@@ -86,19 +86,19 @@ impl<S: Standby + Leases> Lock<S> {
     /// # Errors
     /// If the stream was promoted, a command has taken it over, or the standby rejects the
     /// requests.
-    pub async fn take(
+    pub async fn acquire(
         mut standby: S,
-        wanted: &Wanted,
+        wanted: &LockRequest,
         stop: &CancellationToken,
         mut show: impl FnMut(WaitsFor),
     ) -> Result<Option<Self>, Fatal> {
-        let lease = lease_of(&wanted.stream);
-        let mut line = Line::new(wanted.replica);
-        let mut others = Others::default();
-        let mut patience = Patience::default();
+        let lease = lock_lease_id(&wanted.stream);
+        let mut line = LockWaiter::new(wanted.replica);
+        let mut others = PortProbe::default();
+        let mut patience = StandbyRetry::default();
         let mut is_news = wanted.is_first;
         loop {
-            let trying = try_take(&mut standby, wanted, &mut line, &mut others);
+            let trying = try_acquire(&mut standby, wanted, &mut line, &mut others);
             let Some(tried) = stop.run_until_cancelled(trying).await else {
                 return Ok(None);
             };
@@ -122,12 +122,12 @@ impl<S: Standby + Leases> Lock<S> {
                     }));
                 }
                 Ok(Err(what)) => {
-                    if patience.is_news(&what) {
+                    if patience.is_new_message(&what) {
                         tracing::info!("waiting: {what}");
                     }
                     is_news = true;
                     show(WaitsFor::Holder(what));
-                    LOOK_EVERY
+                    POLL_INTERVAL
                 }
                 Err(error) => {
                     let show = |what: &str| show(WaitsFor::Standby(what.to_owned()));
@@ -155,7 +155,7 @@ impl<S: Standby + Leases> Lock<S> {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn keep(&mut self) -> Lost {
+    pub async fn keep_alive(&mut self) -> Lost {
         loop {
             sleep_until(self.held.renew_at().into()).await;
             if let Err(lost) = self.renew().await {
@@ -172,7 +172,7 @@ impl<S: Standby + Leases> Lock<S> {
             self.held.check(sent)?;
             let lease = [self.lease];
             let renewing = self.standby.renew(&lease);
-            match timeout_at(self.held.answer_by(sent).into(), renewing).await {
+            match timeout_at(self.held.response_deadline(sent).into(), renewing).await {
                 Ok(Ok(ttls)) => {
                     let ttl = ttls.first().copied().flatten();
                     let ttl = ttl.map(|ttl| Duration::from_secs(ttl.unsigned_abs()));
@@ -205,22 +205,22 @@ impl<S: Standby + Leases> Lock<S> {
     }
 }
 
-impl Lock<Etcd> {
+impl Lock<EtcdStandby> {
     /// Makes one attempt to reacquire a lost lock when other instances may exist. All instances use
     /// the same lease id, so an existing lease is renewed only if no other instance is renewing it.
-    pub async fn try_regain(&mut self) -> bool {
+    pub async fn try_reacquire(&mut self) -> bool {
         let (ttl, sent, lease) = (self.held.ttl(), Instant::now(), self.lease);
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
         let standby = self.standby.cluster();
         let taking = async {
             match standby.remaining_ttls(&[lease]).await?.pop().flatten() {
-                Some(left) if is_unattended(left.seconds, left.granted) => {
+                Some(left) if has_missed_renewal(left.seconds, left.granted) => {
                     Ok(standby.renew(&[lease]).await?.iter().any(Option::is_some))
                 }
                 Some(_) => Ok(false),
                 None => match standby.grant(&[(lease, seconds)]).await.pop() {
                     Some(Ok(())) => Ok(true),
-                    Some(Err(Failure::Already(_))) | None => Ok(false),
+                    Some(Err(Failure::AlreadyDone(_))) | None => Ok(false),
                     Some(Err(failure)) => Err(failure),
                 },
             }
@@ -242,15 +242,15 @@ impl Lock<Etcd> {
 }
 
 /// Makes one attempt to acquire the lock. The inner error describes the current holder.
-async fn try_take<S: Standby + Leases>(
+async fn try_acquire<S: Standby + Leases>(
     standby: &mut S,
-    wanted: &Wanted,
-    line: &mut Line,
-    others: &mut Others,
+    wanted: &LockRequest,
+    line: &mut LockWaiter,
+    others: &mut PortProbe,
 ) -> Result<Result<HeldLock, String>, ContactError> {
-    let (stream, lease) = (&wanted.stream, lease_of(&wanted.stream));
-    let is_free = !standby.is_granted(lease).await.map_err(failed)?;
-    let (checkpoint, _) = unless_promoted(standby, stream).await?.unzip();
+    let (stream, lease) = (&wanted.stream, lock_lease_id(&wanted.stream));
+    let is_free = !standby.is_granted(lease).await.map_err(contact_error)?;
+    let (checkpoint, _) = read_active_checkpoint(standby, stream).await?.unzip();
     let next = line.next(is_free, checkpoint.as_ref());
     let last = checkpoint.and_then(|found| found.holder);
     let held_by = || match last.as_ref().filter(|last| last.replica != wanted.replica) {
@@ -258,29 +258,29 @@ async fn try_take<S: Standby + Leases>(
         None => "the lock is held by a replica that has not written yet".to_owned(),
     };
     match next {
-        Next::GiveUp => return Err(ContactError::TakenAway(stream.clone())),
-        Next::Take => {}
-        Next::Wait => {
+        WaiterAction::GiveUp => return Err(ContactError::TakenByCommand(stream.clone())),
+        WaiterAction::Take => {}
+        WaiterAction::Wait => {
             let has_ended = match wanted.shortcut {
-                Shortcut::PeerPorts => {
-                    let seen = others.look(&urls(last.as_ref(), &wanted.url)).await;
-                    line.has_ended(last.as_ref(), seen)
+                EarlyTakeover::PeerPorts => {
+                    let seen = others.probe(&urls(last.as_ref(), &wanted.url)).await;
+                    line.has_holder_exited(last.as_ref(), seen)
                 }
-                Shortcut::OursUntil(end) => Instant::now() < end,
-                Shortcut::None => false,
+                EarlyTakeover::OwnLockUntil(end) => Instant::now() < end,
+                EarlyTakeover::None => false,
             };
             if !has_ended {
                 return Ok(Err(held_by()));
             }
             tracing::info!("the replica that had the lock has ended");
-            standby.revoke(&[lease]).await.map_err(failed)?;
+            standby.revoke(&[lease]).await.map_err(contact_error)?;
         }
     }
     let sent = Instant::now();
     let ttl = i64::try_from(wanted.ttl.as_secs()).unwrap_or(i64::MAX);
     match standby.grant(&[(lease, ttl)]).await.pop() {
-        Some(Err(Failure::Already(_))) => Ok(Err(held_by())),
-        Some(Err(failure)) => Err(failed(failure)),
+        Some(Err(Failure::AlreadyDone(_))) => Ok(Err(held_by())),
+        Some(Err(failure)) => Err(contact_error(failure)),
         Some(Ok(())) | None => Ok(Ok(HeldLock::new(sent, wanted.ttl))),
     }
 }

@@ -8,7 +8,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::state::Seen;
+use super::state::PortState;
 use crate::tls::Target;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(200);
@@ -18,7 +18,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 const JITTER_MS: u64 = 200;
 
 #[derive(Debug, Default)]
-pub(super) struct Others {
+pub(super) struct PortProbe {
     /// A connection to the listening instance, and when it was opened. The operating system closes
     /// it however that process exits.
     open: Option<(TcpStream, Instant)>,
@@ -27,29 +27,29 @@ pub(super) struct Others {
     count: usize,
 }
 
-impl Others {
+impl PortProbe {
     /// Probes the instances with these advertised peer URLs.
-    pub(super) async fn look(&mut self, urls: &[String]) -> Seen {
+    pub(super) async fn probe(&mut self, urls: &[String]) -> PortState {
         self.count = urls.len();
         if self.open.is_some() {
-            return Seen::Listening;
+            return PortState::Listening;
         }
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
-            return Seen::Unknown;
+            return PortState::Unknown;
         }
         self.retry_at = None;
-        let mut seen = Seen::Closed;
+        let mut seen = PortState::Closed;
         for connected in join_all(urls.iter().map(|url| connect(url))).await {
             match connected {
                 Ok(open) => self.open = Some((open, Instant::now())),
-                Err(Seen::Closed) => {}
-                Err(_) => seen = Seen::Unknown,
+                Err(PortState::Closed) => {}
+                Err(_) => seen = PortState::Unknown,
             }
         }
         if self.open.is_some() {
-            return Seen::Listening;
+            return PortState::Listening;
         }
-        if seen == Seen::Unknown {
+        if seen == PortState::Unknown {
             self.retry_at = Some(Instant::now() + RETRY_EVERY);
         }
         seen
@@ -71,15 +71,15 @@ impl Others {
     }
 }
 
-async fn connect(url: &str) -> Result<TcpStream, Seen> {
-    let target = Target::parse(url).map_err(|_| Seen::Unknown)?;
+async fn connect(url: &str) -> Result<TcpStream, PortState> {
+    let target = Target::parse(url).map_err(|_| PortState::Unknown)?;
     let connecting = TcpStream::connect((target.host.as_str(), target.port));
     match timeout(CONNECT_TIME_MAX, connecting).await {
         Ok(Ok(open)) => Ok(open),
         // The host is up, and nothing listens on the port.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
-            Err(Seen::Closed)
+            Err(PortState::Closed)
         }
-        Ok(Err(_)) | Err(_) => Err(Seen::Unknown),
+        Ok(Err(_)) | Err(_) => Err(PortState::Unknown),
     }
 }

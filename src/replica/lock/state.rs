@@ -10,7 +10,7 @@ use crate::ledger::checkpoint::{Checkpoint, Holder};
 
 /// The id of the lease that serves as a stream's lock.
 #[must_use]
-pub fn lease_of(stream: &str) -> LeaseId {
+pub fn lock_lease_id(stream: &str) -> LeaseId {
     // etcd accepts any positive id. 0 would make it choose one.
     LeaseId((xxh3_64(stream.as_bytes()) >> 1).max(1).cast_signed())
 }
@@ -18,14 +18,14 @@ pub fn lease_of(stream: &str) -> LeaseId {
 /// The id of a lease that prevents the standby from being opened for clients while the primary is
 /// being unfrozen.
 #[must_use]
-pub fn thaw_of(stream: &str) -> LeaseId {
+pub fn thaw_lease_id(stream: &str) -> LeaseId {
     // Stream names contain no NUL, so this id does not collide with a stream's lock.
-    lease_of(&format!("{stream}\0thaw"))
+    lock_lease_id(&format!("{stream}\0thaw"))
 }
 
 /// Whether a lock with this many whole seconds left has missed a renewal. A holder renews after a
 /// third of the TTL, so at least half of it always remains.
-pub(super) fn is_unattended(seconds_left: i64, ttl: i64) -> bool {
+pub(super) fn has_missed_renewal(seconds_left: i64, ttl: i64) -> bool {
     seconds_left < ttl / 2
 }
 
@@ -62,7 +62,7 @@ impl HeldLock {
     }
 
     /// The deadline for a request sent at `sent`, after which another member is tried.
-    pub(super) fn answer_by(&self, sent: Instant) -> Instant {
+    pub(super) fn response_deadline(&self, sent: Instant) -> Instant {
         (sent + self.ttl / 3).min(self.ends_at())
     }
 
@@ -95,7 +95,7 @@ impl HeldLock {
 
 /// The result of probing the other instances' peer ports. Only the lock's holder listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum PortState {
     Listening,
     /// Every host refused the connection.
     Closed,
@@ -105,7 +105,7 @@ pub(super) enum Seen {
 
 /// The state of an instance that is waiting for the lock.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct LockWaiter {
     replica: u64,
     /// The checkpoint's writer id at the last poll.
     writer: Option<u64>,
@@ -117,10 +117,10 @@ pub(super) struct Line {
 
 /// After a restart, this many probes with closed ports show that this instance's own earlier lock
 /// is abandoned. If other instances are running, they take it over sooner.
-const LOOKS_FOR_OURS: u32 = 5;
+const PROBES_FOR_OWN_LOCK: u32 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum WaiterAction {
     Take,
     /// Wait, unless the holder has exited.
     Wait,
@@ -128,7 +128,7 @@ pub(super) enum Next {
     GiveUp,
 }
 
-impl Line {
+impl LockWaiter {
     pub(super) fn new(replica: u64) -> Self {
         Self {
             replica,
@@ -138,27 +138,31 @@ impl Line {
         }
     }
 
-    pub(super) fn next(&mut self, is_free: bool, checkpoint: Option<&Checkpoint>) -> Next {
+    pub(super) fn next(&mut self, is_free: bool, checkpoint: Option<&Checkpoint>) -> WaiterAction {
         let before = std::mem::replace(&mut self.writer, checkpoint.map(|found| found.writer));
         let holder = checkpoint.map(|found| found.holder.as_ref());
         if holder == Some(None) && before.is_some() && before != self.writer {
-            return Next::GiveUp;
+            return WaiterAction::GiveUp;
         }
-        if is_free { Next::Take } else { Next::Wait }
+        if is_free {
+            WaiterAction::Take
+        } else {
+            WaiterAction::Wait
+        }
     }
 
     /// Whether the holder of a taken lock has exited. `last` is the last holder that wrote the
     /// checkpoint, which need not be the current one.
-    pub(super) fn has_ended(&mut self, last: Option<&Holder>, seen: Seen) -> bool {
+    pub(super) fn has_holder_exited(&mut self, last: Option<&Holder>, seen: PortState) -> bool {
         self.closed = match seen {
-            Seen::Closed => self.closed + 1,
-            Seen::Listening | Seen::Unknown => 0,
+            PortState::Closed => self.closed + 1,
+            PortState::Listening | PortState::Unknown => 0,
         };
-        if seen == Seen::Listening {
+        if seen == PortState::Listening {
             self.has_listened = true;
         }
         // The holder was listening, and has stopped.
-        if seen == Seen::Closed && std::mem::take(&mut self.has_listened) {
+        if seen == PortState::Closed && std::mem::take(&mut self.has_listened) {
             return true;
         }
         let ours = last.filter(|last| last.replica == self.replica);
@@ -166,7 +170,7 @@ impl Line {
             let looks = if ours.others.is_empty() {
                 1
             } else {
-                LOOKS_FOR_OURS
+                PROBES_FOR_OWN_LOCK
             };
             self.closed >= looks
         })
@@ -200,8 +204,8 @@ mod tests {
     #[test]
     fn a_lock_that_is_renewed_in_time_is_never_unattended() {
         for ttl in 2..100 {
-            assert!(!is_unattended(ttl * 2 / 3, ttl), "{ttl}");
-            assert!(is_unattended(0, ttl), "{ttl}");
+            assert!(!has_missed_renewal(ttl * 2 / 3, ttl), "{ttl}");
+            assert!(has_missed_renewal(0, ttl), "{ttl}");
         }
     }
 
@@ -215,7 +219,7 @@ mod tests {
         Checkpoint {
             writer,
             holder,
-            ..Checkpoint::beginning(ClusterId(1), [0; 32], Prefixes::default())
+            ..Checkpoint::initial(ClusterId(1), [0; 32], Prefixes::default())
         }
     }
 
@@ -224,35 +228,35 @@ mod tests {
         let (us, other) = (1, 2);
         let (old, theirs) = (written(10, None), written(11, Some(other)));
         let replay = written(13, None);
-        type Look<'a> = (bool, Option<&'a Checkpoint>, Next);
+        type Look<'a> = (bool, Option<&'a Checkpoint>, WaiterAction);
         let cases: &[(&str, &[Look<'_>])] = &[
-            ("an empty standby", &[(true, None, Next::Take)]),
+            ("an empty standby", &[(true, None, WaiterAction::Take)]),
             (
                 "another one begins",
                 &[
-                    (false, None, Next::Wait),
-                    (false, Some(&theirs), Next::Wait),
-                    (true, Some(&theirs), Next::Take),
+                    (false, None, WaiterAction::Wait),
+                    (false, Some(&theirs), WaiterAction::Wait),
+                    (true, Some(&theirs), WaiterAction::Take),
                 ],
             ),
             (
                 "what a replay left",
                 &[
-                    (false, Some(&old), Next::Wait),
-                    (false, Some(&old), Next::Wait),
-                    (true, Some(&old), Next::Take),
+                    (false, Some(&old), WaiterAction::Wait),
+                    (false, Some(&old), WaiterAction::Wait),
+                    (true, Some(&old), WaiterAction::Take),
                 ],
             ),
             (
                 "a replay takes the stream from a replica",
                 &[
-                    (false, Some(&theirs), Next::Wait),
-                    (true, Some(&replay), Next::GiveUp),
+                    (false, Some(&theirs), WaiterAction::Wait),
+                    (true, Some(&replay), WaiterAction::GiveUp),
                 ],
             ),
         ];
         for (name, looks) in cases {
-            let mut line = Line::new(us);
+            let mut line = LockWaiter::new(us);
             for (is_free, checkpoint, expected) in *looks {
                 assert_eq!(line.next(*is_free, *checkpoint), *expected, "{name}");
             }
@@ -261,14 +265,14 @@ mod tests {
 
     #[test]
     fn holder_counts_as_exited_once_its_peer_port_closes() {
-        use Seen::{Closed, Listening, Unknown};
+        use PortState::{Closed, Listening, Unknown};
         let holder = |replica, others: &[&str]| {
             let others = others.iter().map(|url| (*url).to_owned()).collect();
             let holder = written(1, Some(replica)).holder;
             holder.map(|holder| Holder { others, ..holder })
         };
         let (us, other) = (1, 2);
-        type Case<'a> = (&'a str, Option<Holder>, &'a [Seen], Option<usize>);
+        type Case<'a> = (&'a str, Option<Holder>, &'a [PortState], Option<usize>);
         let cases: &[Case<'_>] = &[
             (
                 "it ended",
@@ -311,17 +315,17 @@ mod tests {
             ),
         ];
         for (name, last, seen, expected) in cases {
-            let mut line = Line::new(us);
+            let mut line = LockWaiter::new(us);
             let mut seen = seen.iter();
-            let ended = seen.position(|seen| line.has_ended(last.as_ref(), *seen));
+            let ended = seen.position(|seen| line.has_holder_exited(last.as_ref(), *seen));
             assert_eq!(ended, *expected, "{name}");
         }
     }
 
     #[test]
     fn each_stream_has_a_lock_of_its_own() {
-        assert_eq!(lease_of("default"), lease_of("default"));
-        assert_ne!(lease_of("default"), lease_of("other"));
-        assert!(lease_of("").0 > 0);
+        assert_eq!(lock_lease_id("default"), lock_lease_id("default"));
+        assert_ne!(lock_lease_id("default"), lock_lease_id("other"));
+        assert!(lock_lease_id("").0 > 0);
     }
 }

@@ -7,19 +7,19 @@ use etcd_client::GetOptions;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 
-use crate::client::{Cluster, Failure, Members, Wait};
+use crate::client::{Cluster, Failure, MemberClients, RetryTimer};
 use crate::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
 use crate::replica::Replica;
 
 /// Long enough for a leader election.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_FOR: Duration = Duration::from_secs(10);
 
 impl<S> Replica<S> {
-    pub(in crate::replica) async fn ask_primary(
+    pub(in crate::replica) async fn look_up_write(
         &mut self,
-        members: Option<&Members>,
+        members: Option<&MemberClients>,
         write: Change,
     ) {
         let (primary, state) = (self.checkpoint.primary, self.pipeline.state());
@@ -27,22 +27,22 @@ impl<S> Replica<S> {
             Some(members) => find(members, primary, state, write).await,
             None => Err("it is asked only by a syncer that has --primary-endpoints".to_owned()),
         };
-        self.pipeline.resolver.answer(evidence);
+        self.pipeline.resolver.provide_evidence(evidence);
     }
 }
 
 /// Queries every member. Fails if none responds, or if two disagree.
 async fn find(
-    members: &Members,
+    members: &MemberClients,
     primary: ClusterId,
     state: &PrimaryState,
     write: Change,
 ) -> Result<Evidence, String> {
-    let (index, mut wait) = (state.position().index.next(), Wait::new(PATIENCE));
+    let (index, mut wait) = (state.position().index.next(), RetryTimer::new(RETRY_FOR));
     loop {
         let asked = members
             .each()
-            .map(|member| ask(member, primary, state, &write));
+            .map(|member| query_member(member, primary, state, &write));
         let (answers, failures): (Vec<_>, Vec<_>) =
             join_all(asked).await.into_iter().partition_result();
         if !answers.iter().map(|(is_there, _)| is_there).all_equal() {
@@ -58,21 +58,23 @@ async fn find(
             });
         }
         let failure = failures.first().ok_or("it has no endpoint")?;
-        if matches!(failure, Failure::Refused(_)) || !wait.again("the primary", failure).await {
+        if matches!(failure, Failure::Refused(_))
+            || !wait.wait_for_retry("the primary", failure).await
+        {
             return Err(format!("cannot read the keys at that revision: {failure}"));
         }
-        members.each().for_each(Cluster::leave_endpoint);
+        members.each().for_each(Cluster::switch_endpoint);
     }
 }
 
-async fn ask(
+async fn query_member(
     member: &Cluster,
     primary: ClusterId,
     state: &PrimaryState,
     write: &Change,
 ) -> Result<(bool, RaftIndex), Failure> {
     // The read is linearizable, so the member has applied the entry.
-    let (about, held) = (member.about().await?, state.position().revision.0);
+    let (about, held) = (member.read_header().await?, state.position().revision.0);
     if about.cluster != primary || about.revision < held {
         let why = format!("{} has another history", member.endpoint());
         return Err(Failure::Refused(why.into()));

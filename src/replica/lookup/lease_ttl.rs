@@ -12,37 +12,37 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Failure, Members};
+use crate::client::{Failure, MemberClients};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{LeaseId, RaftIndex};
 use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, Lease};
-use crate::replica::{End, Replica};
+use crate::replica::{FollowEnd, Replica};
 use crate::standby::{Auth, Leases, Standby};
 
 /// The highest possible minimum TTL in seconds: 1.5 times etcd's longest election timeout of 50 s.
-pub(in crate::replica) const RAISED_MAX: i64 = 75;
+pub(in crate::replica) const MIN_TTL_UPPER_BOUND: i64 = 75;
 /// Timeout of a query, which blocks replication.
-const PATIENCE: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between queries. It backs off while they fail.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// Leases whose TTL the primary may have raised.
 #[derive(Debug)]
-pub(in crate::replica) struct Doubts {
+pub(in crate::replica) struct TtlChecks {
     /// Each lease with its TTL in the ledger, shortest first.
     leases: BTreeSet<(i64, LeaseId)>,
     due: Option<Instant>,
     backoff: Backoff,
-    /// A mismatch that is waiting for the log to reach [`Finding::committed`].
-    finding: Option<Finding>,
+    /// A mismatch that is waiting for the log to reach [`TtlMismatch::committed`].
+    finding: Option<TtlMismatch>,
 }
 
 /// A lease whose TTL on the primary differs from the ledger's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Finding {
+struct TtlMismatch {
     lease: LeaseId,
     known: i64,
     granted: i64,
@@ -50,7 +50,7 @@ struct Finding {
     committed: RaftIndex,
 }
 
-impl Default for Doubts {
+impl Default for TtlChecks {
     fn default() -> Self {
         Self {
             leases: BTreeSet::new(),
@@ -61,12 +61,13 @@ impl Default for Doubts {
     }
 }
 
-impl Doubts {
+impl TtlChecks {
     /// Adds newly granted leases. A new grant of an id invalidates a pending mismatch for it.
     pub(in crate::replica) fn add(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
         for (id, ttl) in leases {
             self.finding.take_if(|finding| finding.lease == id);
-            self.leases.extend((ttl < RAISED_MAX).then_some((ttl, id)));
+            self.leases
+                .extend((ttl < MIN_TTL_UPPER_BOUND).then_some((ttl, id)));
         }
     }
 
@@ -88,7 +89,7 @@ impl Doubts {
     }
 
     /// Takes the mismatch, once the log has reached its index without another grant of the lease.
-    fn confirmed(&mut self, index: RaftIndex) -> Option<Finding> {
+    fn confirmed(&mut self, index: RaftIndex) -> Option<TtlMismatch> {
         let finding = self.finding.take_if(|finding| finding.committed <= index)?;
         if finding.granted > finding.known {
             self.leases.clear();
@@ -97,15 +98,15 @@ impl Doubts {
     }
 
     /// Queries a lease, and records a mismatch if its TTL is not the `known` one.
-    async fn ask(
+    async fn query(
         &mut self,
-        primary: &Members,
+        primary: &MemberClients,
         (known, lease): (i64, LeaseId),
     ) -> Result<(), Failure> {
         match primary.granted_ttl(lease).await? {
             Some(granted) if granted == known => self.leases.clear(),
-            Some(granted) if granted <= RAISED_MAX => {
-                self.finding = Some(Finding {
+            Some(granted) if granted <= MIN_TTL_UPPER_BOUND => {
+                self.finding = Some(TtlMismatch {
                     lease,
                     known,
                     granted,
@@ -123,18 +124,18 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// False while unwritten entries could undo a correction, or while the primary is frozen and
     /// the checkpoint must not change.
     pub(in crate::replica) fn can_correct_ttls(&self) -> bool {
-        self.pipeline.is_settled() && self.checkpoint.frozen.is_none()
+        self.pipeline.is_fully_batched() && self.checkpoint.frozen.is_none()
     }
 
     /// Queries the primary if a lease's TTL is unverified, and corrects the ledger.
     pub(in crate::replica) async fn check_ttls(
         &mut self,
-        primary: Option<&Members>,
+        primary: Option<&MemberClients>,
         stop: &CancellationToken,
-    ) -> Result<(), End> {
+    ) -> Result<(), FollowEnd> {
         // Only TTLs from the raft log need verification.
         if self.checkpoint.source != RecordedSource::Raft {
-            self.doubts.leases.clear();
+            self.ttl_checks.leases.clear();
         }
         let Some(primary) = primary else {
             return Ok(());
@@ -142,12 +143,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if !self.can_correct_ttls() {
             return Ok(());
         }
-        let (doubts, state) = (&mut self.doubts, self.pipeline.state_mut());
+        let (doubts, state) = (&mut self.ttl_checks, self.pipeline.state_mut());
         if doubts.finding.is_none()
             && doubts.due.is_none_or(|due| due <= Instant::now())
             && let Some(lease) = doubts.shortest(|id| state.lease(id).map(Lease::ttl))
         {
-            let asked = tokio::time::timeout(PATIENCE, Box::pin(doubts.ask(primary, lease))).await;
+            let asked =
+                tokio::time::timeout(QUERY_TIMEOUT, Box::pin(doubts.query(primary, lease))).await;
             if matches!(asked, Ok(Ok(()))) {
                 doubts.backoff.reset();
                 doubts.due = Some(Instant::now() + FIRST_WAIT);
@@ -155,7 +157,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 doubts.due = Some(Instant::now() + doubts.backoff.next_wait());
             }
         }
-        let Some(Finding {
+        let Some(TtlMismatch {
             lease,
             known,
             granted,
@@ -181,7 +183,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 state.position(),
                 Change::granting(ttls),
             );
-            self.unless_stuck(vec![self.batch([update])], stop).await?;
+            self.commit_or_stop(vec![self.batch([update])], stop)
+                .await?;
         }
         Ok(())
     }
@@ -191,10 +194,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 mod tests {
     use super::*;
 
-    fn doubts(granted: i64) -> Doubts {
-        let mut doubts = Doubts::default();
+    fn doubts(granted: i64) -> TtlChecks {
+        let mut doubts = TtlChecks::default();
         doubts.add([(1, 60), (2, 5), (3, 6), (4, 75)].map(|(id, ttl)| (LeaseId(id), ttl)));
-        doubts.finding = Some(Finding {
+        doubts.finding = Some(TtlMismatch {
             lease: LeaseId(2),
             known: 5,
             granted,

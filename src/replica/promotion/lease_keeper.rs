@@ -19,15 +19,15 @@ const GRANTS_AT_ONCE: usize = 4_096;
 /// Attempts while another process grants the same leases.
 const PASSES_MAX: usize = 5;
 /// How often to check which leases are due for renewal.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const RENEW_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The leases being kept alive, with the times of their last renewal. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub struct Kept(Arc<Mutex<Book>>);
+pub struct LeaseKeeper(Arc<Mutex<RenewalSchedule>>);
 
 /// The renewal state of each lease. Pure; the time is an argument.
 #[derive(Debug, Default)]
-struct Book(BTreeMap<LeaseId, Renewed>);
+struct RenewalSchedule(BTreeMap<LeaseId, Renewed>);
 
 #[derive(Clone, Copy, Debug)]
 struct Renewed {
@@ -42,7 +42,7 @@ impl Renewed {
     }
 }
 
-impl Book {
+impl RenewalSchedule {
     /// The leases with a third of their TTL elapsed, which is when etcd's client renews. The most
     /// overdue come first.
     fn due(&self, now: Instant) -> Vec<LeaseId> {
@@ -75,20 +75,20 @@ impl Book {
     }
 }
 
-impl Kept {
-    fn book(&self) -> MutexGuard<'_, Book> {
+impl LeaseKeeper {
+    fn schedule(&self) -> MutexGuard<'_, RenewalSchedule> {
         // Critical sections never leave the map inconsistent, so poisoning is harmless.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[must_use]
     pub fn count(&self) -> usize {
-        self.book().0.len()
+        self.schedule().0.len()
     }
 
     /// Starts keeping existing leases alive, whose last renewal time is unknown.
     pub fn adopt(&self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
-        let mut book = self.book();
+        let mut book = self.schedule();
         for (lease, ttl) in leases {
             book.note(lease, ttl, None);
         }
@@ -122,15 +122,15 @@ impl Kept {
         wanted: &BTreeMap<LeaseId, i64>,
     ) -> Result<Option<BTreeSet<LeaseId>>, Failure> {
         let mut is_complete = true;
-        let mut there: BTreeSet<LeaseId> = standby.granted().await?.into_iter().collect();
+        let mut there: BTreeSet<LeaseId> = standby.list_leases().await?.into_iter().collect();
         let strange: Vec<LeaseId> = {
-            let mut book = self.book();
+            let mut book = self.schedule();
             book.0.retain(|lease, _| there.contains(lease));
             let known = wanted.iter().filter(|(id, _)| there.contains(id));
             let strange = known.filter(|(id, ttl)| !book.has(**id, **ttl));
             strange.map(|(id, _)| *id).collect()
         };
-        for lease in self.judge(standby, wanted, &strange).await? {
+        for lease in self.adopt_or_revoke(standby, wanted, &strange).await? {
             there.remove(&lease);
         }
         // Leases left by an interrupted command may be about to expire with their keys.
@@ -145,8 +145,8 @@ impl Kept {
             let mut failed = None;
             for ((lease, ttl), answer) in part.iter().zip(answers) {
                 match answer {
-                    Ok(()) => self.book().note(*lease, *ttl, Some(at)),
-                    Err(Failure::Already(_)) => is_complete = false,
+                    Ok(()) => self.schedule().note(*lease, *ttl, Some(at)),
+                    Err(Failure::AlreadyDone(_)) => is_complete = false,
                     Err(failure) => failed = failed.or(Some(failure)),
                 }
             }
@@ -163,19 +163,19 @@ impl Kept {
     /// and with a different TTL is from an earlier grant or an older release, and is revoked. A
     /// lease with keys is shared with another stream's clients, which chose the same id. Returns
     /// the leases that no longer exist.
-    async fn judge<S: Leases>(
+    async fn adopt_or_revoke<S: Leases>(
         &self,
         standby: &mut S,
         wanted: &BTreeMap<LeaseId, i64>,
         strange: &[LeaseId],
     ) -> Result<Vec<LeaseId>, Failure> {
-        let found = standby.look(strange).await?;
+        let found = standby.query_leases(strange).await?;
         let mut ended = Vec::new();
         for (lease, found) in strange.iter().zip(found) {
             let ttl = wanted.get(lease).copied().unwrap_or_default();
             match found {
                 Some(found) if found.has_keys || found.ttl == ttl => {
-                    self.book().note(*lease, ttl, None);
+                    self.schedule().note(*lease, ttl, None);
                 }
                 Some(_) | None => ended.push(*lease),
             }
@@ -187,12 +187,12 @@ impl Kept {
     /// Renews the leases that are due. Returns the number of expired leases.
     pub async fn renew<S: Leases>(&self, standby: &mut S) -> Result<usize, Failure> {
         let now = Instant::now();
-        let due = self.book().due(now);
+        let due = self.schedule().due(now);
         if due.is_empty() {
             return Ok(0);
         }
         let ttls = standby.renew(&due).await?;
-        Ok(self.book().renewed(&due, &ttls, now))
+        Ok(self.schedule().renewed(&due, &ttls, now))
     }
 
     /// Keeps renewing the leases until a request fails.
@@ -201,7 +201,7 @@ impl Kept {
             if let Err(failure) = self.renew(standby).await {
                 return failure;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(RENEW_CHECK_INTERVAL).await;
         }
     }
 }
@@ -214,7 +214,7 @@ mod tests {
     fn leases_are_renewed_after_a_third_of_their_ttl() {
         let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
-        let mut book = Book::default();
+        let mut book = RenewalSchedule::default();
         let [short, long, strange] = [1, 2, 3].map(LeaseId);
         book.note(short, 6, Some(now));
         book.note(long, 60, Some(now));

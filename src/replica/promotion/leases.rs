@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Attached, DONE_WITHIN, Promoting};
-use crate::client::Wait;
+use super::{Attached, Promoting, RETRY_FOR};
+use crate::client::RetryTimer;
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::Signal;
 use crate::replica::WriteError;
-use crate::replica::lease_attach::Attaching;
-use crate::replica::lock::{lease_of, thaw_of};
-use crate::replica::promotion::lease_keeper::Kept;
+use crate::replica::lease_attach::LeaseAttacher;
+use crate::replica::lock::{lock_lease_id, thaw_lease_id};
+use crate::replica::promotion::lease_keeper::LeaseKeeper;
 use crate::standby::{Failure, Leases, Standby};
 
 impl<S: Standby> Promoting<S> {
     #[must_use]
-    pub fn kept(&self) -> &Kept {
+    pub fn lease_keeper(&self) -> &LeaseKeeper {
         &self.kept
     }
 
     /// Takes over leases that were granted before the promotion.
-    pub fn keep(&mut self, kept: Kept) {
+    pub fn set_lease_keeper(&mut self, kept: LeaseKeeper) {
         self.kept = kept;
     }
 
@@ -48,9 +48,9 @@ impl<S: Standby> Promoting<S> {
         keys: Vec<(Bytes, LeaseId)>,
     ) -> Result<usize, WriteError> {
         let step = self.record.step;
-        let mut attaching = Attaching::new(keys);
+        let mut attaching = LeaseAttacher::new(keys);
         while let Some(puts) = attaching.next_puts() {
-            attaching.settle(self.note(step, puts).await)?;
+            attaching.handle_result(self.write_step(step, puts).await)?;
         }
         Ok(attaching.missing.len())
     }
@@ -68,10 +68,10 @@ impl<S: Standby + Leases> Promoting<S> {
     /// The promotion deletes the private copies, so nothing could restore a key later. Keys that
     /// clients wrote in the standby are left unchanged.
     async fn reclaim_keys(&mut self) -> Result<(), WriteError> {
-        let mut wait = Wait::new(DONE_WITHIN);
+        let mut wait = RetryTimer::new(RETRY_FOR);
         loop {
             let keys = self
-                .persist(async |this| this.standby().reclaim().await)
+                .retry(async |this| this.standby().reclaim().await)
                 .await?;
             if keys.is_empty() {
                 return Ok(());
@@ -79,7 +79,7 @@ impl<S: Standby + Leases> Promoting<S> {
             self.put_leases(keys.into_iter().map(|key| (key, LeaseId(0))).collect())
                 .await?;
             let why = Failure::NotApplied("other writers keep changing them".to_owned());
-            if !wait.again("the shared keys", &why).await {
+            if !wait.wait_for_retry("the shared keys", &why).await {
                 return Err(WriteError::Refused(why));
             }
         }
@@ -90,18 +90,18 @@ impl<S: Standby + Leases> Promoting<S> {
         let wanted = self.state.leases();
         let wanted: BTreeMap<LeaseId, i64> = wanted.map(|(id, lease)| (id, lease.ttl())).collect();
         // Grants have no guard, so first verify that no other process has taken over the promotion.
-        self.writer.check().await?;
+        self.writer.check_fence().await?;
         let (kept, is_first) = (self.kept.clone(), self.record.step < PromotionStep::Granted);
-        self.persist(async |this| {
+        self.retry(async |this| {
             let others = kept.grant(this.standby(), &wanted).await?;
             match is_first {
-                true => this.end_others(others).await,
+                true => this.revoke_obsolete_leases(others).await,
                 false => Ok(()),
             }
         })
         .await?;
         if is_first {
-            self.note(PromotionStep::Granted, Vec::new()).await?;
+            self.write_step(PromotionStep::Granted, Vec::new()).await?;
         }
         Ok(wanted.len())
     }
@@ -109,7 +109,7 @@ impl<S: Standby + Leases> Promoting<S> {
     /// Revokes leases that have no keys and do not exist on the primary: they ended there after
     /// they were granted in the standby. A lease with keys belongs to another client, and revoking
     /// it would delete them.
-    async fn end_others(
+    async fn revoke_obsolete_leases(
         &mut self,
         others: impl IntoIterator<Item = LeaseId>,
     ) -> Result<(), Failure> {
@@ -117,10 +117,14 @@ impl<S: Standby + Leases> Promoting<S> {
             return Ok(());
         }
         let command = Signal::Promoting.lease(&self.stream);
-        let ours = [lease_of(&self.stream), thaw_of(&self.stream), command];
+        let ours = [
+            lock_lease_id(&self.stream),
+            thaw_lease_id(&self.stream),
+            command,
+        ];
         let others = others.into_iter().filter(|lease| !ours.contains(lease));
         let others: Vec<LeaseId> = others.collect();
-        let found = self.standby().look(&others).await?;
+        let found = self.standby().query_leases(&others).await?;
         let idle = others.into_iter().zip(found);
         let idle = idle.filter(|(_, found)| found.is_some_and(|found| !found.has_keys));
         let idle: Vec<LeaseId> = idle.map(|(lease, _)| lease).collect();
@@ -133,20 +137,20 @@ impl<S: Standby + Leases> Promoting<S> {
         let keys = self.keys_of_leases();
         let count = keys.len();
         let step = self.record.step;
-        let mut wait = Wait::new(DONE_WITHIN);
-        let mut attaching = Attaching::new(keys);
+        let mut wait = RetryTimer::new(RETRY_FOR);
+        let mut attaching = LeaseAttacher::new(keys);
         while let Some(puts) = attaching.next_puts() {
-            let written = self.note(step, puts).await;
+            let written = self.write_step(step, puts).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
-                && wait.again("a lease that ran out", gone).await
+                && wait.wait_for_retry("a lease that ran out", gone).await
             {
                 self.grant_leases().await?;
                 continue;
             }
-            attaching.settle(written)?;
+            attaching.handle_result(written)?;
         }
         let missing = attaching.missing.len();
-        self.note(PromotionStep::Attached, Vec::new()).await?;
+        self.write_step(PromotionStep::Attached, Vec::new()).await?;
         Ok(Attached {
             leases: self.state.leases().len(),
             keys: count - missing,
@@ -158,7 +162,7 @@ impl<S: Standby + Leases> Promoting<S> {
     /// resume their keepalives. Returns the number of expired leases.
     pub async fn renew_leases(&mut self) -> Result<usize, WriteError> {
         let kept = self.kept.clone();
-        self.persist(async |this| kept.renew(this.standby()).await)
+        self.retry(async |this| kept.renew(this.standby()).await)
             .await
     }
 }

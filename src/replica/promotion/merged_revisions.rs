@@ -11,11 +11,11 @@
 
 use bytes::Bytes;
 
-use super::{Promoting, RAISED_MAX};
+use super::{PADDING_MAX, Promoting};
 use crate::etcd::ids::LeaseId;
 use crate::replica::WriteError;
-use crate::replica::lease_attach::Attaching;
-use crate::replica::promotion::revision_diff::Moved;
+use crate::replica::lease_attach::LeaseAttacher;
+use crate::replica::promotion::revision_diff::RevisionDiff;
 use crate::standby::Standby;
 
 /// Up to this many keys get one revision each, which takes about a second. More keys are written
@@ -27,12 +27,12 @@ impl<S: Standby> Promoting<S> {
     /// differs from the primary's. Returns their number. Leased keys are skipped, because attaching
     /// rewrites them. If clients may have `seen` a revision that was not replicated, no watch can
     /// resume.
-    pub async fn touch_merged(&mut self, seen: i64) -> Result<usize, WriteError> {
+    pub async fn rewrite_merged_keys(&mut self, seen: i64) -> Result<usize, WriteError> {
         let last = self.record.checkpoint.revision;
         let watches_go_on = seen == last.0;
         // Pad past `seen`, so that no key gets a mod revision that a client associates with a lost
         // value.
-        let to = if seen - last.0 <= RAISED_MAX {
+        let to = if seen - last.0 <= PADDING_MAX {
             seen
         } else {
             last.0
@@ -41,10 +41,13 @@ impl<S: Standby> Promoting<S> {
         if self.record.checkpoint.merged().is_none() {
             return Ok(0);
         }
-        let finding = self.persist(async |this| {
-            Moved::find(this.writer.standby(), &this.scope, &this.state, last).await
+        let finding = self.retry(async |this| {
+            RevisionDiff::find(this.writer.standby(), &this.scope, &this.state, last).await
         });
-        let Moved { keys, strayed } = finding.await?;
+        let RevisionDiff {
+            keys,
+            misaligned_leased_keys: strayed,
+        } = finding.await?;
         let count = keys.len();
         self.record.strayed_keys = strayed;
         self.record.rewritten_keys = self.record.rewritten_keys.max(count as u64);
@@ -54,23 +57,23 @@ impl<S: Standby> Promoting<S> {
                 self.put_leases(vec![key]).await?;
             }
         } else {
-            self.touch_together(keys.collect(), at).await?;
+            self.rewrite_in_bulk(keys.collect(), at).await?;
         }
         Ok(count)
     }
 
     /// Rewrites keys in as few transactions as possible. `at` is the standby's revision beforehand.
-    async fn touch_together(
+    async fn rewrite_in_bulk(
         &mut self,
         keys: Vec<(Bytes, LeaseId)>,
         at: i64,
     ) -> Result<(), WriteError> {
         let (step, last) = (self.record.step, self.record.checkpoint.revision);
-        let mut attaching = Attaching::new(keys);
+        let mut attaching = LeaseAttacher::new(keys);
         while let Some(puts) = attaching.next_puts() {
             let next = at.max(self.writer.written_at().unwrap_or_default()) + 1;
             self.record.checkpoint.note_merged(last, next);
-            attaching.settle(self.note(step, puts).await)?;
+            attaching.handle_result(self.write_step(step, puts).await)?;
         }
         Ok(())
     }
@@ -82,9 +85,9 @@ impl<S: Standby> Promoting<S> {
         let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {
             return Ok(None);
         };
-        let revision = merged.hidden_by().0;
+        let revision = merged.required_compaction().0;
         self.writer.raise_revision(&self.stream, revision).await?;
-        self.persist(async |this| this.standby().compact(revision).await)
+        self.retry(async |this| this.standby().compact(revision).await)
             .await?;
         Ok(Some(revision))
     }

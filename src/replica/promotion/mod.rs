@@ -29,10 +29,10 @@ use tokio::time::timeout;
 use super::Replica;
 use super::align::AHEAD_MAX;
 use super::claim::read_checkpoint::read_guard_policy;
-use super::claim::{Wanted, ledger_of};
+use super::claim::{LedgerParts, load_ledger};
 use super::commit::unix_now;
 use super::writer::StreamWriter;
-use crate::client::Wait;
+use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::{Phase, Promotion, PromotionStep};
@@ -45,7 +45,7 @@ use crate::pipeline::scope::Scope;
 use crate::replica::WriteError;
 use crate::standby::{Auth, Failure, Guard, Standby};
 use crate::text::Message;
-use lease_keeper::Kept;
+use lease_keeper::LeaseKeeper;
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub struct Promoting<S> {
     not_carried: BTreeSet<String>,
     scope: Arc<Scope>,
     txn_ops_max: usize,
-    kept: Kept,
+    kept: LeaseKeeper,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
     /// Stray writes up to this point have been repaired or reported.
@@ -76,11 +76,11 @@ pub struct Attached {
 }
 
 /// Timeout for one write. Long enough for a leader election.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(20);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to retry a request that the standby responds to but does not apply.
-const DONE_WITHIN: Duration = Duration::from_secs(60);
+const RETRY_FOR: Duration = Duration::from_secs(60);
 /// The most revisions that a promotion pads. Padding writes about 4,000 per second.
-pub const RAISED_MAX: i64 = 200_000;
+pub const PADDING_MAX: i64 = 200_000;
 
 /// The name of the user that replaces the stream's user in a promoted standby.
 #[must_use]
@@ -96,7 +96,7 @@ impl<S: Standby> Replica<S> {
             checkpoint: self.checkpoint,
             time: unix_now(),
             step: PromotionStep::Fenced,
-            fenced_at: self.at + 1,
+            fenced_at: self.standby_revision + 1,
             user: String::new(),
             raised_to: 0,
             strayed_keys: 0,
@@ -108,15 +108,17 @@ impl<S: Standby> Replica<S> {
             stream: stream.clone(),
             record,
             state: self.pipeline.into_state(),
-            not_carried: self.ledger.not_carried().clone(),
+            not_carried: self.ledger.unreplicated_passwords().clone(),
             scope: self.options.scope,
             txn_ops_max: self.txn_ops_max,
-            kept: Kept::default(),
+            kept: LeaseKeeper::default(),
             fences_primary: false,
             verified: None,
-            trouble: self.shown.trouble.subscribe(),
+            trouble: self.status.write_error.subscribe(),
         };
-        promoting.note(PromotionStep::Fenced, Vec::new()).await?;
+        promoting
+            .write_step(PromotionStep::Fenced, Vec::new())
+            .await?;
         Ok(promoting)
     }
 }
@@ -131,8 +133,8 @@ impl<S: Standby> Promoting<S> {
         let scope = record.checkpoint.checked_scope()?;
         standby.set_scope(stream, &scope);
         let txn_ops_max = standby.txn_ops_max().await?;
-        let (held, wanted) = (&record.checkpoint, Wanted::Everything);
-        let loaded = ledger_of(&mut standby, stream, held, wanted).await?;
+        let (held, wanted) = (&record.checkpoint, LedgerParts::Everything);
+        let loaded = load_ledger(&mut standby, stream, held, wanted).await?;
         record.checkpoint.writer = fastrand::u64(1..);
         let key = reserved::checkpoint_key(stream);
         let trouble = watch::Sender::default();
@@ -142,10 +144,10 @@ impl<S: Standby> Promoting<S> {
             stream: stream.to_owned(),
             record,
             state: loaded.state,
-            not_carried: loaded.ledger.not_carried().clone(),
+            not_carried: loaded.ledger.unreplicated_passwords().clone(),
             scope: Arc::new(scope),
             txn_ops_max,
-            kept: Kept::default(),
+            kept: LeaseKeeper::default(),
             fences_primary: false,
             verified: None,
             trouble: receiver,
@@ -153,7 +155,7 @@ impl<S: Standby> Promoting<S> {
         let step = promoting.record.step;
         // Do not rewrite a finished promotion, so that the release that wrote it can still read it.
         if step != PromotionStep::Open {
-            promoting.note(step, Vec::new()).await?;
+            promoting.write_step(step, Vec::new()).await?;
         }
         Ok(promoting)
     }
@@ -188,8 +190,12 @@ impl<S: Standby> Promoting<S> {
         }
     }
 
-    /// Commits `writes` with the promotion record at `step`. Retries for up to `WRITTEN_WITHIN`.
-    async fn note(&mut self, step: PromotionStep, writes: Vec<Write>) -> Result<(), WriteError> {
+    /// Commits `writes` with the promotion record at `step`. Retries for up to `WRITE_TIMEOUT`.
+    async fn write_step(
+        &mut self,
+        step: PromotionStep,
+        writes: Vec<Write>,
+    ) -> Result<(), WriteError> {
         self.record.step = step;
         self.record.checkpoint.batch += 1;
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
@@ -197,40 +203,40 @@ impl<S: Standby> Promoting<S> {
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         let writing = self.writer.write(writes, self.record.encode());
-        let written = timeout(WRITTEN_WITHIN, Box::pin(writing)).await;
-        written.unwrap_or_else(|_| Err(self.gives_up()))?;
+        let written = timeout(WRITE_TIMEOUT, Box::pin(writing)).await;
+        written.unwrap_or_else(|_| Err(self.timeout_error()))?;
         Ok(())
     }
 
     /// The error for a write that timed out.
-    fn gives_up(&self) -> WriteError {
+    fn timeout_error(&self) -> WriteError {
         let why = self.trouble.borrow().clone();
         let why = why.unwrap_or_else(|| "it does not answer".into());
-        let message = format!("nothing was written within {WRITTEN_WITHIN:?}: {why}");
+        let message = format!("nothing was written within {WRITE_TIMEOUT:?}: {why}");
         WriteError::Refused(Failure::Unknown(message))
     }
 
-    /// Retries `attempt` for up to `DONE_WITHIN`. Stops early if the standby refuses permanently or
+    /// Retries `attempt` for up to `RETRY_FOR`. Stops early if the standby refuses permanently or
     /// is unresponsive, or if another process has written the record.
-    async fn persist<T>(
+    async fn retry<T>(
         &mut self,
         mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, WriteError> {
-        let mut wait = Wait::new(DONE_WITHIN);
+        let mut wait = RetryTimer::new(RETRY_FOR);
         loop {
             let failure = match attempt(self).await {
                 Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
             let is_final = matches!(failure, Failure::Refused(_));
-            if is_final || !wait.again("the standby", &failure).await {
+            if is_final || !wait.wait_for_retry("the standby", &failure).await {
                 return Err(WriteError::Refused(failure));
             }
-            if failure.suggests_another_endpoint() {
+            if failure.is_retryable() {
                 self.writer.standby().try_another_endpoint();
             }
-            let checked = timeout(WRITTEN_WITHIN, self.writer.check()).await;
-            checked.unwrap_or_else(|_| Err(self.gives_up()))?;
+            let checked = timeout(WRITE_TIMEOUT, self.writer.check_fence()).await;
+            checked.unwrap_or_else(|_| Err(self.timeout_error()))?;
         }
     }
 
@@ -238,7 +244,7 @@ impl<S: Standby> Promoting<S> {
     /// from a revision of the primary are cancelled instead of hanging. `None` if that would take
     /// too long.
     pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, WriteError> {
-        self.persist(async |this| this.try_raise_revision(seen).await)
+        self.retry(async |this| this.try_raise_revision(seen).await)
             .await
     }
 
@@ -248,8 +254,8 @@ impl<S: Standby> Promoting<S> {
         // etcd does not cancel a watch that starts exactly at the compact revision, and a watch
         // resumes at `seen + 1`.
         let merged = self.record.checkpoint.merged();
-        let to = (seen + 2).max(merged.map_or(0, |merged| merged.hidden_by().0));
-        if to - standby.about().await?.revision > RAISED_MAX {
+        let to = (seen + 2).max(merged.map_or(0, |merged| merged.required_compaction().0));
+        if to - standby.about().await?.revision > PADDING_MAX {
             return Ok(None);
         }
         let raised = standby.raise_revision(&padding, None, to).await?;
@@ -266,11 +272,12 @@ impl<S: Standby> Promoting<S> {
             return Ok(true);
         }
         let key = reserved::guard_key(&self.stream);
-        let stored = self.persist(async |this| this.standby().read(&key).await);
+        let stored = self.retry(async |this| this.standby().read(&key).await);
         if stored.await?.is_none() {
             return Ok(false);
         }
-        self.note(PromotionStep::Open, vec![self.guard()]).await?;
+        self.write_step(PromotionStep::Open, vec![self.guard_policy_write()])
+            .await?;
         Ok(true)
     }
 
@@ -280,7 +287,7 @@ impl<S: Standby> Promoting<S> {
         Ok(policy == Some(GuardPolicy::Freeze))
     }
 
-    fn guard(&self) -> Write {
+    fn guard_policy_write(&self) -> Write {
         let policy = match self.fences_primary || self.record.checkpoint.frozen.is_some() {
             true => GuardPolicy::Freeze,
             false => GuardPolicy::Alert,
@@ -294,13 +301,13 @@ impl<S: Standby> Promoting<S> {
         let now = Bytes::from(unix_now().to_string());
         let mut writes = vec![
             Write::put(reserved::open_key(&self.stream), now),
-            self.guard(),
+            self.guard_policy_write(),
         ];
         // Shared keys now belong to the clients, so the private copies are deleted.
         if self.scope.is_shared() {
             writes.push(Write::Delete(reserved::copies(&self.stream)));
         }
-        self.note(PromotionStep::Open, writes).await
+        self.write_step(PromotionStep::Open, writes).await
     }
 }
 
@@ -309,7 +316,7 @@ impl<S: Standby + Auth> Promoting<S> {
     /// otherwise still be applied. Does nothing if auth is disabled, for root, which cannot be
     /// deleted, or for a user without the root role, which cannot manage users.
     pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, WriteError> {
-        self.persist(async |this| this.try_change_user(ours).await)
+        self.retry(async |this| this.try_change_user(ours).await)
             .await
     }
 
@@ -326,12 +333,12 @@ impl<S: Standby + Auth> Promoting<S> {
 
     /// Enables auth if it was enabled on the primary. Returns true if auth had to stay disabled,
     /// because no client could log in as root, or the users were not replicated.
-    pub async fn close_to_strangers(&mut self) -> Result<bool, WriteError> {
+    pub async fn enable_auth(&mut self) -> Result<bool, WriteError> {
         if !self.state.auth().is_enabled() {
             return Ok(false);
         }
         let can_root_log_in = !self.not_carried.contains(ROOT) && !self.scope.is_shared();
-        self.persist(async |this| {
+        self.retry(async |this| {
             let standby = this.standby();
             match standby.is_auth_enabled().await? {
                 true => Ok(false),
@@ -349,13 +356,13 @@ impl<S: Standby + Auth> Promoting<S> {
     /// # Errors
     /// If another process has resumed the promotion, or the standby rejects a request. The
     /// promotion can then be aborted again, or finished.
-    pub async fn abandon(mut self, ours: Option<&str>) -> Result<bool, Fatal> {
+    pub async fn abort(mut self, ours: Option<&str>) -> Result<bool, Fatal> {
         let mut checkpoint = self.record.checkpoint.clone();
         if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
             checkpoint.phase = Phase::BY_CONTENT;
         }
         if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {
-            take_user_back(self.writer.standby(), ours).await?;
+            restore_stream_user(self.writer.standby(), ours).await?;
         }
         // The revision may have been raised and compacted before the record was updated.
         let at = self.writer.written_at().unwrap_or_default();
@@ -373,7 +380,7 @@ impl<S: Standby + Auth> Promoting<S> {
 ///
 /// # Errors
 /// The standby's error. Safe to repeat.
-pub async fn take_user_back<S: Auth>(standby: &mut S, ours: &str) -> Result<(), Failure> {
+pub async fn restore_stream_user<S: Auth>(standby: &mut S, ours: &str) -> Result<(), Failure> {
     if !is_replaceable(standby, ours).await? {
         return Ok(());
     }
@@ -387,7 +394,7 @@ pub async fn is_replaceable<S: Auth>(standby: &mut S, ours: &str) -> Result<bool
     }
     // Only the root role may list users.
     match standby.users().await {
-        Err(failure) if failure.is_denied() => Ok(false),
+        Err(failure) if failure.is_permission_denied() => Ok(false),
         listed => listed.map(|_| true),
     }
 }
@@ -396,7 +403,7 @@ pub async fn is_replaceable<S: Auth>(standby: &mut S, ours: &str) -> Result<bool
 async fn replace_user<S: Auth>(standby: &mut S, old: &str, new: &str) -> Result<(), Failure> {
     let add = AuthCall::AddUser {
         name: new.to_owned(),
-        first: FirstPassword::Ours,
+        first: FirstPassword::OwnUser,
     };
     let grant = AuthCall::GrantRole {
         user: new.to_owned(),
@@ -406,7 +413,7 @@ async fn replace_user<S: Auth>(standby: &mut S, old: &str, new: &str) -> Result<
     // promoted.
     let password = AuthCall::SetPassword {
         name: new.to_owned(),
-        password: NewPassword::Ours,
+        password: NewPassword::OwnUser,
     };
     let remove = AuthCall::DeleteUser {
         name: old.to_owned(),
@@ -420,7 +427,7 @@ async fn replace_user<S: Auth>(standby: &mut S, old: &str, new: &str) -> Result<
 
 async fn change<S: Auth>(standby: &mut S, call: AuthCall) -> Result<(), Failure> {
     match standby.change_auth(&[call]).await.pop() {
-        Some(Ok(()) | Err(Failure::Already(_))) | None => Ok(()),
+        Some(Ok(()) | Err(Failure::AlreadyDone(_))) | None => Ok(()),
         Some(Err(failure)) => Err(failure),
     }
 }

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_client::GetOptions;
 
-use super::revision_diff::Moved;
+use super::revision_diff::RevisionDiff;
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
-use crate::replica::claim::Wanted;
-use crate::replica::claim::read_ledger::{RecordedState, known};
-use crate::standby::{Etcd, Standby};
+use crate::replica::claim::LedgerParts;
+use crate::replica::claim::read_ledger::{RecordedState, read_recorded_state};
+use crate::standby::{EtcdStandby, Standby};
 use crate::text::{Command, message};
 
 /// The leases in an active stream's ledger, with their TTLs in seconds.
@@ -20,17 +20,19 @@ pub async fn leases_of<S: Standby>(
     standby: &mut S,
     stream: &str,
 ) -> Result<BTreeMap<LeaseId, i64>, Fatal> {
-    let state = known(standby, stream, Wanted::Leases).await?.state;
+    let state = read_recorded_state(standby, stream, LedgerParts::Leases)
+        .await?
+        .state;
     let leases = state.leases();
     Ok(leases.map(|(id, lease)| (id, lease.ttl())).collect())
 }
 
 /// The differences from the primary that clients would notice after moving to the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shortfall {
+pub struct ClientImpact {
     /// The number of leased keys whose create revision differs from the primary's. Locks and
     /// elections based on them would be lost. `None` if the standby is not aligned.
-    pub strayed: Option<u64>,
+    pub misaligned_leased_keys: Option<u64>,
     /// True if clients can notice that revisions were merged.
     pub is_merged: bool,
     /// Users whose passwords could not be replicated.
@@ -38,38 +40,41 @@ pub struct Shortfall {
 }
 
 /// Determines what clients would notice if they moved to the standby now.
-pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fatal> {
-    let known = known(standby, stream, Wanted::Everything).await?;
+pub async fn client_impact(standby: &mut EtcdStandby, stream: &str) -> Result<ClientImpact, Fatal> {
+    let known = read_recorded_state(standby, stream, LedgerParts::Everything).await?;
     let scope = known.checkpoint.checked_scope()?;
     Box::pin(check_count(standby, stream, &known, &scope)).await?;
     let locked_out = known.not_carried;
     if !known.checkpoint.is_aligned() {
-        return Ok(Shortfall {
-            strayed: None,
+        return Ok(ClientImpact {
+            misaligned_leased_keys: None,
             is_merged: false,
             locked_out,
         });
     }
     // Revisions can only differ after a merge.
     let moved = match known.checkpoint.merged() {
-        Some(_) => Moved::find(standby, &scope, &known.state, Revision(known.written_at)).await?,
-        None => Moved::default(),
+        Some(_) => {
+            RevisionDiff::find(standby, &scope, &known.state, Revision(known.written_at)).await?
+        }
+        None => RevisionDiff::default(),
     };
-    Ok(Shortfall {
-        strayed: Some(moved.strayed),
-        is_merged: known.checkpoint.lacks_history() || !moved.keys.is_empty(),
+    Ok(ClientImpact {
+        misaligned_leased_keys: Some(moved.misaligned_leased_keys),
+        is_merged: known.checkpoint.has_uncompacted_merges() || !moved.keys.is_empty(),
         locked_out,
     })
 }
 
 /// Fails if a client has deleted keys in the standby since the last audit.
 async fn check_count(
-    standby: &mut Etcd,
+    standby: &mut EtcdStandby,
     stream: &str,
     known: &RecordedState,
     scope: &Scope,
 ) -> Result<(), Fatal> {
-    if scope.is_shared() || !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {
+    if scope.is_shared() || !known.checkpoint.is_consistent() || known.checkpoint.deletion.is_some()
+    {
         return Ok(());
     }
     // The ledger describes the standby's latest revision, unless the stream has written since.
@@ -92,7 +97,7 @@ async fn check_count(
         }
     }
     if missing > 0 {
-        let missing = counted(missing, "key");
+        let missing = pluralize(missing, "key");
         let message = message![
             "the standby lacks {missing} that a client deleted there: run ",
             Command::syncer("check --repair"),

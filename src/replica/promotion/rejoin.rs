@@ -19,9 +19,9 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
-use crate::replica::align::exactness::is_seen;
+use crate::replica::align::exactness::is_visible_to_clients;
 use crate::replica::commit::unix_now;
-use crate::replica::lease_attach::Attaching;
+use crate::replica::lease_attach::LeaseAttacher;
 use crate::replica::writer::StreamWriter;
 use crate::replica::{WriteError, read_record};
 use crate::standby::{Failure, Guard, Standby};
@@ -69,9 +69,9 @@ impl<S: Standby> Rejoining<S> {
     /// Detaches keys from their leases. Returns the keys that no longer exist.
     pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, WriteError> {
         let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
-        let mut attaching = Attaching::new(keys);
+        let mut attaching = LeaseAttacher::new(keys);
         while let Some(puts) = attaching.next_puts() {
-            attaching.settle(self.note(puts).await)?;
+            attaching.handle_result(self.write_provisional(puts).await)?;
         }
         Ok(attaching.missing)
     }
@@ -80,13 +80,13 @@ impl<S: Standby> Rejoining<S> {
     /// standby.
     pub async fn finish(mut self, state: &PrimaryState) -> Result<(), WriteError> {
         if !self.is_cleared {
-            self.note(Vec::new()).await?;
+            self.write_provisional(Vec::new()).await?;
         }
-        let (records, place) = ledger::whole(&self.stream, state);
+        let (records, place) = ledger::initial_ledger(&self.stream, state);
         let (mut puts, mut bytes) = (Vec::new(), 0);
         for (key, record) in records {
             if bytes + record.len() > LEDGER_BYTES_MAX && !puts.is_empty() {
-                self.note(std::mem::take(&mut puts)).await?;
+                self.write_provisional(std::mem::take(&mut puts)).await?;
                 bytes = 0;
             }
             bytes += record.len();
@@ -98,7 +98,7 @@ impl<S: Standby> Rejoining<S> {
     }
 
     /// Commits `writes` with a checkpoint that marks the ledger as invalid.
-    async fn note(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
+    async fn write_provisional(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
         if !self.is_cleared {
             writes.push(Write::Delete(reserved::ledger(&self.stream)));
             // Left by an earlier promotion of this cluster.
@@ -122,7 +122,7 @@ impl<S: Standby> Rejoining<S> {
         checkpoint: Checkpoint,
     ) -> Result<(), WriteError> {
         self.batch += 1;
-        let has_events = writes.iter().any(is_seen);
+        let has_events = writes.iter().any(is_visible_to_clients);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "what the old primary holds".to_owned();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));

@@ -9,15 +9,15 @@ use crate::pipeline::scope::Scope;
 use crate::standby::{Failure, Standby, read_all_revisions};
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Moved {
+pub(in crate::replica) struct RevisionDiff {
     /// The standby names of unleased keys with a different mod revision.
     pub(in crate::replica) keys: Vec<Bytes>,
     /// The number of leased keys with a different create revision. etcd's locks and elections are
     /// ordered by create revision.
-    pub(in crate::replica) strayed: u64,
+    pub(in crate::replica) misaligned_leased_keys: u64,
 }
 
-impl Moved {
+impl RevisionDiff {
     /// Compares the standby with `state`. A mod revision above `last` is ignored, because no client
     /// has seen it.
     pub(in crate::replica) async fn find<S: Standby>(
@@ -32,7 +32,7 @@ impl Moved {
                 return;
             };
             if state.lease(known.lease).is_some() {
-                moved.strayed += u64::from(created != known.created);
+                moved.misaligned_leased_keys += u64::from(created != known.created);
             } else if modified != known.modified && modified <= last {
                 moved.keys.push(name);
             }

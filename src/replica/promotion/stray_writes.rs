@@ -8,13 +8,13 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::Promoting;
-use crate::client::Members;
+use crate::client::MemberClients;
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::plan::Write;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::audit::diff::{Difference, KeyMismatch};
-use crate::replica::stray::{History, KEYS_PER_REPAIR, Reading, StrayView, Strays};
+use crate::replica::stray::{History, KEYS_PER_REPAIR, StrayStatus, Strays, WatermarkReading};
 use crate::replica::{Watermark, WriteError};
 use crate::standby::{Failure, Standby};
 
@@ -38,22 +38,22 @@ impl<S: Standby> Promoting<S> {
     pub async fn repair_strays(
         &mut self,
         since: Option<Watermark>,
-        primary: Option<&Members>,
+        primary: Option<&MemberClients>,
         file: &Path,
     ) -> Result<StrayReport, WriteError> {
-        if self.record.step != PromotionStep::Fenced || !self.record.checkpoint.is_whole() {
+        if self.record.step != PromotionStep::Fenced || !self.record.checkpoint.is_consistent() {
             return Ok(StrayReport::default());
         }
         let Some(reading) = self.stray_reading().await? else {
             return Ok(StrayReport::default());
         };
         let since = since.unwrap_or(reading.verified());
-        let view = watch::Sender::<StrayView>::default();
+        let view = watch::Sender::<StrayStatus>::default();
         let mut strays = Strays::new(Some(file.to_owned()), view.clone());
         let keys = Box::pin(self.find_strays(&mut strays, since, &reading)).await?;
         let mut report = StrayReport::default();
         for some in Vec::from_iter(keys).chunks(KEYS_PER_REPAIR) {
-            let planning = self.persist(async |this| {
+            let planning = self.retry(async |this| {
                 let standby = this.writer.standby().client();
                 match History::of(standby, &this.stream, &this.scope) {
                     Some(it) => strays.plan_repair(it, &this.state, primary, some).await,
@@ -76,7 +76,7 @@ impl<S: Standby> Promoting<S> {
         // the history.
         if report.left.is_empty() && !reading.now.is_clean_since(reading.verified()) {
             let verified = vec![reading.now.to_write(&self.stream)];
-            self.note(self.record.step, verified).await?;
+            self.write_step(self.record.step, verified).await?;
         }
         self.verified = Some(reading.now);
         Ok(report)
@@ -88,9 +88,9 @@ impl<S: Standby> Promoting<S> {
         &mut self,
         strays: &mut Strays,
         since: Watermark,
-        reading: &Reading,
+        reading: &WatermarkReading,
     ) -> Result<BTreeSet<Bytes>, WriteError> {
-        self.persist(async |this| {
+        self.retry(async |this| {
             let standby = this.writer.standby().client();
             let Some(history) = History::of(standby, &this.stream, &this.scope) else {
                 return Ok(BTreeSet::new());
@@ -119,7 +119,7 @@ impl<S: Standby> Promoting<S> {
             let next = self.writer.written_at().unwrap_or_default() + 1;
             let checkpoint = &mut self.record.checkpoint;
             checkpoint.note_merged(checkpoint.revision, next);
-            match self.note(self.record.step, part.clone()).await {
+            match self.write_step(self.record.step, part.clone()).await {
                 Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_)))
                     if part.len() > 1 =>
                 {
@@ -133,8 +133,8 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// Reads the current watermark. `None` for a shared scope.
-    pub async fn stray_reading(&mut self) -> Result<Option<Reading>, WriteError> {
-        self.persist(async |this| {
+    pub async fn stray_reading(&mut self) -> Result<Option<WatermarkReading>, WriteError> {
+        self.retry(async |this| {
             let standby = this.writer.standby().client();
             match History::of(standby, &this.stream, &this.scope) {
                 Some(history) => history.reading().await.map(Some),
@@ -148,7 +148,7 @@ impl<S: Standby> Promoting<S> {
     /// other clients created revisions and the keys are unknown.
     pub async fn late_strays(
         &mut self,
-        until: &Reading,
+        until: &WatermarkReading,
     ) -> Result<Option<BTreeSet<Bytes>>, Failure> {
         let (scope, state) = (&self.scope, &self.state);
         let mut keys = BTreeSet::new();
@@ -168,7 +168,7 @@ impl<S: Standby> Promoting<S> {
         keys.extend(found.writes.into_iter().map(|write| write.key));
         if found.is_partial {
             // With a partial scope, other writers are normal, and do not justify reading all keys.
-            if *scope.prefixes() != Prefixes::default() || !self.record.checkpoint.is_whole() {
+            if *scope.prefixes() != Prefixes::default() || !self.record.checkpoint.is_consistent() {
                 return Ok(Some(keys).filter(|keys| !keys.is_empty()));
             }
             let note = |difference: Difference| {

@@ -10,8 +10,8 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout};
 
 use super::suspects::StrayWrite;
-use super::watermark::{OwnRevisions, Reading, Watermark};
-use crate::client::{Cluster, Failure, Watch, Watched, record};
+use super::watermark::{OwnRevisions, Watermark, WatermarkReading};
+use crate::client::{Cluster, Failure, Watch, WatchMessage, to_stored_key_value};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb;
@@ -23,8 +23,8 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::audit::diff::{Difference, differences};
-use crate::replica::{Wanted, known};
-use crate::standby::{Etcd, KeyValue};
+use crate::replica::{LedgerParts, read_recorded_state};
+use crate::standby::{EtcdStandby, KeyValue};
 
 /// The longest history that is read. etcd loads all of it into memory, and again for each 1,000
 /// revisions that it sends.
@@ -34,20 +34,20 @@ const REVISIONS_MAX: i64 = 50_000;
 const FOUND_BYTES_MAX: usize = 16 << 20;
 const WRITE_BYTES: usize = 128;
 const READ_WITHIN: Duration = Duration::from_secs(15);
-const ASK_PROGRESS_EVERY: Duration = Duration::from_millis(10);
+const PROGRESS_REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// Older etcd versions can send a progress notification ahead of pending events, which they send
 /// every 100 ms. With those versions, a watch counts as caught up after this long without an event.
 const QUIET: Duration = Duration::from_millis(500);
 
 /// The stray writes in a range of revisions, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Found {
+pub(in crate::replica) struct FoundWrites {
     pub(in crate::replica) writes: Vec<StrayWrite>,
     /// There may be more, which only a comparison of all keys can find.
     pub(in crate::replica) is_partial: bool,
 }
 
-impl Found {
+impl FoundWrites {
     pub(super) fn unknown() -> Self {
         Self {
             writes: Vec::new(),
@@ -92,7 +92,7 @@ impl<'a> History<'a> {
     }
 
     /// Reads the current watermark with one linearizable read, which adds nothing to the raft log.
-    pub(in crate::replica) async fn reading(self) -> Result<Reading, Failure> {
+    pub(in crate::replica) async fn reading(self) -> Result<WatermarkReading, Failure> {
         let keys = [
             reserved::checkpoint_key(self.stream),
             reserved::padding_key(self.stream),
@@ -109,7 +109,7 @@ impl<'a> History<'a> {
         let [checkpoint, padding, verified] = keys.map(|_| found.next().flatten());
         let versions = checkpoint.iter().chain(&padding).map(|kv| kv.version());
         let own = versions.sum();
-        Ok(Reading {
+        Ok(WatermarkReading {
             now: Watermark { revision, own },
             checkpoint_at: checkpoint.map_or(0, |kv| kv.mod_revision()),
             stored: verified.and_then(|kv| Watermark::decode(kv.value())),
@@ -118,9 +118,13 @@ impl<'a> History<'a> {
 
     /// The stray writes between `since` and `until`. Sends no request if no other client has
     /// created a revision.
-    pub(super) async fn writes(self, since: Watermark, until: &Reading) -> Result<Found, Failure> {
+    pub(super) async fn writes(
+        self,
+        since: Watermark,
+        until: &WatermarkReading,
+    ) -> Result<FoundWrites, Failure> {
         if until.now.is_clean_since(since) {
-            return Ok(Found::default());
+            return Ok(FoundWrites::default());
         }
         let reading = async {
             let mut after = since.revision.max(until.now.revision - REVISIONS_MAX);
@@ -138,7 +142,7 @@ impl<'a> History<'a> {
                     Err(Interrupted::Compacted(at)) => (from, after) = (at, at.max(after + 1)),
                 }
             }
-            Ok(Found::unknown())
+            Ok(FoundWrites::unknown())
         };
         let late = || Failure::Unknown(format!("no end of the history within {READ_WITHIN:?}"));
         let found = timeout(READ_WITHIN, reading).await;
@@ -150,17 +154,22 @@ impl<'a> History<'a> {
     pub(in crate::replica) async fn writes_or_unknown(
         self,
         since: Watermark,
-        until: &Reading,
-    ) -> Found {
+        until: &WatermarkReading,
+    ) -> FoundWrites {
         let found = Box::pin(self.writes(since, until)).await;
         found.unwrap_or_else(|failure| {
             tracing::warn!(%failure, "cannot read the standby's history");
-            Found::unknown()
+            FoundWrites::unknown()
         })
     }
 
     /// Watches from revision `from`, and collects the stray writes after revision `after`.
-    async fn watch(self, from: i64, after: i64, until: &Reading) -> Result<Found, Interrupted> {
+    async fn watch(
+        self,
+        from: i64,
+        after: i64,
+        until: &WatermarkReading,
+    ) -> Result<FoundWrites, Interrupted> {
         // Open all watches first, so that etcd serves them in one pass over its history.
         let checkpoint = KeyRange::single(&reserved::checkpoint_key(self.stream));
         let ranges = self.scope.standby_ranges().iter().chain([&checkpoint]);
@@ -173,7 +182,7 @@ impl<'a> History<'a> {
             }
             Some(_) | None => OwnRevisions::default(),
         };
-        let (mut found, mut bytes) = (Found::default(), 0);
+        let (mut found, mut bytes) = (FoundWrites::default(), 0);
         let revisions = after + 1..=until.now.revision;
         for (watch, _) in watches {
             let collect = |write: StrayWrite| {
@@ -198,7 +207,9 @@ impl<'a> History<'a> {
             .cluster
             .call(|mut to| async move { to.client.status().await });
         match asking.await {
-            Ok(status) => Version::parse(status.version()).is_some_and(Version::orders_progress),
+            Ok(status) => {
+                Version::parse(status.version()).is_some_and(Version::sends_progress_after_events)
+            }
             Err(failure) => {
                 tracing::debug!(%failure, "the standby's version is unknown, assuming an old one");
                 false
@@ -220,7 +231,9 @@ impl<'a> History<'a> {
             ..storagepb::KeyValue::default()
         };
         let found = response.take_kvs().pop();
-        Ok(found.map_or_else(missing, |kv| record(kv.0)).into())
+        Ok(found
+            .map_or_else(missing, |kv| to_stored_key_value(kv.0))
+            .into())
     }
 
     /// Compares all keys at `revision` (0 means the latest) with `state`.
@@ -272,9 +285,9 @@ async fn own_revisions(mut watch: Watch, last: i64) -> Result<OwnRevisions, Inte
     let (mut own, mut reached) = (OwnRevisions::default(), 0);
     while reached < last {
         match watch.receive().await? {
-            Watched::Compacted(at) => return Err(Interrupted::Compacted(at.0)),
-            Watched::Progress(_) => {}
-            Watched::Events(events) => {
+            WatchMessage::Compacted(at) => return Err(Interrupted::Compacted(at.0)),
+            WatchMessage::Progress(_) => {}
+            WatchMessage::Events(events) => {
                 for event in events {
                     // A promotion record does not decode as a checkpoint, and revokes no lease with
                     // keys.
@@ -302,14 +315,15 @@ async fn read_up_to(
         if is_due && quiet_since.is_none_or(|since| since.elapsed() >= QUIET) {
             watch.request_progress().await?;
         }
-        let received = timeout(ASK_PROGRESS_EVERY, watch.receive()).await;
+        let received = timeout(PROGRESS_REQUEST_INTERVAL, watch.receive()).await;
         is_due = received.is_err();
         match received.ok().transpose()? {
             None => {}
-            Some(Watched::Compacted(at)) => return Err(Interrupted::Compacted(at.0)),
-            Some(Watched::Progress(_)) if quiet_since.is_some_and(|at| at.elapsed() < QUIET) => {}
-            Some(Watched::Progress(revision)) => reached = revision.0,
-            Some(Watched::Events(events)) => {
+            Some(WatchMessage::Compacted(at)) => return Err(Interrupted::Compacted(at.0)),
+            Some(WatchMessage::Progress(_))
+                if quiet_since.is_some_and(|at| at.elapsed() < QUIET) => {}
+            Some(WatchMessage::Progress(revision)) => reached = revision.0,
+            Some(WatchMessage::Events(events)) => {
                 quiet_since = quiet_since.map(|_| Instant::now());
                 reached = events.last().map_or(reached, |event| event.mod_revision);
                 events.into_iter().map(StrayWrite::from).for_each(&mut each);
@@ -323,7 +337,7 @@ async fn read_up_to(
 /// which that list is complete (`None` for a shared scope). Read-only, and safe while an instance
 /// is running.
 pub async fn unverified_keys(
-    standby: &mut Etcd,
+    standby: &mut EtcdStandby,
     stream: &str,
     scope: &Scope,
 ) -> Result<(BTreeSet<Bytes>, Option<Watermark>), Fatal> {
@@ -336,8 +350,13 @@ pub async fn unverified_keys(
     let found = found.await;
     let mut keys: BTreeSet<Bytes> = found.writes.into_iter().map(|write| write.key).collect();
     if found.is_partial {
-        let known = Box::pin(known(standby, stream, Wanted::Everything)).await?;
-        if !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {
+        let known = Box::pin(read_recorded_state(
+            standby,
+            stream,
+            LedgerParts::Everything,
+        ))
+        .await?;
+        if !known.checkpoint.is_consistent() || known.checkpoint.deletion.is_some() {
             return Ok((keys, None));
         }
         // The ledger is valid from its checkpoint until the next one, which is after the reading.

@@ -22,8 +22,8 @@ mod watermark;
 
 pub(super) use history::History;
 pub use history::unverified_keys;
-pub use repair::StrayView;
+pub use repair::StrayStatus;
 pub(super) use repair::{KEYS_PER_REPAIR, Strays, corrections};
 pub use save_file::{stray_file_in, temporary_stray_file};
-pub(super) use schedule::{Tending, baseline};
-pub use watermark::{Reading, Watermark};
+pub(super) use schedule::{StrayRepair, initial_watermark};
+pub use watermark::{Watermark, WatermarkReading};

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::history::{Found, History};
+use super::history::{FoundWrites, History};
 use super::watermark::Watermark;
 use crate::client::Cluster;
 use crate::replica::ReplicaOptions;
@@ -20,7 +20,7 @@ const FAILURES_MAX: u32 = 3;
 /// The stray writes since the previous finding.
 #[derive(Debug)]
 pub(super) struct Finding {
-    pub(super) found: Found,
+    pub(super) found: FoundWrites,
     pub(super) until: Watermark,
 }
 
@@ -73,7 +73,7 @@ async fn poll(history: History<'_>, since: Watermark, failures: &mut u32) -> Opt
         Err(failure) => {
             // The stream's writer already reports an outage of the standby.
             tracing::debug!(%failure, "cannot poll the standby for stray writes");
-            history.cluster.leave_endpoint();
+            history.cluster.switch_endpoint();
             return None;
         }
     };
@@ -81,9 +81,9 @@ async fn poll(history: History<'_>, since: Watermark, failures: &mut u32) -> Opt
         Ok(found) => found,
         Err(failure) => {
             tracing::warn!(%failure, "cannot read the standby's history to find stray writes");
-            history.cluster.leave_endpoint();
+            history.cluster.switch_endpoint();
             *failures += 1;
-            (*failures >= FAILURES_MAX).then(Found::unknown)?
+            (*failures >= FAILURES_MAX).then(FoundWrites::unknown)?
         }
     };
     *failures = 0;

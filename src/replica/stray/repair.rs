@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::history::History;
 use super::save_file;
 use super::suspects::{StrayWrite, Suspects};
-use crate::client::{Failure, Members};
+use crate::client::{Failure, MemberClients};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::PrimaryState;
@@ -25,7 +25,7 @@ const LOGGED_MAX: usize = 5;
 
 /// The state of stray writes, for the status page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrayView {
+pub struct StrayStatus {
     /// Puts and deletes since the instance started.
     pub total: u64,
     /// Keys that are not repaired yet.
@@ -43,11 +43,11 @@ pub(in crate::replica) struct Strays {
     file: Option<PathBuf>,
     pub(super) suspects: Suspects,
     unsaved: Vec<StrayWrite>,
-    pub(super) view: watch::Sender<StrayView>,
+    pub(super) view: watch::Sender<StrayStatus>,
 }
 
 impl Strays {
-    pub(in crate::replica) fn new(file: Option<PathBuf>, view: watch::Sender<StrayView>) -> Self {
+    pub(in crate::replica) fn new(file: Option<PathBuf>, view: watch::Sender<StrayStatus>) -> Self {
         Self {
             file,
             suspects: Suspects::default(),
@@ -123,7 +123,7 @@ impl Strays {
         &mut self,
         history: History<'_>,
         state: &PrimaryState,
-        primary: Option<&Members>,
+        primary: Option<&MemberClients>,
         keys: &[Bytes],
     ) -> Result<Vec<Write>, Failure> {
         if self.is_blocked() {
@@ -196,7 +196,7 @@ impl Strays {
 pub(in crate::replica) async fn corrections(
     differences: Vec<Difference>,
     state: &PrimaryState,
-    primary: Option<&Members>,
+    primary: Option<&MemberClients>,
 ) -> Vec<Write> {
     let needed = differences.iter().filter_map(Difference::needs_value);
     let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();

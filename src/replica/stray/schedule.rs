@@ -10,18 +10,18 @@ use super::history::History;
 use super::monitor::{Finding, Monitor};
 use super::repair::{KEYS_PER_REPAIR, Strays};
 use super::watermark::Watermark;
-use crate::client::{Cluster, Members};
+use crate::client::{Cluster, MemberClients};
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
-use crate::replica::claim::{Patience, failed};
-use crate::replica::{CommitError, Replica, ReplicaOptions, Shown};
+use crate::replica::claim::{StandbyRetry, contact_error};
+use crate::replica::{CommitError, Replica, ReplicaOptions, ReplicaStatus};
 use crate::standby::{Leases, Standby};
 
 /// The interval between attempts to save, and between rounds over keys that could not be repaired.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// A step blocks batches, so it is followed by a pause of this multiple of its duration. The second
 /// factor applies if the step repaired nothing, as when the primary does not respond.
-const REST: [u32; 2] = [2, 10];
+const PAUSE_FACTORS: [u32; 2] = [2, 10];
 /// A promotion needs an unchanging checkpoint until it has loaded the ledger, and then makes the
 /// repairs itself.
 const PAUSE_FOR_PROMOTION: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ enum Comparison {
 
 /// The progress and schedule of a running stream's handling of stray writes.
 #[derive(Debug)]
-pub(in crate::replica) struct Tending {
+pub(in crate::replica) struct StrayRepair {
     strays: Strays,
     monitor: Option<Monitor>,
     arrived: Option<Finding>,
@@ -63,29 +63,29 @@ pub(in crate::replica) struct Tending {
 
 /// The watermark from which a new writer of the stream searches for stray writes. Retries while the
 /// standby is unavailable.
-pub(in crate::replica) async fn baseline<S: Standby>(
+pub(in crate::replica) async fn initial_watermark<S: Standby>(
     standby: &mut S,
     options: &ReplicaOptions,
 ) -> Result<Option<Watermark>, Fatal> {
-    let mut patience = Patience::default();
+    let mut patience = StandbyRetry::default();
     loop {
         let Some(history) = History::of(standby.client(), &options.stream, &options.scope) else {
             return Ok(None);
         };
         let wait = match history.reading().await {
             Ok(reading) => return Ok(Some(reading.verified())),
-            Err(failure) => patience.after(failed(failure), standby, |_| {})?,
+            Err(failure) => patience.after(contact_error(failure), standby, |_| {})?,
         };
         tokio::time::sleep(wait).await;
     }
 }
 
-impl Tending {
+impl StrayRepair {
     pub(in crate::replica) fn new(
         standby: Option<&Cluster>,
         options: &ReplicaOptions,
         verified: Option<Watermark>,
-        shown: &Shown,
+        shown: &ReplicaStatus,
     ) -> Self {
         let monitored = standby.filter(|_| options.stray_file.is_some());
         let monitor = monitored
@@ -169,12 +169,12 @@ impl Tending {
 
 impl<S: Standby + Leases> Replica<S> {
     /// Takes the monitor's next finding, and runs one repair step if it is due.
-    pub(in crate::replica) async fn tend_strays(
+    pub(in crate::replica) async fn handle_strays(
         &mut self,
-        primary: Option<&Members>,
+        primary: Option<&MemberClients>,
         stop: &CancellationToken,
     ) -> Result<(), CommitError> {
-        let tending = &mut self.tending;
+        let tending = &mut self.stray_repair;
         if tending.can_receive()
             && let Some(monitor) = &mut tending.monitor
         {
@@ -184,19 +184,22 @@ impl<S: Standby + Leases> Replica<S> {
         if let Some(finding) = tending.arrived.take() {
             Box::pin(self.take_finding(finding)).await;
         }
-        let is_due = self.tending.due().is_some_and(|due| due <= Instant::now());
+        let is_due = self
+            .stray_repair
+            .due()
+            .is_some_and(|due| due <= Instant::now());
         if is_due && !stop.is_cancelled() {
             Box::pin(self.step(primary)).await?;
-            self.show();
+            self.publish_progress();
         }
-        if (has_finding || is_due) && std::mem::take(&mut self.tending.defers_compaction) {
+        if (has_finding || is_due) && std::mem::take(&mut self.stray_repair.defers_compaction) {
             Box::pin(self.compact()).await;
         }
         Ok(())
     }
 
     async fn take_finding(&mut self, Finding { mut found, until }: Finding) {
-        let (tending, scope) = (&mut self.tending, &self.options.scope);
+        let (tending, scope) = (&mut self.stray_repair, &self.options.scope);
         if found.is_partial || !found.writes.is_empty() {
             tending.must_store = true;
             tending.next_step = Instant::now();
@@ -221,30 +224,32 @@ impl<S: Standby + Leases> Replica<S> {
         }
     }
 
-    async fn step(&mut self, primary: Option<&Members>) -> Result<(), CommitError> {
+    async fn step(&mut self, primary: Option<&MemberClients>) -> Result<(), CommitError> {
         let began = Instant::now();
-        self.tending.next_step = began + RETRY_EVERY;
-        self.tending.strays.save().await;
+        self.stray_repair.next_step = began + RETRY_EVERY;
+        self.stray_repair.strays.save().await;
         // `switch` also needs an unchanging checkpoint to take over the stream.
         let is_frozen = self.checkpoint.frozen.is_some();
-        if self.tending.strays.is_blocked() || is_frozen || !self.is_streaming() {
+        if self.stray_repair.strays.is_blocked() || is_frozen || !self.is_streaming() {
             return Ok(());
         }
         if self.is_hurried().await {
-            self.tending.paused_until = began + PAUSE_FOR_PROMOTION;
+            self.stray_repair.paused_until = began + PAUSE_FOR_PROMOTION;
             return Ok(());
         }
-        if self.tending.comparison == Comparison::Needed && self.tending.next_comparison <= began {
+        if self.stray_repair.comparison == Comparison::Needed
+            && self.stray_repair.next_comparison <= began
+        {
             tracing::warn!(
                 "another client wrote to the standby, and its history does not show all of the \
                  keys: comparing all keys with the ledger"
             );
-            self.tending.comparison = Comparison::Running;
-            self.tending.next_comparison = began + COMPARE_EVERY;
-            self.check_now();
+            self.stray_repair.comparison = Comparison::Running;
+            self.stray_repair.next_comparison = began + COMPARE_EVERY;
+            self.request_audit();
         }
-        let mut keys = self.tending.strays.suspects.next_keys(KEYS_PER_REPAIR);
-        self.tending.needs_history &= !keys.is_empty();
+        let mut keys = self.stray_repair.strays.suspects.next_keys(KEYS_PER_REPAIR);
+        self.stray_repair.needs_history &= !keys.is_empty();
         if !keys.is_empty() {
             let count = keys.len();
             // Skip keys with unwritten changes: for them, the primary state is ahead of the
@@ -252,19 +257,21 @@ impl<S: Standby + Leases> Replica<S> {
             let scope = &self.options.scope;
             keys.retain(|key| {
                 let key = scope.to_primary(key);
-                key.is_none_or(|key| !self.pipeline.is_ahead_for(&key))
+                key.is_none_or(|key| !self.pipeline.has_unbatched_write_to(&key))
             });
             let left = self.repair_strays(&keys, primary).await?;
-            let factor = REST[usize::from(left >= count)];
-            self.tending.next_step = Instant::now() + began.elapsed() * factor;
+            let factor = PAUSE_FACTORS[usize::from(left >= count)];
+            self.stray_repair.next_step = Instant::now() + began.elapsed() * factor;
         }
-        if self.tending.is_settled() {
-            self.tending.verified = Some(self.tending.examined);
-            self.tending.needs_history = false;
-            self.shown.follow.send_modify(|view| view.checked.left = 0);
+        if self.stray_repair.is_settled() {
+            self.stray_repair.verified = Some(self.stray_repair.examined);
+            self.stray_repair.needs_history = false;
+            self.status
+                .follow
+                .send_modify(|view| view.last_audit.left = 0);
             // Otherwise the next writer would report the same writes again.
-            if std::mem::take(&mut self.tending.must_store) {
-                self.tending.stored = None;
+            if std::mem::take(&mut self.stray_repair.must_store) {
+                self.stray_repair.stored = None;
                 self.repair(Vec::new()).await?;
             }
         }
@@ -273,7 +280,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// True if the stream's keys are exclusive, so that any difference is a stray write.
     pub(in crate::replica) fn tracks_strays(&self) -> bool {
-        self.tending.verified.is_some()
+        self.stray_repair.verified.is_some()
     }
 
     /// Saves and repairs those of `keys` that differ from the ledger. Returns the number left
@@ -281,9 +288,9 @@ impl<S: Standby + Leases> Replica<S> {
     pub(in crate::replica) async fn repair_strays(
         &mut self,
         keys: &[Bytes],
-        primary: Option<&Members>,
+        primary: Option<&MemberClients>,
     ) -> Result<usize, CommitError> {
-        let (options, tending) = (&self.options, &mut self.tending);
+        let (options, tending) = (&self.options, &mut self.stray_repair);
         let standby = self.writer.standby().client();
         let Some(history) = History::of(standby, &options.stream, &options.scope) else {
             return Ok(keys.len());
@@ -307,16 +314,16 @@ impl<S: Standby + Leases> Replica<S> {
         if !writes.is_empty() {
             self.repair(writes).await?;
         }
-        let strays = &mut self.tending.strays;
+        let strays = &mut self.stray_repair.strays;
         strays.note_repaired(&repaired);
         let left = keys.iter().filter(|key| strays.is_suspect(key));
         Ok(left.count())
     }
 
     /// False while compacting at `revision` could discard stray writes that are not found yet, or
-    /// the values that they replaced. [`Self::tend_strays`] then retries the compaction.
+    /// the values that they replaced. [`Self::handle_strays`] then retries the compaction.
     pub(in crate::replica) async fn may_compact(&mut self, revision: i64) -> bool {
-        let (options, tending) = (&self.options, &mut self.tending);
+        let (options, tending) = (&self.options, &mut self.stray_repair);
         // An unwritable file must not block compaction, or the standby would keep growing.
         let is_monitoring = tending.monitor.is_some() && !tending.strays.is_blocked();
         let standby = self.writer.standby().client().filter(|_| is_monitoring);

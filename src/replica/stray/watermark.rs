@@ -51,14 +51,14 @@ impl Watermark {
 /// One consistent read of the standby's revision and the stream's checkpoint, padding and watermark
 /// keys.
 #[derive(Clone, Copy, Debug)]
-pub struct Reading {
+pub struct WatermarkReading {
     pub(in crate::replica) now: Watermark,
     /// The checkpoint's mod revision, or 0 if there is no checkpoint.
     pub(super) checkpoint_at: i64,
     pub(super) stored: Option<Watermark>,
 }
 
-impl Reading {
+impl WatermarkReading {
     /// The point up to which the standby counts as verified. Without a stored watermark, as after
     /// `seed` or an upgrade, that is the last checkpoint. Later padding then looks like another
     /// client's writes, which costs one read of the history.
@@ -122,7 +122,7 @@ mod tests {
     fn without_a_usable_watermark_the_checkpoint_is_the_baseline() {
         let verified = |checkpoint_at, stored| {
             let now = at(20, 9);
-            let reading = Reading {
+            let reading = WatermarkReading {
                 now,
                 checkpoint_at,
                 stored,

@@ -30,11 +30,11 @@ pub enum BboltError {
     #[error(
         "page {page}: {flaw}; the file is damaged, or was copied while an etcd was writing to it"
     )]
-    Page { page: u64, flaw: PageFlaw },
+    Page { page: u64, flaw: PageCorruption },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PageFlaw {
+pub enum PageCorruption {
     #[error("there is no such page")]
     NoSuchPage,
     #[error("it says that it is page {0}")]
@@ -82,7 +82,7 @@ pub enum PageFlaw {
     InlineRest(usize),
 }
 
-impl PageFlaw {
+impl PageCorruption {
     pub(super) fn of(self, page: u64) -> BboltError {
         BboltError::Page { page, flaw: self }
     }

@@ -30,7 +30,7 @@ mod writer;
 
 use std::io;
 
-pub use error::{BboltError, PageFlaw};
+pub use error::{BboltError, PageCorruption};
 pub use meta::Meta;
 pub use reader::PAGE_BYTES_MAX;
 pub use tree::{Bucket, Database, Element, NamedBucket, Order, Walker};

@@ -1,7 +1,7 @@
 //! Parses one branch or leaf page: its header, and its elements, each validated before it is
 //! returned.
 
-use super::{PageFlaw, u32_at, u64_at};
+use super::{PageCorruption, u32_at, u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PageKind {
@@ -20,23 +20,25 @@ pub(super) struct PageHeader {
 
 impl PageHeader {
     /// Parses the header at the start of `page`, and checks that it belongs to page `id`.
-    pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, PageFlaw> {
+    pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, PageCorruption> {
         // These reads cannot fail, because no page is shorter than its header.
-        let own = u64_at(page, 0).ok_or(PageFlaw::NoSuchPage)?;
-        let flags_and_count = u32_at(page, 8).ok_or(PageFlaw::NoSuchPage)?.to_le_bytes();
-        let overflow = u32_at(page, 12).ok_or(PageFlaw::NoSuchPage)?;
+        let own = u64_at(page, 0).ok_or(PageCorruption::NoSuchPage)?;
+        let flags_and_count = u32_at(page, 8)
+            .ok_or(PageCorruption::NoSuchPage)?
+            .to_le_bytes();
+        let overflow = u32_at(page, 12).ok_or(PageCorruption::NoSuchPage)?;
         if own != id {
-            return Err(PageFlaw::WrongId(own));
+            return Err(PageCorruption::WrongId(own));
         }
         let [flag_low, flag_high, count_low, count_high] = flags_and_count;
         let count = u16::from_le_bytes([count_low, count_high]);
         let kind = match u16::from_le_bytes([flag_low, flag_high]) {
             BRANCH => PageKind::Branch,
             LEAF => PageKind::Leaf,
-            other => return Err(PageFlaw::WrongKind(other)),
+            other => return Err(PageCorruption::WrongKind(other)),
         };
         if kind == PageKind::Branch && count == 0 {
-            return Err(PageFlaw::NoChildren);
+            return Err(PageCorruption::NoChildren);
         }
         Ok(Self {
             kind,
@@ -88,10 +90,10 @@ impl<'a> PageItems<'a> {
         page: &'a [u8],
         header: PageHeader,
         bounds: Bounds<'a>,
-    ) -> Result<Self, PageFlaw> {
+    ) -> Result<Self, PageCorruption> {
         let data = HEADER_BYTES + ELEMENT_BYTES * usize::from(header.count);
         if data > page.len() || header.count > COUNT_MAX {
-            return Err(PageFlaw::TooManyElements(header.count));
+            return Err(PageCorruption::TooManyElements(header.count));
         }
         Ok(Self {
             page,
@@ -104,7 +106,7 @@ impl<'a> PageItems<'a> {
         })
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<PageItem<'a>>, PageFlaw> {
+    pub(super) fn next(&mut self) -> Result<Option<PageItem<'a>>, PageCorruption> {
         let index = self.next;
         if index == self.count {
             return Ok(None);
@@ -117,18 +119,18 @@ impl<'a> PageItems<'a> {
             PageKind::Leaf => [number(0), number(4), number(8), number(12)],
         };
         if flags & !BUCKET != 0 {
-            return Err(PageFlaw::ElementFlags(index, flags));
+            return Err(PageCorruption::ElementFlags(index, flags));
         }
         if !(1..=KEY_BYTES_MAX).contains(&key_bytes) {
-            return Err(PageFlaw::KeyLength(index, key_bytes));
+            return Err(PageCorruption::KeyLength(index, key_bytes));
         }
         if at.checked_add(pos as usize) != Some(self.data) {
-            return Err(PageFlaw::ElementMisplaced(index));
+            return Err(PageCorruption::ElementMisplaced(index));
         }
         let rest = self.page.get(self.data..).unwrap_or_default();
         let parts = rest.split_at_checked(key_bytes as usize);
         let parts = parts.and_then(|(key, rest)| Some((key, rest.get(..value_bytes as usize)?)));
-        let (key, value) = parts.ok_or(PageFlaw::ElementOutOfPage(index))?;
+        let (key, value) = parts.ok_or(PageCorruption::ElementOutOfPage(index))?;
         self.check_order(index, key)?;
         let value_at = self.data + key.len();
         self.data = value_at + value.len();
@@ -150,16 +152,16 @@ impl<'a> PageItems<'a> {
         self.page.len() - self.data
     }
 
-    fn check_order(&mut self, index: u16, key: &'a [u8]) -> Result<(), PageFlaw> {
+    fn check_order(&mut self, index: u16, key: &'a [u8]) -> Result<(), PageCorruption> {
         match self.last_key.replace(key) {
-            Some(last) if last >= key => return Err(PageFlaw::KeyOrder(index)),
+            Some(last) if last >= key => return Err(PageCorruption::KeyOrder(index)),
             None if self.bounds.lower.is_some_and(|lower| key < lower) => {
-                return Err(PageFlaw::KeyOutOfRange(index));
+                return Err(PageCorruption::KeyOutOfRange(index));
             }
             Some(_) | None => {}
         }
         if self.bounds.upper.is_some_and(|upper| key >= upper) {
-            return Err(PageFlaw::KeyOutOfRange(index));
+            return Err(PageCorruption::KeyOutOfRange(index));
         }
         Ok(())
     }

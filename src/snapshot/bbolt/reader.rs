@@ -2,7 +2,7 @@
 //! file.
 
 use super::page::{HEADER_BYTES, PageHeader};
-use super::{BboltError, PageFlaw, PageSource};
+use super::{BboltError, PageCorruption, PageSource};
 
 /// The largest accepted logical page, which is a page with its overflow pages. It must fit four
 /// values of the primary's maximum request size, 1.5 MiB by default.
@@ -39,19 +39,19 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
         id: u64,
         ahead: impl Iterator<Item = u64>,
     ) -> Result<PageHeader, BboltError> {
-        if !self.holds(id, 1) {
-            let count = self.run(id, ahead);
+        if !self.is_buffered(id, 1) {
+            let count = self.read_ahead_pages(id, ahead);
             self.load(id, count)?;
         }
         let header =
-            PageHeader::parse(self.held(id, HEADER_BYTES), id).map_err(|flaw| flaw.of(id))?;
+            PageHeader::parse(self.buffered(id, HEADER_BYTES), id).map_err(|flaw| flaw.of(id))?;
         let end = id.checked_add(u64::from(header.overflow));
         if end.is_none_or(|end| end >= self.high_water) {
-            return Err(PageFlaw::OverflowOutOfFile(header.overflow).of(id));
+            return Err(PageCorruption::OverflowOutOfFile(header.overflow).of(id));
         }
         let bytes = self.bytes_of(header);
         if bytes > PAGE_BYTES_MAX {
-            return Err(PageFlaw::TooLong(bytes).of(id));
+            return Err(PageCorruption::TooLong(bytes).of(id));
         }
         Ok(header)
     }
@@ -59,23 +59,23 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
     /// Returns page `id` with its overflow pages, and its offset in the file.
     pub(super) fn page(&mut self, id: u64, header: PageHeader) -> Result<(&[u8], u64), BboltError> {
         let count = u64::from(header.overflow) + 1;
-        if !self.holds(id, count) {
+        if !self.is_buffered(id, count) {
             self.load(id, count)?;
         }
         let bytes = usize::try_from(self.bytes_of(header)).unwrap_or(usize::MAX);
-        Ok((self.held(id, bytes), id.saturating_mul(self.page_bytes)))
+        Ok((self.buffered(id, bytes), id.saturating_mul(self.page_bytes)))
     }
 
     fn bytes_of(&self, header: PageHeader) -> u64 {
         (u64::from(header.overflow) + 1).saturating_mul(self.page_bytes)
     }
 
-    fn holds(&self, id: u64, count: u64) -> bool {
+    fn is_buffered(&self, id: u64, count: u64) -> bool {
         id >= self.first && id.saturating_add(count) <= self.first.saturating_add(self.count)
     }
 
     /// Returns a page from the buffer, which must already contain it.
-    fn held(&self, id: u64, bytes: usize) -> &[u8] {
+    fn buffered(&self, id: u64, bytes: usize) -> &[u8] {
         let start = id.saturating_sub(self.first) * self.page_bytes;
         let start = usize::try_from(start).unwrap_or(usize::MAX);
         let page = self.buffer.get(start..).unwrap_or_default();
@@ -83,7 +83,7 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
     }
 
     /// The number of pages to read at once, starting at `id`.
-    fn run(&self, id: u64, ahead: impl Iterator<Item = u64>) -> u64 {
+    fn read_ahead_pages(&self, id: u64, ahead: impl Iterator<Item = u64>) -> u64 {
         let max = (RUN_BYTES_MAX / self.page_bytes).max(1);
         let gap_max = GAP_BYTES_MAX / self.page_bytes;
         let mut last = id;

@@ -3,7 +3,7 @@
 use super::page::{Bounds, HEADER_BYTES, PageHeader, PageItem, PageItems, PageKind};
 use super::reader::PageReader;
 use super::visited::Visited;
-use super::{BboltError, Meta, PageFlaw, PageSource, u64_at};
+use super::{BboltError, Meta, PageCorruption, PageSource, u64_at};
 
 /// Deeper than any real tree, since bbolt gives every branch page at least two children.
 pub(super) const DEPTH_MAX: usize = 32;
@@ -71,7 +71,7 @@ impl<S: PageSource> Database<S> {
         let mut buckets = Vec::new();
         walker.walk_tree(root, Order::Key, |found| {
             if !found.item.is_bucket {
-                return Err(PageFlaw::NotInBucket(found.item.index).of(found.page));
+                return Err(PageCorruption::NotInBucket(found.item.index).of(found.page));
             }
             let place = BucketRoot::parse(&found).map_err(|flaw| flaw.of(found.page))?;
             buckets.push(NamedBucket {
@@ -85,9 +85,9 @@ impl<S: PageSource> Database<S> {
 }
 
 impl BucketRoot {
-    fn parse(found: &LeafItem<'_>) -> Result<Self, PageFlaw> {
+    fn parse(found: &LeafItem<'_>) -> Result<Self, PageCorruption> {
         let value = found.item.value;
-        let bad_length = PageFlaw::BucketLength(found.item.index, value.len());
+        let bad_length = PageCorruption::BucketLength(found.item.index, value.len());
         let root = u64_at(value, 0).ok_or(bad_length)?;
         match root {
             0 if value.len() >= BUCKET_BYTES + HEADER_BYTES => Ok(Self::Inline {
@@ -133,7 +133,7 @@ impl<S: PageSource> Walker<'_, S> {
     ) -> Result<(), E> {
         let visit = |found: LeafItem<'_>| {
             if found.item.is_bucket {
-                return Err(PageFlaw::NestedBucket(found.item.index)
+                return Err(PageCorruption::NestedBucket(found.item.index)
                     .of(found.page)
                     .into());
             }
@@ -167,7 +167,7 @@ impl<S: PageSource> Walker<'_, S> {
             }
         }
         let page = level.pages.first().map_or(root, |page| page.id);
-        Err(PageFlaw::TooDeep.of(page).into())
+        Err(PageCorruption::TooDeep.of(page).into())
     }
 
     /// For a level of leaves, visits their elements. For a level of branches, returns the level
@@ -187,9 +187,9 @@ impl<S: PageSource> Walker<'_, S> {
             }
             // In a valid B+tree, all leaves are at the same depth.
             if *kind.get_or_insert(header.kind) != header.kind {
-                return Err(PageFlaw::Uneven.of(page.id).into());
+                return Err(PageCorruption::Uneven.of(page.id).into());
             }
-            let flawed = |flaw: PageFlaw| E::from(flaw.of(page.id));
+            let flawed = |flaw: PageCorruption| E::from(flaw.of(page.id));
             let (bytes, at) = self.reader.page(page.id, header)?;
             let mut items = PageItems::of(bytes, header, level.bounds(page)).map_err(flawed)?;
             match header.kind {
@@ -219,12 +219,12 @@ impl<S: PageSource> Walker<'_, S> {
     ) -> Result<(), E> {
         let mut value = vec![0; bytes];
         self.reader.source.fill(&mut value, at)?;
-        let flawed = |flaw: PageFlaw| E::from(flaw.of(page));
+        let flawed = |flaw: PageCorruption| E::from(flaw.of(page));
         let inner = value.get(BUCKET_BYTES..).unwrap_or_default();
         let at = at.saturating_add(BUCKET_BYTES as u64);
-        let header = PageHeader::parse(inner, 0).map_err(|_| flawed(PageFlaw::InlinePage))?;
+        let header = PageHeader::parse(inner, 0).map_err(|_| flawed(PageCorruption::InlinePage))?;
         if header.kind != PageKind::Leaf || header.overflow != 0 {
-            return Err(flawed(PageFlaw::InlinePage));
+            return Err(flawed(PageCorruption::InlinePage));
         }
         let mut items = PageItems::of(inner, header, Bounds::default()).map_err(flawed)?;
         while let Some(item) = items.next().map_err(flawed)? {
@@ -232,17 +232,17 @@ impl<S: PageSource> Walker<'_, S> {
         }
         match items.rest() {
             0 => Ok(()),
-            rest => Err(flawed(PageFlaw::InlineRest(rest))),
+            rest => Err(flawed(PageCorruption::InlineRest(rest))),
         }
     }
 
     /// Marks a page as visited. Fails if it does not exist or was visited before.
     fn claim(&mut self, id: u64) -> Result<(), BboltError> {
         if !(2..self.high_water).contains(&id) {
-            return Err(PageFlaw::NoSuchPage.of(id));
+            return Err(PageCorruption::NoSuchPage.of(id));
         }
         if !self.visited.claim(id) {
-            return Err(PageFlaw::ReachedTwice.of(id));
+            return Err(PageCorruption::ReachedTwice.of(id));
         }
         Ok(())
     }
@@ -278,7 +278,11 @@ impl TreeLevel {
     }
 
     /// Adds the children of a branch, and returns the index of the first child in `pages`.
-    fn take(&mut self, items: &mut PageItems<'_>, parent: Bounds<'_>) -> Result<usize, PageFlaw> {
+    fn take(
+        &mut self,
+        items: &mut PageItems<'_>,
+        parent: Bounds<'_>,
+    ) -> Result<usize, PageCorruption> {
         let children = self.pages.len();
         while let Some(item) = items.next()? {
             let lower = self.add_key(item.key)?;
@@ -300,12 +304,12 @@ impl TreeLevel {
         Ok(children)
     }
 
-    fn add_key(&mut self, key: &[u8]) -> Result<u32, PageFlaw> {
+    fn add_key(&mut self, key: &[u8]) -> Result<u32, PageCorruption> {
         let place = u32::try_from(self.ends.len()).ok();
         let place = place.filter(|place| *place != UNBOUNDED);
         self.keys.extend_from_slice(key);
         self.ends.push(self.keys.len());
-        place.ok_or(PageFlaw::TooWide)
+        place.ok_or(PageCorruption::TooWide)
     }
 
     fn bounds(&self, page: &LevelPage) -> Bounds<'_> {

@@ -9,7 +9,7 @@ use super::rows::{KeyRow, Rows};
 use super::sort::sorted;
 use super::{LiveKeys, ValueAt};
 use crate::etcd::ids::Revision;
-use crate::snapshot::store::{Flaw, KeyRecord, RecordKey};
+use crate::snapshot::store::{KeyRecord, RecordDecodeError, RecordKey};
 
 #[derive(Debug, Default)]
 pub(in crate::snapshot) struct Collector {
@@ -18,8 +18,8 @@ pub(in crate::snapshot) struct Collector {
     /// A randomly keyed hash prevents hash flooding, since the primary's clients choose the keys.
     hasher: RandomState,
     compact_revision: Revision,
-    deletions: Vec<Touch>,
-    creations: Vec<Touch>,
+    deletions: Vec<KeyEvent>,
+    creations: Vec<KeyEvent>,
 }
 
 /// A hash table entry that points to a key's row. It stores the hash, so that growing the table
@@ -39,7 +39,7 @@ impl Slot {
 
 /// A deletion or creation of a key above the compact revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Touch {
+struct KeyEvent {
     revision: i64,
     row: u32,
     sub: u32,
@@ -63,10 +63,12 @@ impl Collector {
         at: RecordKey,
         record: &KeyRecord<'_>,
         value: ValueAt,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), RecordDecodeError> {
         let row = if at.is_tombstone {
             if record.key.is_empty() {
-                return Err(Flaw::Unknown("it is a tombstone without a key"));
+                return Err(RecordDecodeError::Unknown(
+                    "it is a tombstone without a key",
+                ));
             }
             KeyRow::default()
         } else {
@@ -87,7 +89,7 @@ impl Collector {
         };
         let place = self.keep_newest(record.key, row)?;
         if at.main > self.compact_revision {
-            let touch = Touch {
+            let touch = KeyEvent {
                 revision: at.main.0,
                 row: place,
                 sub: at.sub,
@@ -102,11 +104,12 @@ impl Collector {
     }
 
     /// Stores the row unless the key has a newer one, and returns the key's row number.
-    fn keep_newest(&mut self, name: &[u8], row: KeyRow) -> Result<u32, Flaw> {
+    fn keep_newest(&mut self, name: &[u8], row: KeyRow) -> Result<u32, RecordDecodeError> {
         let [.., a, b, c, d] = self.hasher.hash_one(name).to_le_bytes();
         let slot = Slot {
             hash: u32::from_le_bytes([a, b, c, d]),
-            row: u32::try_from(self.rows.len()).map_err(|_| Flaw::Range("how many keys"))?,
+            row: u32::try_from(self.rows.len())
+                .map_err(|_| RecordDecodeError::Range("how many keys"))?,
         };
         let is_of_name =
             |known: &Slot| known.hash == slot.hash && self.rows.name(known.row) == name;
@@ -126,7 +129,9 @@ impl Collector {
                     }
                 }
                 std::cmp::Ordering::Equal => {
-                    return Err(Flaw::Unknown("a key has two records of one revision"));
+                    return Err(RecordDecodeError::Unknown(
+                        "a key has two records of one revision",
+                    ));
                 }
             }
         }
@@ -143,7 +148,7 @@ impl Collector {
         self.creations.sort_unstable();
         for (at, creation) in self.creations.iter().enumerate() {
             let is_of =
-                |touch: &Touch| (touch.revision, touch.row) == (creation.revision, creation.row);
+                |touch: &KeyEvent| (touch.revision, touch.row) == (creation.revision, creation.row);
             if self.creations.get(at + 1).is_some_and(is_of) {
                 continue;
             }

@@ -2,14 +2,17 @@
 
 use bytes::Bytes;
 
-use super::{Flaw, bytes, number, open_enum, text};
+use super::{RecordDecodeError, bytes, number, open_enum, text};
 use crate::etcd::secret::Secret;
 use crate::etcd::wire::WireFields;
 use crate::pipeline::resolve::{Login, Password, Permission, Role, User};
 
 /// If a 3.4 entry set the password, each member hashed it separately, so the hash differs between
 /// members.
-pub(in crate::snapshot) fn user(key: &[u8], value: &[u8]) -> Result<(String, User), Flaw> {
+pub(in crate::snapshot) fn user(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(String, User), RecordDecodeError> {
     let mut name: &[u8] = b"";
     let mut hash: &[u8] = b"";
     let mut login = Login::Unspecified;
@@ -25,7 +28,7 @@ pub(in crate::snapshot) fn user(key: &[u8], value: &[u8]) -> Result<(String, Use
         }
     }
     if name != key {
-        return Err(Flaw::Mismatch("users"));
+        return Err(RecordDecodeError::Mismatch("users"));
     }
     roles.sort();
     let password = if hash.is_empty() && login == Login::NoPassword {
@@ -41,7 +44,7 @@ pub(in crate::snapshot) fn user(key: &[u8], value: &[u8]) -> Result<(String, Use
     Ok((text("the name of a user", name)?, user))
 }
 
-fn options(options: &[u8]) -> Result<Login, Flaw> {
+fn options(options: &[u8]) -> Result<Login, RecordDecodeError> {
     let mut login = Login::Password;
     let mut fields = WireFields::of(options);
     while let Some((field, wire)) = fields.next()? {
@@ -56,7 +59,10 @@ fn options(options: &[u8]) -> Result<Login, Flaw> {
 }
 
 /// Keeps the permissions in etcd's order.
-pub(in crate::snapshot) fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), Flaw> {
+pub(in crate::snapshot) fn role(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(String, Role), RecordDecodeError> {
     let mut name: &[u8] = b"";
     let mut permissions = Vec::new();
     let mut fields = WireFields::of(value);
@@ -68,12 +74,12 @@ pub(in crate::snapshot) fn role(key: &[u8], value: &[u8]) -> Result<(String, Rol
         }
     }
     if name != key {
-        return Err(Flaw::Mismatch("roles"));
+        return Err(RecordDecodeError::Mismatch("roles"));
     }
     Ok((text("the name of a role", name)?, Role::new(permissions)))
 }
 
-fn permission(permission: &[u8]) -> Result<Permission, Flaw> {
+fn permission(permission: &[u8]) -> Result<Permission, RecordDecodeError> {
     let mut found = Permission {
         kind: 0,
         key: Bytes::new(),

@@ -4,23 +4,23 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Flaw, text};
+use super::{RecordDecodeError, text};
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::{Member, list};
 
 /// The record can be stale: etcd 3.5.1 to 3.5.19 never store an update of a member, and the records
 /// that `snapshot restore` leaves differ between versions.
-pub(in crate::snapshot) fn member(key: &[u8], value: &[u8]) -> Result<Member, Flaw> {
+pub(in crate::snapshot) fn member(key: &[u8], value: &[u8]) -> Result<Member, RecordDecodeError> {
     let member: Member = json(value)?;
     if member_id(key)? != member.id {
-        return Err(Flaw::Mismatch("members"));
+        return Err(RecordDecodeError::Mismatch("members"));
     }
     Ok(member)
 }
 
-pub(in crate::snapshot) fn member_id(key: &[u8]) -> Result<MemberId, Flaw> {
+pub(in crate::snapshot) fn member_id(key: &[u8]) -> Result<MemberId, RecordDecodeError> {
     let digits = text("the id of a member", key)?;
-    MemberId::parse_hex(&digits).ok_or(Flaw::Unknown("its key is no member id"))
+    MemberId::parse_hex(&digits).ok_or(RecordDecodeError::Unknown("its key is no member id"))
 }
 
 /// raft's last configuration. After `snapshot restore` it still lists the members of the source
@@ -40,8 +40,8 @@ pub struct ConfState {
     pub auto_leave: bool,
 }
 
-pub(in crate::snapshot) fn json<T: DeserializeOwned>(value: &[u8]) -> Result<T, Flaw> {
-    serde_json::from_slice(value).map_err(Flaw::Json)
+pub(in crate::snapshot) fn json<T: DeserializeOwned>(value: &[u8]) -> Result<T, RecordDecodeError> {
+    serde_json::from_slice(value).map_err(RecordDecodeError::Json)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,10 @@ mod tests {
     fn a_member_is_read() {
         let stored = br#"{"id":12544681736289351421,"peerURLs":["http://a:1"],"isLearner":true}"#;
         let found = member(b"ae1797c3b9a6a6fd", stored);
-        assert!(matches!(found, Err(Flaw::Mismatch(_))), "{found:?}");
+        assert!(
+            matches!(found, Err(RecordDecodeError::Mismatch(_))),
+            "{found:?}"
+        );
         let id = MemberId(12_544_681_736_289_351_421);
         let found = member(id.to_string().as_bytes(), stored).unwrap();
         let expected = Member {

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{Flaw, bytes, signed};
+use super::{RecordDecodeError, bytes, signed};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::storagepb;
 use crate::etcd::wire::WireFields;
@@ -26,7 +26,7 @@ pub(in crate::snapshot) struct KeyRecord<'a> {
 }
 
 impl<'a> KeyRecord<'a> {
-    pub(in crate::snapshot) fn decode(record: &'a [u8]) -> Result<Self, Flaw> {
+    pub(in crate::snapshot) fn decode(record: &'a [u8]) -> Result<Self, RecordDecodeError> {
         let mut found = Self::default();
         let mut fields = WireFields::of(record);
         while let Some((field, wire)) = fields.next()? {
@@ -48,25 +48,25 @@ impl<'a> KeyRecord<'a> {
     }
 
     /// Validates a put against `main`, the revision in the record's bucket key.
-    pub(in crate::snapshot) fn check_put(&self, main: Revision) -> Result<(), Flaw> {
+    pub(in crate::snapshot) fn check_put(&self, main: Revision) -> Result<(), RecordDecodeError> {
         if self.key.is_empty() {
-            return Err(Flaw::Unknown("it is a put without a key"));
+            return Err(RecordDecodeError::Unknown("it is a put without a key"));
         }
         if self.modified != main {
-            return Err(Flaw::Mismatch("revisions"));
+            return Err(RecordDecodeError::Mismatch("revisions"));
         }
         if !(1..=main.0).contains(&self.created.0) {
-            return Err(Flaw::Range("its create revision"));
+            return Err(RecordDecodeError::Range("its create revision"));
         }
         if self.version < 1 {
-            return Err(Flaw::Range("its version"));
+            return Err(RecordDecodeError::Range("its version"));
         }
         Ok(())
     }
 }
 
 /// Copies a record without its lease field.
-pub(in crate::snapshot) fn without_lease(record: &[u8]) -> Result<Vec<u8>, Flaw> {
+pub(in crate::snapshot) fn without_lease(record: &[u8]) -> Result<Vec<u8>, RecordDecodeError> {
     let mut kept = Vec::with_capacity(record.len());
     let mut fields = WireFields::of(record);
     let mut start = 0;

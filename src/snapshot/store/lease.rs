@@ -1,6 +1,6 @@
 //! Decodes the records of buckets `lease` and `alarm`.
 
-use super::{Flaw, number, open_enum, signed, u64_be};
+use super::{RecordDecodeError, number, open_enum, signed, u64_be};
 use crate::etcd::ids::{LeaseId, MemberId};
 use crate::etcd::wire::WireFields;
 
@@ -13,7 +13,10 @@ pub struct LeaseRecord {
     pub remaining: i64,
 }
 
-pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<LeaseRecord, Flaw> {
+pub(in crate::snapshot) fn lease(
+    key: &[u8],
+    value: &[u8],
+) -> Result<LeaseRecord, RecordDecodeError> {
     let id = u64_be("the key of a lease", key)?.cast_signed();
     let mut found = LeaseRecord::default();
     let mut fields = WireFields::of(value);
@@ -26,17 +29,20 @@ pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<LeaseRecord
         }
     }
     if found.id != LeaseId(id) {
-        return Err(Flaw::Mismatch("leases"));
+        return Err(RecordDecodeError::Mismatch("leases"));
     }
     if id == 0 {
-        return Err(Flaw::Range("the id of a lease"));
+        return Err(RecordDecodeError::Range("the id of a lease"));
     }
     Ok(found)
 }
 
 /// Decodes an alarm, which etcd stores entirely in the record's key: the member, and the type (1
 /// for NOSPACE, 2 for CORRUPT).
-pub(in crate::snapshot) fn alarm(key: &[u8], value: &[u8]) -> Result<(MemberId, i32), Flaw> {
+pub(in crate::snapshot) fn alarm(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(MemberId, i32), RecordDecodeError> {
     let (mut member, mut kind) = (MemberId(0), 0);
     let mut fields = WireFields::of(key);
     while let Some((field, wire)) = fields.next()? {
@@ -47,7 +53,7 @@ pub(in crate::snapshot) fn alarm(key: &[u8], value: &[u8]) -> Result<(MemberId, 
         }
     }
     if !value.is_empty() {
-        return Err(Flaw::Length {
+        return Err(RecordDecodeError::Length {
             what: "the value of an alarm",
             bytes: value.len(),
         });

@@ -25,11 +25,11 @@ pub(super) use revision::RecordKey;
 use crate::etcd::wire;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Flaw {
+pub enum RecordDecodeError {
     #[error("{what} has {bytes} bytes")]
     Length { what: &'static str, bytes: usize },
     #[error("its value cannot be read: {0}")]
-    Wire(#[from] wire::WireFlaw),
+    Wire(#[from] wire::WireError),
     #[error("field {0} of its value has another form than it should")]
     Form(u64),
     #[error("{0} is out of range")]
@@ -44,36 +44,36 @@ pub enum Flaw {
     Unknown(&'static str),
 }
 
-fn number(field: u64, wire: wire::Wire<'_>) -> Result<u64, Flaw> {
+fn number(field: u64, wire: wire::Wire<'_>) -> Result<u64, RecordDecodeError> {
     match wire {
         wire::Wire::Varint(number) => Ok(number),
-        wire::Wire::Delimited(_) | wire::Wire::Fixed => Err(Flaw::Form(field)),
+        wire::Wire::Delimited(_) | wire::Wire::Fixed => Err(RecordDecodeError::Form(field)),
     }
 }
 
-fn signed(field: u64, wire: wire::Wire<'_>) -> Result<i64, Flaw> {
+fn signed(field: u64, wire: wire::Wire<'_>) -> Result<i64, RecordDecodeError> {
     number(field, wire).map(u64::cast_signed)
 }
 
 /// Decodes an enum field as a number, accepting undefined values.
-fn open_enum(field: u64, wire: wire::Wire<'_>) -> Result<i32, Flaw> {
-    i32::try_from(signed(field, wire)?).map_err(|_| Flaw::Range("an enumeration"))
+fn open_enum(field: u64, wire: wire::Wire<'_>) -> Result<i32, RecordDecodeError> {
+    i32::try_from(signed(field, wire)?).map_err(|_| RecordDecodeError::Range("an enumeration"))
 }
 
-fn bytes(field: u64, wire: wire::Wire<'_>) -> Result<&[u8], Flaw> {
+fn bytes(field: u64, wire: wire::Wire<'_>) -> Result<&[u8], RecordDecodeError> {
     match wire {
         wire::Wire::Delimited(bytes) => Ok(bytes),
-        wire::Wire::Varint(_) | wire::Wire::Fixed => Err(Flaw::Form(field)),
+        wire::Wire::Varint(_) | wire::Wire::Fixed => Err(RecordDecodeError::Form(field)),
     }
 }
 
-pub(super) fn text(what: &'static str, bytes: &[u8]) -> Result<String, Flaw> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Flaw::Text(what))?;
+pub(super) fn text(what: &'static str, bytes: &[u8]) -> Result<String, RecordDecodeError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| RecordDecodeError::Text(what))?;
     Ok(text.to_owned())
 }
 
-pub(super) fn u64_be(what: &'static str, bytes: &[u8]) -> Result<u64, Flaw> {
-    let length = |_| Flaw::Length {
+pub(super) fn u64_be(what: &'static str, bytes: &[u8]) -> Result<u64, RecordDecodeError> {
+    let length = |_| RecordDecodeError::Length {
         what,
         bytes: bytes.len(),
     };

@@ -1,7 +1,7 @@
 //! Decodes and encodes the keys of bucket `key`. Each is a main and a sub revision, with an
 //! optional tombstone mark.
 
-use super::Flaw;
+use super::RecordDecodeError;
 use crate::etcd::ids::Revision;
 
 /// The position of a record in the MVCC history.
@@ -18,17 +18,21 @@ impl RecordKey {
     ///
     /// # Source
     /// etcd `server/storage/mvcc/revision.go`, `BytesToBucketKey`.
-    pub(in crate::snapshot) fn parse(key: &[u8]) -> Result<Self, Flaw> {
+    pub(in crate::snapshot) fn parse(key: &[u8]) -> Result<Self, RecordDecodeError> {
         let (revision, mark) = key.split_at_checked(REVISION_BYTES).unwrap_or((key, &[]));
         let is_tombstone = match mark {
             [] => false,
             [b't'] => true,
-            [_] => return Err(Flaw::Unknown("its revision ends with an unknown mark")),
+            [_] => {
+                return Err(RecordDecodeError::Unknown(
+                    "its revision ends with an unknown mark",
+                ));
+            }
             [_, _, ..] => return Err(length(key)),
         };
         let (main, sub) = parse(revision).ok_or_else(|| length(key))??;
         // A sub revision is bounded by the number of keys, or of operations in a request.
-        let sub = u32::try_from(sub).map_err(|_| Flaw::Range("its sub revision"))?;
+        let sub = u32::try_from(sub).map_err(|_| RecordDecodeError::Range("its sub revision"))?;
         Ok(Self {
             main,
             sub,
@@ -43,30 +47,32 @@ impl RecordKey {
     }
 
     /// Parses a revision in a value of bucket `meta`.
-    pub(in crate::snapshot) fn parse_main(value: &[u8]) -> Result<Revision, Flaw> {
+    pub(in crate::snapshot) fn parse_main(value: &[u8]) -> Result<Revision, RecordDecodeError> {
         let (main, _) = parse(value).ok_or_else(|| length(value))??;
         Ok(main)
     }
 }
 
-fn length(revision: &[u8]) -> Flaw {
-    Flaw::Length {
+fn length(revision: &[u8]) -> RecordDecodeError {
+    RecordDecodeError::Length {
         what: "its revision",
         bytes: revision.len(),
     }
 }
 
 /// Parses the main and sub revision. None unless `bytes` has 17 bytes.
-fn parse(bytes: &[u8]) -> Option<Result<(Revision, i64), Flaw>> {
+fn parse(bytes: &[u8]) -> Option<Result<(Revision, i64), RecordDecodeError>> {
     let (main, rest) = bytes.split_first_chunk()?;
     let (&separator, sub) = rest.split_first()?;
     let sub = sub.try_into().ok()?;
     let (main, sub) = (i64::from_be_bytes(*main), i64::from_be_bytes(sub));
     if separator != b'_' {
-        return Some(Err(Flaw::Unknown("its revision has no underscore")));
+        return Some(Err(RecordDecodeError::Unknown(
+            "its revision has no underscore",
+        )));
     }
     if main < 0 || sub < 0 {
-        return Some(Err(Flaw::Range("its revision")));
+        return Some(Err(RecordDecodeError::Range("its revision")));
     }
     Some(Ok((Revision(main), sub)))
 }

@@ -7,9 +7,9 @@ use crate::pipeline::resolve::Rules;
 
 /// Returns the rules of `--primary-version`, or else of the version that the files indicate.
 pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
-    let version = match source.last_release() {
+    let version = match source.last_version() {
         Some(version) => version,
-        None => likely(source.cluster_version()?.as_deref())?,
+        None => guess_version(source.cluster_version()?.as_deref())?,
     };
     if version.is_beyond_known() {
         tracing::warn!(
@@ -23,7 +23,7 @@ pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
 }
 
 /// Guesses the patch version: a cluster's own files record only the minor version.
-fn likely(cluster: Option<&str>) -> Result<Version, Fatal> {
+fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
     let known = cluster
         .and_then(Version::parse)
         .and_then(Version::last_known);

@@ -11,29 +11,29 @@ use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::{Rules, UnknownVersion};
-use crate::pipeline::{CommittedEntry, Judge};
+use crate::pipeline::{ApplyRules, CommittedEntry};
 
 #[derive(Debug)]
 pub(super) struct FileFeed {
     entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
     durable: watch::Receiver<RaftIndex>,
-    judge: watch::Sender<Result<Judge, UnknownVersion>>,
+    judge: watch::Sender<Result<ApplyRules, UnknownVersion>>,
     until: Option<RaftIndex>,
     /// Entries that are read but not yet sent.
     ready: Vec<CommittedEntry>,
     ready_bytes: usize,
     /// The last index and the size of each chunk that is sent but not yet durable.
-    open: VecDeque<(RaftIndex, usize)>,
-    open_bytes: usize,
+    in_flight: VecDeque<(RaftIndex, usize)>,
+    in_flight_bytes: usize,
 }
 
 /// The replica has stopped, and reports the reason itself.
-struct Gone;
+struct ReplicaStopped;
 
-const PIECE_ENTRIES: usize = 256;
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_ENTRIES: usize = 256;
+const CHUNK_BYTES: usize = 1 << 20;
 /// Limit on the size of entries that are read but not yet durable.
-const OPEN_BYTES_MAX: usize = 64 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Memory overhead of an entry.
 const ENTRY_BYTES: usize = 128;
 
@@ -41,7 +41,7 @@ impl FileFeed {
     pub(super) fn new(
         entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
         durable: watch::Receiver<RaftIndex>,
-        judge: watch::Sender<Result<Judge, UnknownVersion>>,
+        judge: watch::Sender<Result<ApplyRules, UnknownVersion>>,
         until: Option<RaftIndex>,
     ) -> Self {
         Self {
@@ -51,8 +51,8 @@ impl FileFeed {
             until,
             ready: Vec::new(),
             ready_bytes: 0,
-            open: VecDeque::new(),
-            open_bytes: 0,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
         }
     }
 
@@ -62,14 +62,14 @@ impl FileFeed {
         source: &ReplayFiles,
         checkpoint: &Checkpoint,
     ) -> Result<(), Fatal> {
-        let mut release = source.last_release();
+        let mut release = source.last_version();
         for entry in source.entries(checkpoint)? {
             let entry = entry?;
             let index = entry.entry.index;
             if self.until.is_some_and(|until| until < index) {
                 break;
             }
-            if let Some(changed) = source.release_of(index)
+            if let Some(changed) = source.version_at(index)
                 && release != Some(changed)
             {
                 // Earlier entries must be applied under the earlier rules.
@@ -78,13 +78,13 @@ impl FileFeed {
                 }
                 let rules =
                     Rules::of(changed).map_err(|error| Fatal::new(Exit::CannotResume, error))?;
-                let _before = self.judge.send_replace(Ok(Judge::Rules(rules)));
+                let _before = self.judge.send_replace(Ok(ApplyRules::Fixed(rules)));
                 release = Some(changed);
             }
             self.ready_bytes += entry.entry.data.len() + ENTRY_BYTES;
             self.ready.push(entry);
-            let is_full = self.ready.len() >= PIECE_ENTRIES || self.ready_bytes >= PIECE_BYTES;
-            if is_full && self.flush(OPEN_BYTES_MAX).is_err() {
+            let is_full = self.ready.len() >= CHUNK_ENTRIES || self.ready_bytes >= CHUNK_BYTES;
+            if is_full && self.flush(IN_FLIGHT_BYTES_MAX).is_err() {
                 return Ok(());
             }
         }
@@ -94,20 +94,22 @@ impl FileFeed {
     }
 
     /// Sends the buffered entries, and waits until at most `bytes_max` bytes are not yet durable.
-    fn flush(&mut self, bytes_max: usize) -> Result<(), Gone> {
+    fn flush(&mut self, bytes_max: usize) -> Result<(), ReplicaStopped> {
         let ready = std::mem::take(&mut self.ready);
         if let Some(last) = ready.last().map(|entry| entry.entry.index) {
             let bytes = std::mem::take(&mut self.ready_bytes);
-            self.entries.send(ready).map_err(|_| Gone)?;
-            self.open.push_back((last, bytes));
-            self.open_bytes += bytes;
+            self.entries.send(ready).map_err(|_| ReplicaStopped)?;
+            self.in_flight.push_back((last, bytes));
+            self.in_flight_bytes += bytes;
         }
-        while self.open_bytes > bytes_max
-            && let Some((last, bytes)) = self.open.pop_front()
+        while self.in_flight_bytes > bytes_max
+            && let Some((last, bytes)) = self.in_flight.pop_front()
         {
             let reached = self.durable.wait_for(|durable| *durable >= last);
-            Handle::current().block_on(reached).map_err(|_| Gone)?;
-            self.open_bytes -= bytes;
+            Handle::current()
+                .block_on(reached)
+                .map_err(|_| ReplicaStopped)?;
+            self.in_flight_bytes -= bytes;
         }
         Ok(())
     }

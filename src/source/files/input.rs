@@ -17,16 +17,16 @@ use crate::source::files::offline::{MemberDir, Recovery, RecoveryError, Undeterm
 #[derive(Debug)]
 pub(super) struct ReplayFiles {
     pub(super) recovery: Option<Recovery>,
-    pub(super) saved: Option<Saved>,
+    pub(super) saved: Option<SavedSnapshot>,
     /// Overrides the etcd version in the files.
-    given_release: Option<Version>,
+    version_override: Option<Version>,
     tails: Vec<Undetermined>,
     /// The member whose undetermined entries are applied.
-    taken: Option<MemberId>,
+    applied_tail: Option<MemberId>,
 }
 
 #[derive(Debug)]
-pub(super) struct Saved {
+pub(super) struct SavedSnapshot {
     pub(super) path: PathBuf,
     pub(super) contents: Contents,
 }
@@ -36,14 +36,16 @@ impl ReplayFiles {
     pub(super) fn open(options: &ReplayOptions) -> Result<Self, Fatal> {
         let (saved, dirs) = match &options.from {
             ReplayFrom::DataDirs(paths) => (None, paths.as_slice()),
-            ReplayFrom::Snapshot { file, wal } => (Some(Saved::read(file)?), wal.as_slice()),
+            ReplayFrom::Snapshot { file, wal } => {
+                (Some(SavedSnapshot::read(file)?), wal.as_slice())
+            }
         };
         let mut source = Self {
             recovery: None,
             saved,
-            given_release: options.primary_version,
+            version_override: options.primary_version,
             tails: Vec::new(),
-            taken: None,
+            applied_tail: None,
         };
         if !dirs.is_empty() {
             let dirs = dirs.iter().map(|path| MemberDir::open(path));
@@ -52,7 +54,7 @@ impl ReplayFiles {
             source.tails = recovery.undetermined();
             if options.include_undetermined && !source.tails.is_empty() {
                 recovery = recovery.with_undetermined()?;
-                source.taken = Some(recovery.source_member());
+                source.applied_tail = Some(recovery.source_member());
             }
             source.recovery = Some(recovery);
             source.check_origin()?;
@@ -82,7 +84,10 @@ impl ReplayFiles {
         &self,
         checkpoint: &Checkpoint,
     ) -> Result<impl Iterator<Item = Result<CommittedEntry, Fatal>>, Fatal> {
-        let after = self.recovery.as_ref().map(|files| files.after(checkpoint));
+        let after = self
+            .recovery
+            .as_ref()
+            .map(|files| files.entries_after(checkpoint));
         let entries = match after.transpose() {
             Ok(entries) => entries,
             Err(RecoveryError::NothingNew { checkpoint, bound }) => {
@@ -96,14 +101,14 @@ impl ReplayFiles {
     }
 
     /// The etcd version that applied an entry, if it was specified or captured.
-    pub(super) fn release_of(&self, index: RaftIndex) -> Option<Version> {
-        let captured = || self.recovery.as_ref()?.release_of(index);
-        self.given_release.or_else(captured)
+    pub(super) fn version_at(&self, index: RaftIndex) -> Option<Version> {
+        let captured = || self.recovery.as_ref()?.version_at(index);
+        self.version_override.or_else(captured)
     }
 
     /// The etcd version of the last entry, if it was specified or captured.
-    pub(super) fn last_release(&self) -> Option<Version> {
-        self.release_of(RaftIndex(u64::MAX))
+    pub(super) fn last_version(&self) -> Option<Version> {
+        self.version_at(RaftIndex(u64::MAX))
     }
 
     /// The data directories and captured logs.
@@ -162,7 +167,7 @@ impl ReplayFiles {
             if tail.last < first {
                 continue;
             }
-            let mut shown = Tail::new(tail.member, self.taken == Some(tail.member));
+            let mut shown = Tail::new(tail.member, self.applied_tail == Some(tail.member));
             for entry in recovery.tail(Undetermined { first, ..*tail })? {
                 let entry = entry?;
                 // An entry of an earlier term cannot follow the checkpoint.
@@ -178,7 +183,7 @@ impl ReplayFiles {
     }
 }
 
-impl Saved {
+impl SavedSnapshot {
     fn read(path: &Path) -> Result<Self, Fatal> {
         let file = DbFile::open(path).map_err(RecoveryError::from)?;
         // Check the structure first: its error for a truncated file is more useful.

@@ -28,10 +28,10 @@ use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline;
-use crate::pipeline::Judge;
+use crate::pipeline::ApplyRules;
 use crate::pipeline::resolve::Rules;
-use crate::replica::{self, Claimable, Replica, Shown, dump_state};
-use crate::standby::Etcd;
+use crate::replica::{self, Claimable, Replica, ReplicaStatus, dump_state};
+use crate::standby::EtcdStandby;
 use feed::FileFeed;
 use input::ReplayFiles;
 use plan::ReplayPlan;
@@ -72,7 +72,7 @@ const NAMESPACE: &str = ". If the watch went through grpc-proxy --namespace, DO 
 /// Runs a replay. After an error the standby is at its checkpoint, and the same command resumes
 /// from there.
 pub async fn run(
-    standby: Etcd,
+    standby: EtcdStandby,
     options: ReplayOptions,
     stop: CancellationToken,
 ) -> Result<ReplayReport, Fatal> {
@@ -81,19 +81,19 @@ pub async fn run(
     let primary = source.cluster(options.primary_cluster)?;
     let rules = etcd_version::rules(&source)?;
     let replica = options.replica.clone();
-    let searching = Claimable::search(standby, replica, (primary, rules), &stop, |_| {});
+    let searching = Claimable::inspect(standby, replica, (primary, rules), &stop, |_| {});
     let found = Box::pin(searching).await?.ok_or_else(stopped)?;
     let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
     let plan = tokio::task::block_in_place(planned)?;
     let undetermined = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))?;
     let (primary, from) = (found.checkpoint().primary, found.checkpoint().index);
-    let shown = Shown::default();
+    let shown = ReplicaStatus::default();
     let taking = found.take(shown.clone(), &stop);
     let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
     let installed = plan.install.as_ref().map(|target| target.index);
     if let Some(target) = plan.install {
         tracing::info!(index = %target.index, "installing {}", target.path.display());
-        let is_watched = replica.checkpoint().is_watched();
+        let is_watched = replica.checkpoint().is_from_watch();
         let installing = Box::pin(replica.install(target, rules));
         let done = stop.run_until_cancelled(installing).await;
         done.ok_or_else(stopped)?.map_err(|error| {
@@ -104,7 +104,7 @@ pub async fn run(
             }
         })?;
     }
-    replica.until(options.until_revision);
+    replica.stop_after_revision(options.until_revision);
     let applying = apply_entries(source, &mut replica, rules, options.until_index, &stop);
     let stopped_by = Box::pin(applying).await?;
     if let Some(path) = &options.dump_state {
@@ -137,7 +137,7 @@ fn stopped() -> Fatal {
 /// beyond `--until-revision`, if there is one.
 async fn apply_entries(
     source: ReplayFiles,
-    replica: &mut Replica<Etcd>,
+    replica: &mut Replica<EtcdStandby>,
     rules: Rules,
     until: Option<RaftIndex>,
     stop: &CancellationToken,
@@ -145,7 +145,7 @@ async fn apply_entries(
     let checkpoint = replica.checkpoint().clone();
     let (entries_in, entries) = mpsc::unbounded_channel();
     let (durable_in, durable) = watch::channel(checkpoint.index);
-    let (judge_in, judge) = watch::channel(Ok(Judge::Rules(rules)));
+    let (judge_in, judge) = watch::channel(Ok(ApplyRules::Fixed(rules)));
     let feed = FileFeed::new(entries_in, durable, judge_in, until);
     let feeding = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
     let input = replica::Input {
@@ -165,19 +165,19 @@ async fn apply_entries(
         Fatal::new(exit, format!("{reason}; {place}"))
     };
     match &end {
-        replica::End::Closed => match fed {
+        replica::FollowEnd::Closed => match fed {
             Ok(()) => Ok(None),
             Err(fatal) => Err(failed(fatal.exit, &fatal)),
         },
-        replica::End::Pipeline(beyond @ pipeline::PipelineError::Beyond { .. }) => {
-            Ok(Some(beyond.to_string()))
-        }
-        replica::End::Stopped
-        | replica::End::StoppedInFlight
-        | replica::End::Pipeline(_)
-        | replica::End::Version(_)
-        | replica::End::Write(_)
-        | replica::End::TooLarge { .. } => {
+        replica::FollowEnd::Pipeline(
+            beyond @ pipeline::PipelineError::BeyondLastRevision { .. },
+        ) => Ok(Some(beyond.to_string())),
+        replica::FollowEnd::Stopped
+        | replica::FollowEnd::StoppedInFlight
+        | replica::FollowEnd::Pipeline(_)
+        | replica::FollowEnd::Version(_)
+        | replica::FollowEnd::Write(_)
+        | replica::FollowEnd::TooLarge { .. } => {
             let halt = end.halt();
             let halt = halt.ok_or_else(|| failed(Exit::Failed, &stopped()))?;
             Err(failed(halt.exit, &halt.reason))

@@ -8,7 +8,7 @@ use super::input::{ReplayFiles, unreadable};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::replica::install::Target;
+use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile};
 use crate::source::files::offline::{MemberDir, RecoveryError};
 use crate::text::{Command, message};
@@ -16,7 +16,7 @@ use crate::text::{Command, message};
 #[derive(Debug)]
 pub(super) struct ReplayPlan {
     /// A database to install first.
-    pub(super) install: Option<Target>,
+    pub(super) install: Option<SnapshotFile>,
     /// The checkpoint after that installation.
     pub(super) checkpoint: Checkpoint,
 }
@@ -39,9 +39,9 @@ impl ReplayPlan {
     ) -> Result<Self, Fatal> {
         check_until(held, options)?;
         let database = source.database(options)?;
-        if held.is_watched() && !held.is_by_content() {
+        if held.is_from_watch() && !held.is_by_content() {
             let database = database.filter(|database| database.contents.revision >= held.revision);
-            let database = database.ok_or_else(|| watched(held))?;
+            let database = database.ok_or_else(|| watch_checkpoint_error(held))?;
             check_history(&database, held)?;
             return Self::installing(source, &database, held);
         }
@@ -59,14 +59,14 @@ impl ReplayPlan {
                 phase: Phase::Streaming,
                 ..held.clone()
             };
-            let reaches = source.reaches(&settled)?;
+            let reaches = source.log_continues_from(&settled)?;
             if reaches && !is_between {
                 return Self::continuing(source, held);
             }
         }
         let Some(database) = usable else {
             if is_between {
-                return Err(between(held));
+                return Err(interrupted_install_error(held));
             }
             return Self::continuing(source, held);
         };
@@ -89,7 +89,7 @@ impl ReplayPlan {
             ..held.clone()
         };
         if !held.is_by_content() && then.revision < held.revision {
-            return Err(older(&database.path, &then, held));
+            return Err(older_database_error(&database.path, &then, held));
         }
         drop(source.entries(&then)?);
         Ok(Self {
@@ -114,7 +114,7 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
     // Before etcd 3.5, a database does not record the index of every entry.
     let is_other = match raft.term {
         Some(_) => held.is_other_history(raft.index, *revision),
-        None => held.is_disowned(),
+        None => held.is_marked_diverged(),
     };
     if !is_other {
         return Ok(());
@@ -128,7 +128,7 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
     Err(Fatal::new(Exit::CannotResume, message))
 }
 
-fn watched(held: &Checkpoint) -> Fatal {
+fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
     let revision = held.revision;
     let message = message![
         "a watch wrote this standby, so it has no place in the raft log, and no database in these \
@@ -141,7 +141,7 @@ fn watched(held: &Checkpoint) -> Fatal {
     Fatal::new(Exit::CannotResume, message)
 }
 
-fn between(held: &Checkpoint) -> Fatal {
+fn interrupted_install_error(held: &Checkpoint) -> Fatal {
     let index = held.index;
     let message = format!(
         "{}; it takes one of entry {index} or later, and none beyond --until-index and \
@@ -151,7 +151,7 @@ fn between(held: &Checkpoint) -> Fatal {
     Fatal::new(Exit::CannotResume, message)
 }
 
-fn older(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
+fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
     let (path, found, held) = (path.display(), then.revision, held.revision);
     let message = message![
         "{path}: the database is at revision {found}, and the standby holds {held} of this primary \
@@ -166,7 +166,7 @@ fn older(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
 fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
     let index = options
         .until_index
-        .filter(|until| *until < held.index && !held.is_watched());
+        .filter(|until| *until < held.index && !held.is_from_watch());
     let revision = options
         .until_revision
         .filter(|until| *until < held.revision && held.index > RaftIndex(0));
@@ -226,13 +226,13 @@ impl ReplayFiles {
 
     /// True if the log continues from the standby's checkpoint; false if a database is needed to
     /// close the gap.
-    fn reaches(&self, held: &Checkpoint) -> Result<bool, Fatal> {
+    fn log_continues_from(&self, held: &Checkpoint) -> Result<bool, Fatal> {
         let saved = self.saved.as_ref();
         let has_nothing_newer = saved.is_none_or(|saved| saved.contents.raft.index <= held.index);
         let Some(recovery) = &self.recovery else {
             return Ok(has_nothing_newer);
         };
-        match recovery.after(held) {
+        match recovery.entries_after(held) {
             Ok(_) => Ok(true),
             Err(RecoveryError::NothingNew { .. }) => Ok(has_nothing_newer),
             Err(RecoveryError::NotHeld { .. } | RecoveryError::Restored { .. }) => Ok(false),
@@ -240,7 +240,7 @@ impl ReplayFiles {
         }
     }
 
-    fn target(&self, database: &Installable<'_>) -> Result<Target, Fatal> {
+    fn target(&self, database: &Installable<'_>) -> Result<SnapshotFile, Fatal> {
         let Installable {
             path,
             contents,
@@ -261,7 +261,7 @@ impl ReplayFiles {
             );
             Fatal::new(Exit::CannotResume, message)
         })?;
-        Ok(Target {
+        Ok(SnapshotFile {
             path: path.clone(),
             index,
             term,

@@ -4,23 +4,23 @@ use tokio::sync::{mpsc, watch};
 
 use super::capture::Capture;
 use super::learner::Delivery;
-use crate::config::Peers;
+use crate::config::RaftSettings;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::peer::Transport;
-use crate::pipeline::Judge;
+use crate::pipeline::ApplyRules;
 use crate::pipeline::resolve::UnknownVersion;
 use crate::source::Context;
 
 pub(super) struct ActiveLearner<'a> {
     pub(super) cx: &'a Context,
-    pub(super) peers: &'a Peers,
+    pub(super) peers: &'a RaftSettings,
     pub(super) transport: Transport,
 }
 
 /// The state that exists once the standby is claimed.
 pub(super) struct ReplicationState {
     pub(super) member: MemberId,
-    pub(super) judge: watch::Receiver<Result<Judge, UnknownVersion>>,
+    pub(super) judge: watch::Receiver<Result<ApplyRules, UnknownVersion>>,
     /// Records the entries for `--capture`. Starts when the log is first followed.
     pub(super) capture: Option<Capture>,
 }

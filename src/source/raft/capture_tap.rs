@@ -32,12 +32,16 @@ impl ActiveLearner<'_> {
             state.capture = Some(capture);
         }
         if let Some(capture) = &mut state.capture {
-            capture.go_to(place(checkpoint));
+            capture.set_position(position_of(checkpoint));
         }
         Ok(())
     }
 
-    pub(super) async fn record(&self, state: &mut ReplicationState, entries: &[CommittedEntry]) {
+    pub(super) async fn capture_entries(
+        &self,
+        state: &mut ReplicationState,
+        entries: &[CommittedEntry],
+    ) {
         if let Some(capture) = &mut state.capture {
             // The lowest etcd version among the primary's voters, whose rules apply to the entries.
             let release = self.transport.versions().map(|versions| versions.server);
@@ -46,7 +50,7 @@ impl ActiveLearner<'_> {
     }
 }
 
-fn place(checkpoint: &Checkpoint) -> Snapshot {
+fn position_of(checkpoint: &Checkpoint) -> Snapshot {
     let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect();
     Snapshot {
         index: checkpoint.index,
@@ -57,6 +61,6 @@ fn place(checkpoint: &Checkpoint) -> Snapshot {
             learners: ids(&checkpoint.learners),
             ..ConfState::default()
         }),
-        release: None,
+        etcd_version: None,
     }
 }

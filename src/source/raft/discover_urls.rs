@@ -3,8 +3,8 @@
 
 use super::active::ActiveLearner;
 use super::join::JOIN_TIMEOUT;
-use crate::client::Members;
-use crate::config::Client;
+use crate::client::MemberClients;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::url::is_as_secure;
 use crate::ledger::checkpoint::Checkpoint;
@@ -17,8 +17,8 @@ impl ActiveLearner<'_> {
     /// Queries the members that connect to this instance's peer port, which send their own peer
     /// URLs. Only members of the checkpoint's primary are accepted, so a new stream never follows
     /// an incoming connection.
-    pub(super) async fn find_through_callers(&self) -> Option<Enrollment> {
-        let mut callers = self.transport.callers();
+    pub(super) async fn find_through_inbound_peers(&self) -> Option<Enrollment> {
+        let mut callers = self.transport.pre_join_senders();
         callers.retain(|(_, url)| is_as_secure(url, &self.peers.urls));
         if callers.is_empty() {
             return None;
@@ -52,7 +52,7 @@ impl ActiveLearner<'_> {
 /// member responds.
 pub(super) async fn client_urls(
     transport: &Transport,
-    configured: &Client,
+    configured: &ClusterConfig,
     primary: ClusterId,
 ) -> Option<Vec<String>> {
     let voters = transport.members().into_iter().filter(|it| !it.is_learner);
@@ -63,7 +63,7 @@ pub(super) async fn client_urls(
     if urls.iter().all(|url| configured.endpoints.contains(url)) {
         return None;
     }
-    let members = Members::new(urls.clone(), &configured.session);
+    let members = MemberClients::new(urls.clone(), &configured.session);
     let readings = members.read(primary).await.unwrap_or_default();
     (!readings.is_empty()).then_some(urls)
 }

@@ -22,30 +22,30 @@ use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
 use tempfile::NamedTempFile;
 
 use crate::client::{Cluster, Role};
-use crate::config::Client;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal, with_causes};
-use crate::replica::install::Target;
-use crate::snapshot::{self, Contents, DbFile, Raft};
+use crate::replica::install::SnapshotFile;
+use crate::snapshot::{self, Contents, DbFile, RaftPosition};
 
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
 pub(crate) struct DatabaseOrigin {
     pub(crate) cluster: ClusterId,
     /// `None` for a snapshot that was saved earlier.
-    around: Option<Around>,
+    metadata: Option<MemberMetadata>,
 }
 
 /// What a member reported identically before and after its snapshot.
 #[derive(Clone, Debug)]
-struct Around {
+struct MemberMetadata {
     members: Vec<Member>,
     /// The term of every entry in the snapshot from this index on. `None` if the term increased.
     term: Option<(RaftIndex, Term)>,
 }
 
-struct View {
+struct MemberStatus {
     cluster: ClusterId,
     member: MemberId,
     members: Vec<Member>,
@@ -57,7 +57,7 @@ struct View {
 
 /// How long to wait for a client to write a key to a primary that runs etcd 3.4.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// etcd's error messages for a user that lacks permission to take a snapshot.
 const REFUSALS: [&str; 3] = [
@@ -69,13 +69,13 @@ const REFUSALS: [&str; 3] = [
 /// Fetches a snapshot from the first member that serves one. `ours` is a key that etcd-syncer may
 /// write in the primary, which on etcd 3.4 avoids waiting for a client's write.
 pub(crate) async fn fetch(
-    primary: &Client,
+    primary: &ClusterConfig,
     file: &File,
     ours: Option<&Bytes>,
 ) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
     for endpoint in &primary.endpoints {
-        let member = Client {
+        let member = ClusterConfig {
             endpoints: vec![endpoint.clone()],
             ..primary.clone()
         };
@@ -95,10 +95,10 @@ pub(crate) async fn fetch(
 
 /// Fetches a snapshot and determines its position in the raft log, ready for installation.
 pub async fn fetch_target(
-    primary: &Client,
+    primary: &ClusterConfig,
     file: &NamedTempFile,
     ours: Option<&Bytes>,
-) -> Result<Target, Fatal> {
+) -> Result<SnapshotFile, Fatal> {
     let fetching = fetch(primary, file.as_file(), ours);
     let origin = Box::pin(fetching).await?;
     let unreadable = |error: &dyn std::error::Error| {
@@ -111,21 +111,21 @@ pub async fn fetch_target(
 }
 
 async fn fetch_from(
-    member: &Client,
+    member: &ClusterConfig,
     file: &File,
     ours: Option<&Bytes>,
 ) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
-    let before = View::of(&cluster).await?;
+    let before = MemberStatus::of(&cluster).await?;
     wait_for_write(&cluster, ours).await?;
-    let copy = emptied(file).map_err(|error| {
+    let copy = truncated(file).map_err(|error| {
         let message = format!("cannot write what the primary sends to a file: {error}");
         Fatal::new(Exit::Failed, message)
     })?;
     cluster.save(copy).await?;
     // Log in again: the auth token may have expired during the transfer.
     let cluster = member.connect(Role::PRIMARY).await?;
-    let after = View::of(&cluster).await?;
+    let after = MemberStatus::of(&cluster).await?;
     if (before.member, &before.members) != (after.member, &after.members) {
         let message =
             "the members of the primary changed while a snapshot was taken: run this again";
@@ -135,7 +135,7 @@ async fn fetch_from(
     let is_one = before.terms.iter().chain(&after.terms).all(|t| *t == term);
     Ok(DatabaseOrigin {
         cluster: before.cluster,
-        around: Some(Around {
+        metadata: Some(MemberMetadata {
             members: before.members,
             term: is_one.then_some((before.applied, term)),
         }),
@@ -143,7 +143,7 @@ async fn fetch_from(
 }
 
 /// Truncates the file, which may contain a partial snapshot from another member.
-fn emptied(file: &File) -> io::Result<File> {
+fn truncated(file: &File) -> io::Result<File> {
     file.set_len(0)?;
     let mut copy = file.try_clone()?;
     copy.rewind()?;
@@ -167,12 +167,12 @@ async fn wait_for_write(cluster: &Cluster, ours: Option<&Bytes>) -> Result<(), F
         if revision(&cluster.status().await?) != first {
             break;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
     Ok(())
 }
 
-impl View {
+impl MemberStatus {
     async fn of(cluster: &Cluster) -> Result<Self, Fatal> {
         let first = cluster.status().await?;
         let second = cluster.status().await?;
@@ -195,16 +195,19 @@ impl DatabaseOrigin {
     /// The origin of a saved snapshot, of which only the cluster id is known.
     pub(crate) fn of(cluster: ClusterId) -> Self {
         let around = None;
-        Self { cluster, around }
+        Self {
+            cluster,
+            metadata: around,
+        }
     }
 
     /// The term of the database's last entry.
-    pub(crate) fn term_of(&self, raft: &Raft) -> Result<Term, Fatal> {
+    pub(crate) fn term_of(&self, raft: &RaftPosition) -> Result<Term, Fatal> {
         if let Some(term) = raft.term {
             return Ok(term);
         }
         let index = raft.index;
-        let known = self.around.as_ref().map(|around| around.term);
+        let known = self.metadata.as_ref().map(|around| around.term);
         if let Some(Some((first, term))) = known
             && index >= first
         {
@@ -221,12 +224,13 @@ impl DatabaseOrigin {
     }
 
     pub(crate) fn conf_state(&self, contents: &Contents) -> (Vec<MemberId>, Vec<MemberId>) {
-        self.told().unwrap_or_else(|| contents.conf_state())
+        self.reported_conf_state()
+            .unwrap_or_else(|| contents.conf_state())
     }
 
     /// The voters and the learners, as the running member reported them.
-    fn told(&self) -> Option<(Vec<MemberId>, Vec<MemberId>)> {
-        let members = &self.around.as_ref()?.members;
+    fn reported_conf_state(&self) -> Option<(Vec<MemberId>, Vec<MemberId>)> {
+        let members = &self.metadata.as_ref()?.members;
         let of_kind = |is_learner| {
             let members = members.iter();
             let members = members.filter(|member| member.is_learner == is_learner);
@@ -236,9 +240,9 @@ impl DatabaseOrigin {
     }
 
     /// Describes the database at `path` for installation.
-    fn target(&self, path: &Path, raft: &Raft) -> Result<Target, Fatal> {
-        let (voters, learners) = self.told().unwrap_or_default();
-        Ok(Target {
+    fn target(&self, path: &Path, raft: &RaftPosition) -> Result<SnapshotFile, Fatal> {
+        let (voters, learners) = self.reported_conf_state().unwrap_or_default();
+        Ok(SnapshotFile {
             path: path.to_owned(),
             index: raft.index,
             term: self.term_of(raft)?,
@@ -248,7 +252,7 @@ impl DatabaseOrigin {
     }
 
     pub(crate) fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
-        let around = self.around.as_ref().map(|around| &around.members);
+        let around = self.metadata.as_ref().map(|around| &around.members);
         let members = around.unwrap_or(&contents.cluster.members).iter();
         members.filter(|member| !member.is_learner)
     }

@@ -19,11 +19,11 @@ use crate::exit::{Exit, Fatal, Halt};
 use crate::peer::snapshot::{SpoolFile, TransferPhase};
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
-use crate::replica::install::Target;
-use crate::source::raft::learner::{Cut, Delivery};
+use crate::replica::install::SnapshotFile;
+use crate::source::raft::learner::{Delivery, LogStart};
 use crate::source::watch::WatchedPrimary;
 use crate::source::{NewHistory, Stop, snapshot_file};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::status::Phase;
 
 const PROBE_EVERY: Duration = Duration::from_millis(500);
@@ -31,14 +31,19 @@ const PROBE_EVERY: Duration = Duration::from_millis(500);
 impl ActiveLearner<'_> {
     /// Aborts a snapshot transfer if the sending leader stalls, as it does when a defragmentation
     /// waits for the transfer. The stall is visible only at the leader's client URL.
-    pub(super) async fn release_stalled_leaders(&self) -> Infallible {
+    pub(super) async fn abort_stalling_transfers(&self) -> Infallible {
         if let Some(members) = self.cx.primary() {
-            join_all(members.each().map(|member| self.release_if_stalled(member))).await;
+            join_all(
+                members
+                    .each()
+                    .map(|member| self.abort_transfer_if_stalled(member)),
+            )
+            .await;
         }
         std::future::pending().await
     }
 
-    async fn release_if_stalled(&self, endpoint: &Cluster) {
+    async fn abort_transfer_if_stalled(&self, endpoint: &Cluster) {
         // The members that responded at this endpoint during the transfer.
         let mut seen = BTreeSet::new();
         loop {
@@ -62,9 +67,9 @@ impl ActiveLearner<'_> {
 
     /// Converts a standby from the watch source to the raft source. A revision does not determine a
     /// raft index, so a snapshot is fetched; only the revisions after the checkpoint are written.
-    pub(super) async fn leave_watch(
+    pub(super) async fn convert_from_watch(
         &self,
-        replica: &mut Replica<Etcd>,
+        replica: &mut Replica<EtcdStandby>,
         rules: Rules,
     ) -> Result<(), Fatal> {
         let config = &self.cx.config;
@@ -76,7 +81,7 @@ impl ActiveLearner<'_> {
         let what = "fetching a snapshot, to go on from the checkpoint of a watch; a primary of etcd 3.4 must get a write now";
         tracing::info!("{what}");
         self.cx.contacting(what);
-        let watched = WatchedPrimary::meet(primary, &config.replica.scope).await?;
+        let watched = WatchedPrimary::discover(primary, &config.replica.scope).await?;
         watched.expect_history_of(replica.checkpoint());
         watched.check_history().await?;
         let file = snapshot_file::create(&config.data_dir).map_err(|error| {
@@ -110,13 +115,13 @@ impl ActiveLearner<'_> {
     pub(super) async fn install(
         &self,
         state: &ReplicationState,
-        replica: &mut Replica<Etcd>,
-        (database, at): (Arc<SpoolFile>, Cut),
+        replica: &mut Replica<EtcdStandby>,
+        (database, at): (Arc<SpoolFile>, LogStart),
         channels: &mut LearnerChannels,
     ) -> ControlFlow<Stop> {
         self.cx.board.phase.send_replace(Phase::Installing(None));
         let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<Vec<_>>();
-        let target = Target {
+        let target = SnapshotFile {
             path: database.path().to_owned(),
             index: at.index,
             term: at.term,
@@ -156,8 +161,15 @@ impl ActiveLearner<'_> {
 
     /// Deletes all keys in scope from the standby, so that the primary's log can be applied from
     /// its first entry.
-    pub(super) async fn empty(&self, replica: &mut Replica<Etcd>) -> ControlFlow<Stop> {
-        match self.cx.unless_stopped(Box::pin(replica.restart())).await {
+    pub(super) async fn clear_standby(
+        &self,
+        replica: &mut Replica<EtcdStandby>,
+    ) -> ControlFlow<Stop> {
+        match self
+            .cx
+            .unless_stopped(Box::pin(replica.reset_to_log_start()))
+            .await
+        {
             Some(Ok(())) => Continue(()),
             Some(Err(error)) => Break(Stop::Halt(Halt::new(error.exit(), &error))),
             None => Break(Stop::Cancelled),

@@ -7,11 +7,11 @@ use tokio::time::sleep;
 
 use super::active::ActiveLearner;
 use super::join_advice::NotListed;
-use crate::client::Members;
-use crate::config::{Config, Peers};
+use crate::client::MemberClients;
+use crate::config::{Config, RaftSettings};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::backoff::Backoff;
-use crate::etcd::command_hints::{Connections, Reached};
+use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::url::first_shared;
@@ -29,7 +29,10 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// Keeps looking up this member's identity, so that the transport of a passive instance can respond
 /// to the queries that every member receives.
-pub(super) async fn keep_identity_current(peers: &Peers, transport: &Transport) -> Infallible {
+pub(super) async fn keep_identity_current(
+    peers: &RaftSettings,
+    transport: &Transport,
+) -> Infallible {
     loop {
         let found = match look_up(peers).await {
             Ok(Lookup::Found(found)) => Some(found),
@@ -38,7 +41,7 @@ pub(super) async fn keep_identity_current(peers: &Peers, transport: &Transport) 
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         };
         if let Some(found) = found {
-            transport.introduce(found.identity, found.members, found.versions);
+            transport.set_identity(found.identity, found.members, found.versions);
         }
         sleep(LONGEST_WAIT).await;
     }
@@ -74,7 +77,7 @@ impl ActiveLearner<'_> {
             if let Err(member_lookup::JoinError::NoAnswer(_)) = &lookup
                 && let Some(Some(found)) = self
                     .cx
-                    .unless_stopped(Box::pin(self.find_through_callers()))
+                    .unless_stopped(Box::pin(self.find_through_inbound_peers()))
                     .await
             {
                 return Ok(Some(found));
@@ -125,7 +128,7 @@ impl ActiveLearner<'_> {
     /// Why the members would reject this instance's server certificate.
     async fn unfit_certificate(&self) -> Option<String> {
         let tls = self.peers.tls.as_ref()?;
-        let why = tls.check_ours(None).await?;
+        let why = tls.check_own_certificate(None).await?;
         Some(format!(
             "members would refuse us: {why}; mend that before you add this program to the primary"
         ))
@@ -141,7 +144,7 @@ impl ActiveLearner<'_> {
 /// Why the primary does not list this instance as its learner, and how to add it.
 async fn how_to_add(
     config: &Config,
-    peers: &Peers,
+    peers: &RaftSettings,
     cluster: ClusterId,
     members: &[Member],
     is_waiting: bool,
@@ -157,7 +160,7 @@ async fn how_to_add(
         members,
         url: &peers.advertise,
         stream: &config.replica.stream,
-        release: version,
+        version,
         is_waiting,
         primary: &reached(config, members).await,
     };
@@ -165,7 +168,7 @@ async fn how_to_add(
 }
 
 /// Why a passive instance could not take over, judging by the primary's member list.
-pub(super) async fn why_cannot_take_over(config: &Config, peers: &Peers) -> Option<Message> {
+pub(super) async fn why_cannot_take_over(config: &Config, peers: &RaftSettings) -> Option<Message> {
     match look_up(peers).await {
         Ok(Lookup::NotListed { cluster, members }) => {
             Some(Box::pin(how_to_add(config, peers, cluster, &members, true)).await)
@@ -176,22 +179,28 @@ pub(super) async fn why_cannot_take_over(config: &Config, peers: &Peers) -> Opti
 }
 
 /// How an operator reaches the primary to change its members.
-pub(super) async fn reached(config: &Config, members: &[Member]) -> Reached {
+pub(super) async fn reached(config: &Config, members: &[Member]) -> ConnectionFlags {
     let known = config.primary.as_ref();
-    let mut reached = known.map_or_else(Reached::default, |known| known.reached.clone());
+    let mut reached = known.map_or_else(ConnectionFlags::default, |known| {
+        known.connection_flags.clone()
+    });
     if reached.endpoints.is_empty() {
         let urls = members.iter().flat_map(|member| &member.client_urls);
         reached.endpoints = urls.cloned().collect();
     }
     let session = known.map(|known| known.session.clone());
     let session = session.unwrap_or_else(|| AuthSession::new(None));
-    let members = Members::new(reached.endpoints.clone(), &session);
-    reached.user = members.want_user().await.then(|| "root".to_owned());
+    let members = MemberClients::new(reached.endpoints.clone(), &session);
+    reached.user = members.requires_password().await.then(|| "root".to_owned());
     reached
 }
 
 /// Replaces a refused login to the standby with a clearer error, if the standby is the primary.
-pub(super) async fn explain_refusal(config: &Config, peers: &Peers, refused: Fatal) -> Fatal {
+pub(super) async fn explain_refusal(
+    config: &Config,
+    peers: &RaftSettings,
+    refused: Fatal,
+) -> Fatal {
     if refused.exit != Exit::StandbyRefuses {
         return refused;
     }
@@ -224,7 +233,7 @@ fn join_exit(error: &member_lookup::JoinError) -> Option<Exit> {
     }
 }
 
-async fn look_up(peers: &Peers) -> Result<Lookup, member_lookup::JoinError> {
+async fn look_up(peers: &RaftSettings) -> Result<Lookup, member_lookup::JoinError> {
     let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
     member_lookup::find_self(tls, &peers.urls, ours, JOIN_TIMEOUT).await
 }

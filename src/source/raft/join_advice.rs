@@ -1,7 +1,7 @@
 //! Builds the message that tells an operator how to add or update the learner, when the primary's
 //! member list lacks this instance's peer URL. Pure.
 
-use crate::etcd::command_hints::Reached;
+use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::version::Version;
@@ -16,8 +16,8 @@ pub(super) struct NotListed<'a> {
     pub(super) url: &'a str,
     pub(super) stream: &'a str,
     /// The primary's etcd version, if known.
-    pub(super) release: Option<Version>,
-    pub(super) primary: &'a Reached,
+    pub(super) version: Option<Version>,
+    pub(super) primary: &'a ConnectionFlags,
     /// Another instance holds the lock, so the learner must keep that instance's URL.
     pub(super) is_waiting: bool,
 }
@@ -35,10 +35,10 @@ impl ToMessage for NotListed<'_> {
             ", and learner {id} with {urls} holds the place for learners"
         ));
         if !self.is_waiting {
-            let replace = self.primary.set_urls(self.release, id, stream, url);
+            let replace = self.primary.set_urls(self.version, id, stream, url);
             advice.push(&message!["; if it is this one, run ", replace]);
         }
-        let add = self.primary.add_urls(self.release, learner, stream, url);
+        let add = self.primary.add_urls(self.version, learner, stream, url);
         message![advice, "; if it is another replica of this stream, ", add]
     }
 }
@@ -58,7 +58,7 @@ mod tests {
         }
     }
 
-    fn said(members: &[Member], release: &str, wants_user: bool) -> String {
+    fn active_advice(members: &[Member], release: &str, wants_user: bool) -> String {
         advice(members, release, wants_user, false)
     }
 
@@ -69,11 +69,11 @@ mod tests {
             url: "http://us:2390",
             stream: "s",
             is_waiting,
-            release: Version::parse(release),
-            primary: &Reached {
+            version: Version::parse(release),
+            primary: &ConnectionFlags {
                 endpoints: vec!["http://a:2379".to_owned()],
                 user: wants_user.then(|| "root".to_owned()),
-                ..Reached::default()
+                ..ConnectionFlags::default()
             },
         };
         not_listed.to_message().to_string()
@@ -83,11 +83,11 @@ mod tests {
     fn advice_is_to_add_a_learner_if_there_is_none() {
         let members = [member(1, "http://a:2380", false)];
         assert_eq!(
-            said(&members, "3.5.33", false),
+            active_advice(&members, "3.5.33", false),
             "no member of the primary c has the peer URL http://us:2390: waiting for `etcdctl \
              --endpoints=http://a:2379 member add etcd-syncer-s --learner --peer-urls=http://us:2390`"
         );
-        let with_user = said(&members, "3.5.33", true);
+        let with_user = active_advice(&members, "3.5.33", true);
         let command = "`etcdctl --endpoints=http://a:2379 --user=root member add ";
         assert!(with_user.contains(command), "{with_user}");
     }
@@ -108,14 +108,14 @@ mod tests {
              --peer-urls=http://localhost:2390,http://us:2390`"
         );
         for release in ["3.5.31", "3.6.12", "3.7.0"] {
-            assert_eq!(said(&members, release, false), update);
+            assert_eq!(active_advice(&members, release, false), update);
         }
         let remove = format!(
             "{beginning}remove abc`, then `etcdctl --endpoints=http://a:2379 member add \
              etcd-syncer-s --learner --peer-urls=http://us:2390`{end}"
         );
         for release in ["3.4.45", "3.5.30", "3.6.11", "unknown"] {
-            let said = said(&members, release, false);
+            let said = active_advice(&members, release, false);
             assert!(said.starts_with(&remove), "{said}");
         }
     }

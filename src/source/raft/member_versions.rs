@@ -14,36 +14,36 @@ use crate::exit::{Exit, Fatal};
 use crate::peer::Transport;
 use crate::peer::member_lookup::Enrollment;
 use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
-use crate::pipeline::{Judge, ReleaseAnswer, Seen, Span, Started};
-use crate::status::LearnerView;
+use crate::pipeline::{ApplyRules, MemberVersions, PendingVersion, VersionRange, VersionResponse};
+use crate::status::LearnerStatus;
 
 /// The primary's etcd version when the learner joined.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Release {
+pub(super) struct PrimaryVersion {
     version: Version,
     pub(super) rules: Rules,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Asking {
+pub(super) struct VersionQuery {
     pub(super) transport: Transport,
-    pub(super) learner: watch::Receiver<LearnerView>,
+    pub(super) learner: watch::Receiver<LearnerStatus>,
 }
 
 /// How often the members' versions are checked for changes.
 const PERIOD: Duration = Duration::from_secs(2);
 /// Retry interval for a member that did not respond.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A changed version is accepted only if the member reports it again after this time. By then the
 /// log contains the start of the member that reported it first, and the leader has sent the commit
 /// index of that moment.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
 /// A member that does not respond for this long may be gone permanently.
-const PATIENCE: Duration = Duration::from_secs(5);
+const GONE_AFTER: Duration = Duration::from_secs(5);
 /// How many responses are kept: more than the pending entries can be waiting for.
-const ANSWERS_MAX: usize = 1_000;
+const RESPONSES_MAX: usize = 1_000;
 
-impl Release {
+impl PrimaryVersion {
     pub(super) fn of(found: &Enrollment) -> Result<Self, Fatal> {
         let Some(versions) = found.versions else {
             let message = "no member of the primary says which release of etcd it runs";
@@ -57,10 +57,10 @@ impl Release {
     }
 
     /// The initial versions, before any member is queried again.
-    pub(super) fn seen(self) -> Seen {
-        Seen {
-            running: Span::one(self.version),
-            answers: Vec::new(),
+    pub(super) fn initial_versions(self) -> MemberVersions {
+        MemberVersions {
+            running: VersionRange::exactly(self.version),
+            responses: Vec::new(),
         }
     }
 
@@ -68,11 +68,11 @@ impl Release {
     /// of `judge`.
     pub(super) async fn follow(
         self,
-        asking: Asking,
-        mut unknown: watch::Receiver<BTreeMap<MemberId, Started>>,
-        judge: watch::Sender<Result<Judge, UnknownVersion>>,
+        asking: VersionQuery,
+        mut unknown: watch::Receiver<BTreeMap<MemberId, PendingVersion>>,
+        judge: watch::Sender<Result<ApplyRules, UnknownVersion>>,
     ) {
-        let (mut seen, mut known) = (self.seen(), BTreeSet::from([self.version]));
+        let (mut seen, mut known) = (self.initial_versions(), BTreeSet::from([self.version]));
         let (mut asked, mut questions) = (BTreeMap::new(), FuturesUnordered::new());
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,45 +82,46 @@ impl Release {
                 Ok(()) = unknown.changed() => {
                     for (member, started) in unknown.borrow_and_update().iter() {
                         if asked.insert(*member, started.at) != Some(started.at) {
-                            questions.push(asking.clone().ask(*member, *started));
+                            questions.push(asking.clone().query(*member, *started));
                         }
                     }
                     continue;
                 }
                 Some(answer) = questions.next() => {
-                    seen.answers.push(answer);
-                    if seen.answers.len() > ANSWERS_MAX {
-                        seen.answers.remove(0);
+                    seen.responses.push(answer);
+                    if seen.responses.len() > RESPONSES_MAX {
+                        seen.responses.remove(0);
                     }
                 }
                 _ = ticks.tick() => {
-                    let releases = asking.transport.releases();
+                    let releases = asking.transport.voter_versions();
                     let ends = releases.first().zip(releases.last());
                     let Some((lowest, highest)) = ends.filter(|_| releases != known) else {
                         continue;
                     };
-                    tell_changed(&known, &releases);
+                    log_version_change(&known, &releases);
                     warn_if_newer(*highest);
-                    seen.running = Span { lowest: *lowest, highest: *highest };
+                    seen.running = VersionRange { lowest: *lowest, highest: *highest };
                     known = releases;
                 }
             }
-            let unknown = rules_of_all(&seen).err();
-            let _before =
-                judge.send_replace(unknown.map_or_else(|| Ok(Judge::Seen(seen.clone())), Err));
+            let unknown = check_rules_known(&seen).err();
+            let _before = judge.send_replace(
+                unknown.map_or_else(|| Ok(ApplyRules::ByMemberVersions(seen.clone())), Err),
+            );
         }
     }
 }
 
 /// Fails if a currently running version has no known rules.
-fn rules_of_all(seen: &Seen) -> Result<(), UnknownVersion> {
-    let answered = seen.answers.last().and_then(|answer| answer.runs);
+fn check_rules_known(seen: &MemberVersions) -> Result<(), UnknownVersion> {
+    let answered = seen.responses.last().and_then(|answer| answer.runs);
     let running = [seen.running.lowest, seen.running.highest];
     let mut all = running.into_iter().chain(answered);
     all.try_for_each(|version| Rules::of(version).map(drop))
 }
 
-impl Asking {
+impl VersionQuery {
     /// True if the primary has kept running under another leader while the member was unresponsive.
     /// The other members then define the result of each entry. A member that comes back logs a new
     /// start.
@@ -129,11 +130,11 @@ impl Asking {
         learner.leader.is_some_and(|leader| leader != member)
             && learner
                 .last_heard
-                .is_some_and(|heard| heard > asked + PATIENCE / 2)
+                .is_some_and(|heard| heard > asked + GONE_AFTER / 2)
     }
 
     /// Queries a member's version until it is confirmed, or the member counts as gone.
-    async fn ask(mut self, member: MemberId, started: Started) -> ReleaseAnswer {
+    async fn query(mut self, member: MemberId, started: PendingVersion) -> VersionResponse {
         // Only a leader can report the commit index from before the query.
         let heard = self.learner.wait_for(|view| view.leader.is_some()).await;
         let _stopped = heard.map(drop);
@@ -142,14 +143,14 @@ impl Asking {
         let (began, mut is_told) = (Instant::now(), false);
         loop {
             let asked_at = self.learner.borrow().leader_commit.max(started.at);
-            let runs = self.transport.release_of(member).await;
-            let is_gone = runs.is_none() && began.elapsed() > PATIENCE;
+            let runs = self.transport.version_of(member).await;
+            let is_gone = runs.is_none() && began.elapsed() > GONE_AFTER;
             let is_outvoted = !started.is_logged || self.has_other_leader(member, began);
             if runs.is_some() && runs == last || is_gone && is_outvoted {
-                return ReleaseAnswer {
+                return VersionResponse {
                     member,
                     runs,
-                    asked_at,
+                    queried_at: asked_at,
                 };
             }
             if is_gone && !std::mem::replace(&mut is_told, true) {
@@ -163,14 +164,14 @@ impl Asking {
             sleep(if runs.is_some() {
                 CONFIRMED_AFTER
             } else {
-                AGAIN_AFTER
+                RETRY_INTERVAL
             })
             .await;
         }
     }
 }
 
-fn tell_changed(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) {
+fn log_version_change(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) {
     let (from, to) = (before.iter().join(", "), releases.iter().join(", "));
     if releases.len() > 1 {
         tracing::warn!(

@@ -22,9 +22,9 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Peers;
+use crate::config::RaftSettings;
 use crate::peer::Transport;
-use crate::tls::Port;
+use crate::tls::HttpServer;
 
 /// A member uses about five at a time.
 const CONNECTIONS_MAX: usize = 512;
@@ -72,7 +72,7 @@ impl PeerListener {
     ///
     /// # Errors
     /// If another process listens on the address by now. The port then remains closed.
-    pub(super) fn open(&self, peers: &Peers, transport: &Transport) -> io::Result<()> {
+    pub(super) fn open(&self, peers: &RaftSettings, transport: &Transport) -> io::Result<()> {
         let mut state = self.state();
         let serving = match std::mem::replace(&mut *state, State::Closed) {
             State::Closed => return Err(ErrorKind::AddrInUse.into()),
@@ -80,7 +80,7 @@ impl PeerListener {
             State::Bound(socket) => {
                 let listener = socket.listen(BACKLOG)?;
                 let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
-                let port = Port::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
+                let port = HttpServer::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
                 let (transport, closed) = (transport.clone(), self.closed.clone());
                 tokio::spawn(async move { transport.run(Arc::new(port), closed).await })
             }

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::active::{ActiveLearner, LearnerChannels, ReplicationState};
-use super::learner::{self, Cut, Delivery, Learner, LearnerEnd, LearnerError};
+use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError, LogStart};
 use super::{join, saved_snapshot};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal, Halt};
@@ -19,8 +19,8 @@ use crate::peer::Inbound;
 use crate::pipeline::CommittedEntry;
 use crate::replica::{self, Replica};
 use crate::source::{NewHistory, Stop};
-use crate::standby::Etcd;
-use crate::status::{Phase, TOLD_AFTER};
+use crate::standby::EtcdStandby;
+use crate::status::{COMMIT_INDEX_KNOWN_AFTER, Phase};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// A leader that is silent for this long may be lost: an election rarely takes longer.
@@ -30,7 +30,7 @@ impl ActiveLearner<'_> {
     pub(super) async fn replicate(
         &self,
         state: &mut ReplicationState,
-        replica: &mut Replica<Etcd>,
+        replica: &mut Replica<EtcdStandby>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Fatal> {
         saved_snapshot::discard(&self.cx.config.data_dir).await;
@@ -42,7 +42,7 @@ impl ActiveLearner<'_> {
         let stop = tokio::select! {
             stop = Box::pin(self.write_deliveries(state, replica, &mut channels)) => stop?,
             never = Box::pin(self.publish_commit_index()) => match never {},
-            never = Box::pin(self.release_stalled_leaders()) => match never {},
+            never = Box::pin(self.abort_stalling_transfers()) => match never {},
         };
         if !matches!(stop, Stop::Cancelled) {
             self.transport.set_muted(true);
@@ -79,14 +79,14 @@ impl ActiveLearner<'_> {
             inbox,
             deliveries: deliveries_in,
             durable: durable_out,
-            trouble: self.cx.board.replica.trouble.subscribe(),
+            standby_error: self.cx.board.replica.write_error.subscribe(),
             covered: self.cx.board.replica.covered.subscribe(),
             view: self.cx.board.learner.clone(),
         };
         let (limit, transport) = (self.cx.config.receive_bytes_max, self.transport.clone());
         let mut learner = Learner::new(state.member, limit, transport, channels);
         if checkpoint.phase == checkpoint::Phase::Streaming {
-            let start = Cut {
+            let start = LogStart {
                 index: checkpoint.index,
                 term: checkpoint.term,
                 fingerprint: checkpoint.fingerprint,
@@ -106,7 +106,7 @@ impl ActiveLearner<'_> {
     async fn write_deliveries(
         &self,
         state: &mut ReplicationState,
-        replica: &mut Replica<Etcd>,
+        replica: &mut Replica<EtcdStandby>,
         channels: &mut LearnerChannels,
     ) -> Result<Stop, Fatal> {
         loop {
@@ -127,11 +127,13 @@ impl ActiveLearner<'_> {
                     let installing = self.install(state, replica, (database, at), channels);
                     (Box::pin(installing).await, installed)
                 }
-                Some(Delivery::Beginning(installed)) => (self.empty(replica).await, installed),
+                Some(Delivery::LogFromStart(installed)) => {
+                    (self.clear_standby(replica).await, installed)
+                }
                 Some(Delivery::Entries(_)) | None => return Ok(Stop::Cancelled),
             };
             match result {
-                Continue(()) => installed.tell(),
+                Continue(()) => installed.notify(),
                 Break(stop) => return Ok(stop),
             }
         }
@@ -141,7 +143,7 @@ impl ActiveLearner<'_> {
     async fn follow(
         &self,
         state: &mut ReplicationState,
-        replica: &mut Replica<Etcd>,
+        replica: &mut Replica<EtcdStandby>,
         channels: &mut LearnerChannels,
     ) -> Result<ControlFlow<Stop, Delivery>, Fatal> {
         self.start_capture(state, replica.checkpoint())?;
@@ -160,7 +162,7 @@ impl ActiveLearner<'_> {
         let (mut delivery, mut end, mut diverged) = (None, None, None);
         tokio::select! {
             () = self.cx.stop.cancelled() => {}
-            halt = self.differs() => diverged = Some(halt),
+            halt = self.wait_for_divergence() => diverged = Some(halt),
             () = self.request_flushes(&flush) => {}
             ended = &mut following => end = Some(ended),
             next = self.forward_entries(state, &mut channels.deliveries, entries_in) => {
@@ -175,7 +177,7 @@ impl ActiveLearner<'_> {
             Some(end) => end,
             None => following.as_mut().await,
         };
-        if let (replica::End::Closed, Some(delivery)) = (&end, delivery) {
+        if let (replica::FollowEnd::Closed, Some(delivery)) = (&end, delivery) {
             return Ok(Continue(delivery));
         }
         Ok(Break(end.halt().or(diverged).into()))
@@ -204,7 +206,9 @@ impl ActiveLearner<'_> {
                 let learner = board.learner.borrow();
                 learner.following_since.zip(learner.last_heard)
             };
-            if is_polled || times.is_some_and(|(since, heard)| heard >= since + TOLD_AFTER) {
+            if is_polled
+                || times.is_some_and(|(since, heard)| heard >= since + COMMIT_INDEX_KNOWN_AFTER)
+            {
                 let committed = RaftIndex(board.committed());
                 board.replica.current_from.send_replace(committed);
             }
@@ -222,7 +226,7 @@ impl ActiveLearner<'_> {
         loop {
             match deliveries.recv().await {
                 Some(Delivery::Entries(committed)) => {
-                    self.record(state, &committed).await;
+                    self.capture_entries(state, &committed).await;
                     // If the replica has stopped, it reports the reason itself.
                     let _stopped = entries.send(committed);
                 }

@@ -14,7 +14,7 @@ use crate::source::raft::learner::{self, NewHistory};
 use crate::source::{self, Stop};
 use crate::status::Phase;
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
@@ -32,14 +32,18 @@ impl ActiveLearner<'_> {
             return Ok(None);
         }
         let index = checkpoint.index;
-        let why = if checkpoint.is_disowned() {
+        let why = if checkpoint.is_marked_diverged() {
             Some(NewHistory::FoundBefore { index })
         } else {
-            let Some(known) = self.cx.unless_stopped(self.ask_about(joined, before)).await else {
+            let Some(known) = self
+                .cx
+                .unless_stopped(self.query_former_member(joined, before))
+                .await
+            else {
                 return Err(Stop::Cancelled);
             };
             self.cx.contacting("asking the standby");
-            learner::of_members(us, (before, index), known)
+            learner::check_member_history(us, (before, index), known)
         };
         Ok(why.map(|why| source::NewHistory {
             evidence: why.to_string(),
@@ -48,11 +52,13 @@ impl ActiveLearner<'_> {
         }))
     }
 
-    async fn ask_about(&self, joined: &Enrollment, former: MemberId) -> MemberHistory {
+    async fn query_former_member(&self, joined: &Enrollment, former: MemberId) -> MemberHistory {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         let tls = self.peers.tls.as_ref();
         loop {
-            if let Some(known) = removed_member::ask(tls, joined, former, ANSWER_TIMEOUT).await {
+            if let Some(known) =
+                removed_member::query_member_history(tls, joined, former, RESPONSE_TIMEOUT).await
+            {
                 return known;
             }
             // Another instance may be able to reach members that know the former member id.

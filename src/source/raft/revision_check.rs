@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use super::active::ActiveLearner;
 use super::discover_urls;
-use crate::client::Members;
-use crate::config::Client;
+use crate::client::MemberClients;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Halt};
 use crate::peer::Transport;
-use crate::replica::Proof;
+use crate::replica::RevisionVerifier;
 use crate::status::Board;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -26,18 +26,18 @@ const RETRY_DENIED_AFTER: Duration = Duration::from_secs(60);
 
 /// Runs until the future is dropped.
 pub(super) async fn watch(
-    client: Client,
+    client: ClusterConfig,
     primary: ClusterId,
     transport: Transport,
     board: Arc<Board>,
 ) {
-    let mut members = Members::new(client.endpoints.clone(), &client.session);
+    let mut members = MemberClients::new(client.endpoints.clone(), &client.session);
     let mut searched: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut history = board.replica.history.subscribe();
     let mut phase = board.phase.subscribe();
-    let mut proof = Proof::default();
+    let mut proof = RevisionVerifier::default();
     loop {
         ticks.tick().await;
         let held = history.borrow().last();
@@ -65,13 +65,14 @@ pub(super) async fn watch(
                     "--primary-endpoints is outdated, or a proxy there is down: using the members' own \
                      URLs. The promote and switch commands use only the configured URLs"
                 );
-                members = Members::new([&urls[..], &client.endpoints].concat(), &client.session);
+                members =
+                    MemberClients::new([&urls[..], &client.endpoints].concat(), &client.session);
                 board.discovered_endpoints.send_replace(urls);
                 continue;
             }
         }
         if let Some(head) = readings.iter().map(|one| one.second.revision).max() {
-            board.replica.head.send_replace(head);
+            board.replica.primary_revision.send_replace(head);
         }
         let committed = readings.iter().map(|reading| reading.second.committed);
         if let Some(committed) = committed.max() {
@@ -84,7 +85,7 @@ pub(super) async fn watch(
             phase.mark_unchanged();
             // Results for the previous state do not apply to the state that a snapshot has
             // installed.
-            proof = Proof::default();
+            proof = RevisionVerifier::default();
         }
         if asked.elapsed() <= ROUND_MAX {
             let followed = board.replica.history.borrow();
@@ -96,10 +97,10 @@ pub(super) async fn watch(
 
 impl ActiveLearner<'_> {
     /// Waits until the standby is known to have diverged from the primary.
-    pub(super) async fn differs(&self) -> Halt {
+    pub(super) async fn wait_for_divergence(&self) -> Halt {
         let mut proof = self.cx.board.proof.subscribe();
-        let known = |proof: &Option<Proof>| {
-            let difference = proof.as_ref().and_then(Proof::difference);
+        let known = |proof: &Option<RevisionVerifier>| {
+            let difference = proof.as_ref().and_then(RevisionVerifier::difference);
             difference.map(|difference| Halt::new(Exit::Halted, difference))
         };
         let found = proof.wait_for(|proof| known(proof).is_some()).await;

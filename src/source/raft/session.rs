@@ -8,16 +8,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::active::{ActiveLearner, ReplicationState};
-use super::member_versions::{Asking, Release};
+use super::member_versions::{PrimaryVersion, VersionQuery};
 use super::revision_check;
 use crate::etcd::url::canonical;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Inbound;
 use crate::peer::member_lookup::Enrollment;
-use crate::pipeline::Judge;
+use crate::pipeline::ApplyRules;
 use crate::replica::Replica;
 use crate::source::{NewHistory, Primary, Session, Stop};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::status::Joined;
 
 /// Seven heartbeats, at etcd's default interval.
@@ -26,7 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(700);
 pub(super) struct RaftSession<'a> {
     learner: ActiveLearner<'a>,
     joined: Enrollment,
-    release: Release,
+    release: PrimaryVersion,
     inbox: Option<mpsc::Receiver<Inbound>>,
     /// Tasks that continue during a halt.
     tasks: JoinSet<()>,
@@ -39,7 +39,7 @@ impl<'a> RaftSession<'a> {
     ) -> Result<Self, Stop> {
         let joined = Box::pin(learner.join()).await?.ok_or(Stop::Cancelled)?;
         let transport = &learner.transport;
-        transport.introduce(joined.identity, joined.members.clone(), joined.versions);
+        transport.set_identity(joined.identity, joined.members.clone(), joined.versions);
         learner.stay_if_voter(&joined).await?;
         let (primary, member) = (joined.identity.cluster, joined.identity.us);
         tracing::info!(cluster = %primary, %member, "joined the primary");
@@ -48,7 +48,7 @@ impl<'a> RaftSession<'a> {
             member,
             transport: transport.clone(),
         }));
-        let release = Release::of(&joined)?;
+        let release = PrimaryVersion::of(&joined)?;
         learner.check_standby_is_not_primary(&joined)?;
         Ok(Self {
             learner,
@@ -68,10 +68,12 @@ impl<'a> RaftSession<'a> {
             self.tasks
                 .spawn(revision_check::watch(client, primary, transport, board));
         }
-        let (judge_in, judge) = watch::channel(Ok(Judge::Seen(self.release.seen())));
+        let (judge_in, judge) = watch::channel(Ok(ApplyRules::ByMemberVersions(
+            self.release.initial_versions(),
+        )));
         transport.join(joined.identity, joined.members.clone(), joined.versions);
-        let unknown = cx.board.replica.unknown.subscribe();
-        let asking = Asking {
+        let unknown = cx.board.replica.unknown_versions.subscribe();
+        let asking = VersionQuery {
             transport: transport.clone(),
             learner: cx.board.learner.subscribe(),
         };
@@ -84,10 +86,10 @@ impl<'a> RaftSession<'a> {
         }
     }
 
-    async fn run(&mut self, replica: &mut Replica<Etcd>) -> Result<Stop, Stop> {
+    async fn run(&mut self, replica: &mut Replica<EtcdStandby>) -> Result<Stop, Stop> {
         let inbox = self.inbox.take().ok_or(Stop::Yield)?;
-        if replica.checkpoint().is_watched() {
-            let converting = Box::pin(self.learner.leave_watch(replica, self.release.rules));
+        if replica.checkpoint().is_from_watch() {
+            let converting = Box::pin(self.learner.convert_from_watch(replica, self.release.rules));
             let converted = self.learner.cx.unless_stopped(converting).await;
             converted.ok_or(Stop::Cancelled)??;
         }
@@ -125,7 +127,7 @@ impl Session for RaftSession<'_> {
         self.learner.find_new_history(&self.joined, stored).await
     }
 
-    async fn replicate(&mut self, replica: &mut Replica<Etcd>) -> Stop {
+    async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let (Ok(stop) | Err(stop)) = Box::pin(self.run(replica)).await;
         stop
     }

@@ -15,10 +15,10 @@ use super::peer_listener::PeerListener;
 use super::session::RaftSession;
 use super::{join, voter_removal};
 use crate::client::Role;
-use crate::config::Peers;
+use crate::config::RaftSettings;
 use crate::exit::{Exit, Fatal};
 use crate::peer::{self, Inbound, Transport};
-use crate::replica::Proof;
+use crate::replica::RevisionVerifier;
 use crate::source::{Context, Environment, Identity, Outcome, Session, Source, Stop};
 use crate::status::{self, Phase};
 
@@ -27,7 +27,7 @@ const CHECK_URL_EVERY: Duration = Duration::from_secs(30);
 
 pub(in crate::source) struct RaftSource {
     env: Environment,
-    peers: Peers,
+    peers: RaftSettings,
     is_first: bool,
     transport: Transport,
     listener: PeerListener,
@@ -41,7 +41,7 @@ impl RaftSource {
     /// Binds the peer port and leaves it closed, so members move on to the active instance's URL.
     pub(in crate::source) async fn bind(
         env: &Environment,
-        peers: &Peers,
+        peers: &RaftSettings,
         is_first: bool,
     ) -> Result<Self, Fatal> {
         let listener = PeerListener::bind(peers.listen, !is_first).await;
@@ -53,13 +53,22 @@ impl RaftSource {
             ..peer::TransportConfig::default()
         });
         let log_retention_poll = env.config.primary.as_ref().map(|primary| {
-            env.board.proof.send_replace(Some(Proof::default()));
+            env.board
+                .proof
+                .send_replace(Some(RevisionVerifier::default()));
             let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
-            tokio::spawn(status::watch_log_kept(Arc::clone(&env.board), primary))
+            tokio::spawn(status::poll_log_retention(Arc::clone(&env.board), primary))
         });
         let removing = tokio::spawn({
             let (env, transport) = (env.clone(), transport.clone());
-            async move { Box::pin(voter_removal::withdraw(&env.config, &env.board, &transport)).await }
+            async move {
+                Box::pin(voter_removal::remove_when_voter(
+                    &env.config,
+                    &env.board,
+                    &transport,
+                ))
+                .await
+            }
         });
         Ok(Self {
             env: env.clone(),
@@ -110,11 +119,11 @@ impl RaftSource {
             drop(waits.await);
             let barred = join::why_cannot_take_over(&self.env.config, &self.peers).await;
             if let Some(why) = &barred
-                && board.barred.borrow().is_none()
+                && board.takeover_blocker.borrow().is_none()
             {
                 tracing::warn!("this replica could not take over: {why}");
             }
-            board.barred.send_replace(barred);
+            board.takeover_blocker.send_replace(barred);
             sleep(CHECK_URL_EVERY).await;
         }
     }
@@ -176,7 +185,12 @@ impl Source for RaftSource {
         let was_active = self.inbox.lock().await.is_none();
         let outcome = match outcome {
             Ok(Outcome::LockLost | Outcome::Yielded) if was_active && self.is_voter() => {
-                let staying = voter_removal::stay(config, board, &self.transport, shutdown);
+                let staying = voter_removal::acknowledge_until_removed(
+                    config,
+                    board,
+                    &self.transport,
+                    shutdown,
+                );
                 Box::pin(staying).await.map(Outcome::Exit)
             }
             Err(fatal) if !was_active => {
@@ -190,13 +204,13 @@ impl Source for RaftSource {
             Err(fatal) => fatal.exit == Exit::Removed,
         };
         if is_removed {
-            Box::pin(voter_removal::settle(config, &self.transport)).await;
+            Box::pin(voter_removal::make_removal_durable(config, &self.transport)).await;
         }
         self.listener.close().await;
         outcome
     }
 }
 
-fn cannot_listen(peers: &Peers, error: &std::io::Error) -> Fatal {
+fn cannot_listen(peers: &RaftSettings, error: &std::io::Error) -> Fatal {
     Fatal::cannot_listen("--listen-peer-url", peers.listen, error)
 }

@@ -8,20 +8,32 @@ use crate::etcd::member::Member;
 
 /// True if a majority of the other voters is reachable. Otherwise the primary can commit writes
 /// only with this member's acknowledgements.
-pub(super) fn can_spare(us: MemberId, members: &[Member], answering: &BTreeSet<MemberId>) -> bool {
-    let (up, down) = others(us, members, answering);
+pub(super) fn has_quorum_without(
+    us: MemberId,
+    members: &[Member],
+    answering: &BTreeSet<MemberId>,
+) -> bool {
+    let (up, down) = count_other_voters(us, members, answering);
     up > down
 }
 
 /// True if the reachable voters form a majority with this member, but not without it.
-pub(super) fn completes(us: MemberId, members: &[Member], answering: &BTreeSet<MemberId>) -> bool {
-    let (up, down) = others(us, members, answering);
+pub(super) fn is_needed_for_quorum(
+    us: MemberId,
+    members: &[Member],
+    answering: &BTreeSet<MemberId>,
+) -> bool {
+    let (up, down) = count_other_voters(us, members, answering);
     let all = up + down + 1;
     up == all / 2
 }
 
 /// Counts the other voters that are reachable and unreachable.
-fn others(us: MemberId, members: &[Member], answering: &BTreeSet<MemberId>) -> (usize, usize) {
+fn count_other_voters(
+    us: MemberId,
+    members: &[Member],
+    answering: &BTreeSet<MemberId>,
+) -> (usize, usize) {
     let voters = members
         .iter()
         .filter(|member| !member.is_learner && member.id != us);
@@ -61,7 +73,7 @@ mod tests {
             (5, 3, true),
         ] {
             let answering = (1..=up).map(MemberId).collect();
-            let found = can_spare(US, &voters(others), &answering);
+            let found = has_quorum_without(US, &voters(others), &answering);
             assert_eq!(found, can, "{up} of {others}");
         }
     }
@@ -75,7 +87,7 @@ mod tests {
             for up in 0..=others {
                 let answering = (1..=up).map(MemberId).collect();
                 let needed = up < majority && up + 1 >= majority;
-                let found = completes(US, &voters, &answering);
+                let found = is_needed_for_quorum(US, &voters, &answering);
                 assert_eq!(found, needed, "{up} of {others}");
             }
         }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::active::ActiveLearner;
 use super::join;
-use super::voter_quorum::can_spare;
+use super::voter_quorum::has_quorum_without;
 use crate::client::Role;
 use crate::config::Config;
 use crate::etcd::ids::MemberId;
@@ -32,7 +32,11 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Removes this member from the primary whenever it becomes a voter.
-pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transport) -> Infallible {
+pub(super) async fn remove_when_voter(
+    config: &Config,
+    board: &Board,
+    transport: &Transport,
+) -> Infallible {
     let mut is_voter = transport.is_voter();
     loop {
         // The borrowed transport keeps the sender alive, so the wait cannot fail.
@@ -68,7 +72,7 @@ pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transpo
             }
             sleep(RETRY_EVERY).await;
         }
-        settle(config, transport).await;
+        make_removal_durable(config, transport).await;
         tracing::warn!(member = %us, "this voter was removed from the primary");
         drop(is_voter.wait_for(|is_voter| !*is_voter).await);
     }
@@ -84,7 +88,7 @@ pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transpo
 /// # Source
 /// etcd `server/storage/wal/wal.go`, `Save`, which does not immediately write a change of only the
 /// commit index.
-pub(super) async fn settle(config: &Config, transport: &Transport) {
+pub(super) async fn make_removal_durable(config: &Config, transport: &Transport) {
     let us = transport.identity().map(|identity| identity.us);
     if let Some(us) = us.filter(|_| config.primary.is_some() && *transport.is_voter().borrow())
         && let Err(why) = remove(config, transport, us).await
@@ -98,10 +102,10 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
     let Some(primary) = &config.primary else {
         return Err("--primary-endpoints are not given".to_owned());
     };
-    if !transport.is_met() {
+    if !transport.was_contacted() {
         return Err("no member has connected to this process as that member".to_owned());
     }
-    if !can_spare(us, &transport.members(), &transport.answering()) {
+    if !has_quorum_without(us, &transport.members(), &transport.reachable_members()) {
         return Err("too many other members are down: without it they have no quorum".to_owned());
     }
     let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
@@ -126,7 +130,7 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
 ///
 /// # Errors
 /// With [`Exit::Removed`] once the member is removed.
-pub(super) async fn stay(
+pub(super) async fn acknowledge_until_removed(
     config: &Config,
     board: &Board,
     transport: &Transport,
@@ -172,7 +176,13 @@ impl ActiveLearner<'_> {
         self.transport
             .join(found.identity, found.members.clone(), found.versions);
         let cx = self.cx;
-        let exit = Box::pin(stay(&cx.config, &cx.board, &self.transport, &cx.stop)).await?;
+        let exit = Box::pin(acknowledge_until_removed(
+            &cx.config,
+            &cx.board,
+            &self.transport,
+            &cx.stop,
+        ))
+        .await?;
         Err(Stop::Exit(exit))
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::voter_quorum::completes;
+use super::voter_quorum::is_needed_for_quorum;
 use crate::status::{Board, Joined};
 use crate::text::{Command, Side};
 
@@ -39,5 +39,10 @@ pub async fn until_not_needed_for_quorum(board: Arc<Board>) {
 fn is_needed(joined: &Joined) -> bool {
     let transport = &joined.transport;
     let is_voter = *transport.is_voter().borrow() && transport.removed_by().borrow().is_none();
-    is_voter && completes(joined.member, &transport.members(), &transport.answering())
+    is_voter
+        && is_needed_for_quorum(
+            joined.member,
+            &transport.members(),
+            &transport.reachable_members(),
+        )
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::session::WatchSession;
 use crate::replica::Signal;
-use crate::standby::{Etcd, Failure, Standby as _};
+use crate::standby::{EtcdStandby, Failure, Standby as _};
 
 const CHECK_EVERY: Duration = Duration::from_millis(300);
 
@@ -31,7 +31,7 @@ impl WatchSession<'_> {
     }
 
     /// Signals the change of source. Returns false once the checkpoint records it.
-    async fn announce(&self, standby: &mut Etcd) -> Result<bool, Failure> {
+    async fn announce(&self, standby: &mut EtcdStandby) -> Result<bool, Failure> {
         let stream = &self.cx.config.replica.stream;
         if self.cx.board.replica.follow.borrow().batches > 0 {
             return Signal::Watching
@@ -43,14 +43,18 @@ impl WatchSession<'_> {
     }
 
     /// True while a poll is under way for a command.
-    async fn respond_to_poll(&self, standby: &mut Etcd, is_polling: bool) -> Result<bool, Failure> {
+    async fn respond_to_poll(
+        &self,
+        standby: &mut EtcdStandby,
+        is_polling: bool,
+    ) -> Result<bool, Failure> {
         let (stream, progress) = (&self.cx.config.replica.stream, &self.primary.progress);
         if !is_polling {
             let is_requested = Signal::Poll.is_raised(standby, stream).await?;
-            progress.send_modify(|progress| progress.is_poll_asked = is_requested);
+            progress.send_modify(|progress| progress.is_poll_requested = is_requested);
             return Ok(is_requested);
         }
-        if progress.borrow().is_poll_asked || self.lacks_users(&progress.borrow()) {
+        if progress.borrow().is_poll_requested || self.lacks_users(&progress.borrow()) {
             return Ok(true);
         }
         Signal::Poll.lower(standby, stream).await.map(|()| false)

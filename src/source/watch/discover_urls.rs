@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::{Cluster, Failure, Role};
-use crate::config::Client;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::url::is_as_secure;
 use crate::source::context::with_discovered;
@@ -16,9 +16,9 @@ use crate::status::{Board, MemberUrls};
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// Publishes the members' URLs on the board when those in use are outdated. Runs until dropped.
-pub(super) async fn follow_members(configured: Client, board: Arc<Board>) {
+pub(super) async fn follow_members(configured: ClusterConfig, board: Arc<Board>) {
     let connect = |endpoints: Vec<String>| {
-        let client = Client {
+        let client = ClusterConfig {
             endpoints,
             ..configured.clone()
         };
@@ -34,7 +34,7 @@ pub(super) async fn follow_members(configured: Client, board: Arc<Board>) {
             (Ok(Some(list)), Some(earlier)) if list.cluster == earlier.cluster => {
                 board.primary_members.send_replace(Some(list));
             }
-            (Err(failure), Some(earlier)) if failure.suggests_another_endpoint() => {
+            (Err(failure), Some(earlier)) if failure.is_retryable() => {
                 let mut others = earlier.urls.clone();
                 others.retain(|url| !in_use.endpoints().contains(url));
                 let found = read(&connect(others)).await.ok().flatten();
@@ -79,7 +79,7 @@ async fn read(cluster: &Cluster) -> Result<Option<MemberUrls>, Failure> {
             })
         });
         match &result {
-            Err(failure) if failure.suggests_another_endpoint() => cluster.leave_endpoint(),
+            Err(failure) if failure.is_retryable() => cluster.switch_endpoint(),
             Ok(_) | Err(_) => break,
         }
     }

@@ -19,7 +19,7 @@ const EVENT_BYTES: usize = 200;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Interruption {
     #[error("the primary does not answer at --primary-endpoints: {0}")]
-    Lost(String),
+    Unreachable(String),
     #[error(
         "the primary serves reads, but a watch does not open ({0}): restart a proxy in between, or \
          set --primary-endpoints to the members themselves"
@@ -37,14 +37,14 @@ pub enum Interruption {
     )]
     Namespace(String),
     #[error("the watch is closed until the standby has caught up: --receive-bytes-max is used up")]
-    Full,
+    BufferFull,
     #[error(
         "the watch skipped from revision {last} to {next}, as etcd before 3.4.31 and 3.5.13 does after a compaction"
     )]
     Gap { last: Revision, next: Revision },
     /// Only a full copy of the primary can bring the standby up to date.
     #[error("{0}")]
-    Compare(String),
+    NeedsCopy(String),
     #[error("{}", self.to_message())]
     NewHistory(String),
     #[error(
@@ -72,7 +72,7 @@ impl ToMessage for Interruption {
 
 impl From<Failure> for Interruption {
     fn from(failure: Failure) -> Self {
-        if failure.is_denied() {
+        if failure.is_permission_denied() {
             return Self::Refused(
                 "--primary-user has lost its right to read the watched keys: grant it again"
                     .to_owned(),
@@ -82,7 +82,7 @@ impl From<Failure> for Interruption {
         if matches!(failure, Failure::Refused(_)) {
             Self::Refused(reason)
         } else {
-            Self::Lost(reason)
+            Self::Unreachable(reason)
         }
     }
 }
@@ -100,12 +100,12 @@ impl From<std::io::Error> for Interruption {
 }
 
 /// The events of one revision. Empty if the revision only marks the progress of a prefix watch.
-pub(super) struct Revised {
+pub(super) struct RevisionEvents {
     pub(super) revision: Revision,
     pub(super) events: Vec<KeyValue>,
 }
 
-impl Revised {
+impl RevisionEvents {
     pub(super) fn bytes(&self) -> usize {
         let events = self
             .events
@@ -127,7 +127,7 @@ impl Revised {
 }
 
 /// Checks the order and continuity of the revisions that one watch delivers.
-pub(super) struct Sequence {
+pub(super) struct RevisionSequence {
     /// All revisions up to this one have arrived.
     pub(super) last: Revision,
     /// The watch started at `last`, so etcd resends that revision's events unless they are
@@ -137,10 +137,13 @@ pub(super) struct Sequence {
     pub(super) is_dense: bool,
 }
 
-impl Sequence {
+impl RevisionSequence {
     /// Returns the new revisions in a response. etcd never splits a revision over unfragmented
     /// responses, but before 3.4.25 and 3.5.8 it may resend old revisions.
-    pub(super) fn accept(&mut self, events: Vec<KeyValue>) -> Result<Vec<Revised>, Interruption> {
+    pub(super) fn accept(
+        &mut self,
+        events: Vec<KeyValue>,
+    ) -> Result<Vec<RevisionEvents>, Interruption> {
         let mut revisions = Vec::new();
         for (revision, events) in &events
             .into_iter()
@@ -156,7 +159,7 @@ impl Sequence {
                 });
             }
             (self.last, self.repeats) = (revision, false);
-            revisions.push(Revised {
+            revisions.push(RevisionEvents {
                 revision,
                 events: events.collect(),
             });
@@ -165,10 +168,10 @@ impl Sequence {
     }
 
     /// Records that the watched prefix has no further event up to `revision`.
-    pub(super) fn skip_to(&mut self, revision: Revision) -> Option<Revised> {
+    pub(super) fn skip_to(&mut self, revision: Revision) -> Option<RevisionEvents> {
         (!self.is_dense && revision > self.last).then(|| {
             (self.last, self.repeats) = (revision, false);
-            Revised {
+            RevisionEvents {
                 revision,
                 events: Vec::new(),
             }
@@ -181,7 +184,7 @@ mod tests {
     use super::*;
 
     fn accepted(is_dense: bool, responses: &[&[i64]]) -> Result<Vec<(i64, usize)>, Interruption> {
-        let mut sequence = Sequence {
+        let mut sequence = RevisionSequence {
             last: Revision(5),
             repeats: true,
             is_dense,

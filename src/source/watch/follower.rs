@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::events::Revised;
+use super::events::RevisionEvents;
 use super::leases::{self, Ttls};
-use super::{Interruption, Mirror, Reader, Users, WatchedPrimary};
-use crate::config::Watching;
+use super::{Interruption, Mirror, Reader, UserPoller, WatchedPrimary};
+use crate::config::WatchSettings;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::Revision;
 use crate::pipeline::plan::Update;
 use crate::pipeline::resolve::Change;
 
 /// How long a revision may be delayed by fetching the TTLs of its leases.
-const TTL_PATIENCE: Duration = Duration::from_secs(2);
+const TTL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a resumed watch may take to resend the events of the mirror's revision.
-const REPEAT_PATIENCE: Duration = Duration::from_secs(15);
+const RESEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// A full copy is used when the standby is missing more keys than this, and more than
 /// `CATCH_UP_KEYS_PER_REVISION` for each revision that `--watch-catch-up-max` allows.
 const CATCH_UP_KEYS: usize = 100_000;
@@ -30,7 +30,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
 pub struct Follower<'a> {
     pub(super) primary: &'a WatchedPrimary,
-    pub(super) options: Watching,
+    pub(super) options: WatchSettings,
     mirror: Mutex<Mirror>,
     updates: mpsc::UnboundedSender<Vec<Update>>,
 }
@@ -39,7 +39,7 @@ impl<'a> Follower<'a> {
     #[must_use]
     pub fn new(
         primary: &'a WatchedPrimary,
-        options: Watching,
+        options: WatchSettings,
         mirror: Mirror,
         updates: mpsc::UnboundedSender<Vec<Update>>,
     ) -> Self {
@@ -53,7 +53,7 @@ impl<'a> Follower<'a> {
 
     /// Replicates until an error that reopening the watch cannot fix. `reader` is the watch that
     /// was open during a copy, if any.
-    pub async fn run(self, reader: Option<Reader>, users: &mut Users) -> Interruption {
+    pub async fn run(self, reader: Option<Reader>, users: &mut UserPoller) -> Interruption {
         tokio::select! {
             end = Box::pin(self.watch(reader)) => end,
             end = Box::pin(self.poll(users)) => end,
@@ -67,7 +67,10 @@ impl<'a> Follower<'a> {
 
     pub(super) fn send(&self, updates: impl FnOnce(&mut Mirror) -> Vec<Update>) {
         let updates = updates(&mut self.mirror());
-        if let Some(last) = updates.iter().rfind(|update| update.change.has_users()) {
+        if let Some(last) = updates
+            .iter()
+            .rfind(|update| update.change.has_auth_changes())
+        {
             self.primary
                 .progress
                 .send_modify(|progress| progress.users_changed = last.position.index);
@@ -97,7 +100,7 @@ impl<'a> Follower<'a> {
                 (progress.verified, progress.error) = (None, Some(end.to_string()));
             });
             match end {
-                Interruption::Full => {
+                Interruption::BufferFull => {
                     let half = self.primary.held_bytes_max / 2;
                     // `self.primary` keeps the sender alive, so this returns only when the buffer
                     // has drained.
@@ -112,16 +115,16 @@ impl<'a> Follower<'a> {
                     return end;
                 }
                 Interruption::Gap { .. }
-                | Interruption::Lost(_)
+                | Interruption::Unreachable(_)
                 | Interruption::NoWatch(_)
                 | Interruption::Refused(_) => {
-                    self.primary.cluster.leave_endpoint();
+                    self.primary.cluster.switch_endpoint();
                     sleep(backoff.next_wait()).await;
                 }
                 Interruption::File(_)
                 | Interruption::Snapshot(_)
                 | Interruption::Namespace(_)
-                | Interruption::Compare(_)
+                | Interruption::NeedsCopy(_)
                 | Interruption::NewHistory(_)
                 | Interruption::OtherCluster { .. } => return end,
             }
@@ -160,7 +163,7 @@ impl<'a> Follower<'a> {
         tracing::info!(revision = %held, endpoint = primary.cluster.endpoint(), "watching the primary");
         // Before 3.4.36 and 3.5.18, etcd loses deletions if a compaction occurs while a watch
         // catches up. Only the key count reveals that.
-        while self.mirror().revision() < head || !self.count(primary).await? {
+        while self.mirror().revision() < head || !self.check_key_count(primary).await? {
             self.accept(reader.take().await?).await;
         }
         primary
@@ -180,7 +183,7 @@ impl<'a> Follower<'a> {
     async fn resume(&self, held: Revision, head: Revision) -> Result<Reader, Interruption> {
         let (primary, behind) = (self.primary, head.0 - held.0);
         if behind.unsigned_abs() > self.options.catch_up_max as u64 {
-            return Err(Interruption::Compare(format!(
+            return Err(Interruption::NeedsCopy(format!(
                 "the standby is {behind} revisions behind, more than --watch-catch-up-max"
             )));
         }
@@ -192,7 +195,7 @@ impl<'a> Follower<'a> {
             let missing = keys.saturating_sub(self.mirror().keys.len());
             let allowed = CATCH_UP_KEYS_PER_REVISION.saturating_mul(self.options.catch_up_max);
             if missing > allowed.max(CATCH_UP_KEYS) {
-                return Err(Interruption::Compare(format!(
+                return Err(Interruption::NeedsCopy(format!(
                     "the standby is missing {missing} keys, too many to catch up with a watch"
                 )));
             }
@@ -200,16 +203,19 @@ impl<'a> Follower<'a> {
         // A compaction at a revision drops that revision's deletions, and a watched prefix may have
         // no event there. Audit all keys instead.
         let previous = Revision(held.0 - 1);
-        if !primary.sees_all_keys() || !primary.keeps(previous).await? {
+        if !primary.sees_all_keys() || !primary.has_revision(previous).await? {
             Box::pin(self.audit_all(primary)).await?;
             return Reader::open(primary, Some(held)).await;
         }
         let mut reader = Reader::open(primary, Some(held)).await?;
-        let revisions = timeout(REPEAT_PATIENCE, reader.take())
+        let revisions = timeout(RESEND_TIMEOUT, reader.take())
             .await
             .unwrap_or(Ok(Vec::new()))?;
         let repeated = revisions.first().filter(|first| first.revision == held);
-        let is_same = repeated.map(|repeated| self.mirror().recognises(repeated, &primary.scope));
+        let is_same = repeated.map(|repeated| {
+            self.mirror()
+                .matches_last_revision(repeated, &primary.scope)
+        });
         if is_same == Some(true) {
             self.accept(revisions).await;
             return Ok(reader);
@@ -218,15 +224,17 @@ impl<'a> Follower<'a> {
             drop(reader);
             primary.check_visible(held, usize::MAX).await?;
         }
-        Err(match is_same.is_some() && primary.keeps(previous).await? {
-            true => Interruption::NewHistory(format!("its revision {held} has other events")),
-            false => Interruption::Compare(format!(
-                "the primary no longer has the events of revision {held}"
-            )),
-        })
+        Err(
+            match is_same.is_some() && primary.has_revision(previous).await? {
+                true => Interruption::NewHistory(format!("its revision {held} has other events")),
+                false => Interruption::NeedsCopy(format!(
+                    "the primary no longer has the events of revision {held}"
+                )),
+            },
+        )
     }
 
-    async fn accept(&self, mut revisions: Vec<Revised>) {
+    async fn accept(&self, mut revisions: Vec<RevisionEvents>) {
         let held = self.mirror().revision();
         revisions.retain(|revised| revised.revision > held);
         let ttls = self.ttls(&revisions).await;
@@ -241,12 +249,12 @@ impl<'a> Follower<'a> {
 
     /// Returns no TTLs if the primary does not respond in time. The keys are replicated anyway, as
     /// they may be the last writes of a lost primary.
-    async fn ttls(&self, revisions: &[Revised]) -> Ttls {
-        let leases = leases::in_doubt(&self.mirror(), revisions);
+    async fn ttls(&self, revisions: &[RevisionEvents]) -> Ttls {
+        let leases = leases::possibly_keyless(&self.mirror(), revisions);
         if leases.is_empty() {
             return Ttls::new();
         }
-        match timeout(TTL_PATIENCE, self.primary.cluster.granted_ttls(leases)).await {
+        match timeout(TTL_TIMEOUT, self.primary.cluster.granted_ttls(leases)).await {
             Ok(Ok(ttls)) => ttls,
             Ok(Err(_)) | Err(_) => {
                 tracing::debug!("no TTLs from the primary: the next poll asks again");

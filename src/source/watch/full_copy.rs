@@ -18,14 +18,14 @@ use tokio::task::{block_in_place, spawn_blocking};
 
 use super::leases::UNKNOWN_TTL;
 use super::namespace_check::{sample, verify};
-use super::page_merge::Overlay;
+use super::page_merge::PageMerge;
 use super::{Interruption, Reader, WatchedPrimary};
-use crate::client::{Cluster, Failure, SnapshotError, record};
+use crate::client::{Cluster, Failure, SnapshotError, to_stored_key_value};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::with_causes;
-use crate::replica::install::Target;
+use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile};
 
 /// The lowest index of a copy: 0 and 1 denote a standby that has never replicated anything.
@@ -36,7 +36,7 @@ const PAGE_SIZE: PageSize = PageSize::Bytes {
     first_limit: 16,
 };
 
-pub struct Copied {
+pub struct CompletedCopy {
     /// Delivers all revisions after the file's revision, and possibly some earlier ones.
     pub reader: Reader,
     /// Why no snapshot was available, if the file was built from range reads.
@@ -45,11 +45,11 @@ pub struct Copied {
 
 /// The parameters of one attempt to copy the primary.
 #[derive(Clone, Copy)]
-pub struct Attempt<'a> {
+pub struct CopyAttempt<'a> {
     /// Directory for temporary files. Needs space for a second copy of the live keys.
-    pub folder: &'a Path,
+    pub temp_dir: &'a Path,
     /// The standby's revision.
-    pub held: Revision,
+    pub standby_revision: Revision,
     /// Fall back to range reads on any failed snapshot, not only on a denied one.
     pub is_last: bool,
     /// Called when the copy no longer depends on the primary.
@@ -61,13 +61,13 @@ impl WatchedPrimary {
     pub async fn copy(
         &self,
         mut file: &File,
-        attempt: Attempt<'_>,
-    ) -> Result<Copied, Interruption> {
+        attempt: CopyAttempt<'_>,
+    ) -> Result<CompletedCopy, Interruption> {
         let reader = self.watch_from_now().await?;
         let why = match Box::pin(self.snapshot(file, attempt)).await? {
             Ok(()) => {
                 let no_snapshot = None;
-                return Ok(Copied {
+                return Ok(CompletedCopy {
                     reader,
                     no_snapshot,
                 });
@@ -83,7 +83,7 @@ impl WatchedPrimary {
         drop(reader);
         let mut reader = self.watch_from_now().await?;
         let mut spool = Spool {
-            file: BufWriter::new(tempfile::tempfile_in(attempt.folder)?),
+            file: BufWriter::new(tempfile::tempfile_in(attempt.temp_dir)?),
             bytes: 0,
             bytes_max: self.snapshot_bytes_max,
         };
@@ -93,7 +93,7 @@ impl WatchedPrimary {
         file.set_len(0)?;
         file.rewind()?;
         block_in_place(|| spool.compose(revision, slots, &ttls, file))?;
-        Ok(Copied {
+        Ok(CompletedCopy {
             reader,
             no_snapshot: Some(why),
         })
@@ -101,7 +101,7 @@ impl WatchedPrimary {
 
     async fn watch_from_now(&self) -> Result<Reader, Interruption> {
         self.progress
-            .send_modify(|progress| progress.release(Revision(i64::MAX)));
+            .send_modify(|progress| progress.free_up_to(Revision(i64::MAX)));
         self.check_history().await?;
         Reader::open(self, None).await
     }
@@ -110,7 +110,7 @@ impl WatchedPrimary {
     async fn snapshot(
         &self,
         file: &File,
-        attempt: Attempt<'_>,
+        attempt: CopyAttempt<'_>,
     ) -> Result<Result<(), SnapshotError>, Interruption> {
         if !self.sees_all_keys() {
             let why = "only a part of the keys can be read".to_owned();
@@ -133,10 +133,10 @@ impl WatchedPrimary {
         };
         // A load balancer can pick a lagging member. The installation would mistake its snapshot
         // for a restored primary.
-        if contents.revision < attempt.held && attempt.held <= head {
+        if contents.revision < attempt.standby_revision && attempt.standby_revision <= head {
             return Ok(Err(SnapshotError::Failed(format!(
                 "its member lags: it is at revision {}, and the standby at {}",
-                contents.revision, attempt.held
+                contents.revision, attempt.standby_revision
             ))));
         }
         match verify(&self.cluster, GetOptions::new(), &contents, earlier.kvs()).await {
@@ -150,7 +150,7 @@ impl WatchedPrimary {
         reader: &mut Reader,
         spool: &mut Spool,
     ) -> Result<(Revision, Vec<Slot>), Interruption> {
-        let mut overlay = Overlay::new(reader.start);
+        let mut overlay = PageMerge::new(reader.start);
         let mut pager = Pager::new(self.range.clone(), PAGE_SIZE);
         loop {
             if let Some(request) = pager.request() {
@@ -164,7 +164,11 @@ impl WatchedPrimary {
                     page => page?,
                 };
                 let before = spool.bytes;
-                let slots = spool.store(page.take_kvs().into_iter().map(|kv| record(kv.0)))?;
+                let slots = spool.store(
+                    page.take_kvs()
+                        .into_iter()
+                        .map(|kv| to_stored_key_value(kv.0)),
+                )?;
                 let last = slots.last().filter(|_| page.more());
                 let summary = PageSummary {
                     keys: slots.len(),
@@ -185,7 +189,7 @@ impl WatchedPrimary {
             for revised in reader.take().await? {
                 overlay.add_events(revised.revision, spool.store(revised.events.into_iter())?);
                 self.progress
-                    .send_modify(|progress| progress.release(revised.revision));
+                    .send_modify(|progress| progress.free_up_to(revised.revision));
             }
         }
     }
@@ -234,7 +238,7 @@ fn unreadable(error: &dyn std::error::Error) -> SnapshotError {
 
 /// Describes a copy for installation. `index` is the stream's current update counter, which takes
 /// the place of a raft index in the watch source.
-pub fn target(path: &Path, index: RaftIndex) -> io::Result<Target> {
+pub fn target(path: &Path, index: RaftIndex) -> io::Result<SnapshotFile> {
     let database = DbFile::open(path).map_err(io::Error::other)?;
     let raft = snapshot::position(database).map_err(io::Error::other)?;
     // A database that records a term also records its exact index, and an installation requires
@@ -243,7 +247,7 @@ pub fn target(path: &Path, index: RaftIndex) -> io::Result<Target> {
         Some(_) => raft.index,
         None => raft.index.max(index.next()).max(FIRST_INDEX),
     };
-    Ok(Target {
+    Ok(SnapshotFile {
         path: path.to_owned(),
         index,
         term: Term(0),
@@ -306,6 +310,6 @@ impl Spool {
                 .read_exact_at(&mut record, slot.offset)?;
             Ok((slot.modified, record))
         });
-        snapshot::compose(revision, records, ttls, BufWriter::new(out))?.flush()
+        snapshot::build_from_client_api(revision, records, ttls, BufWriter::new(out))?.flush()
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Mirror;
-use super::events::Revised;
+use super::events::RevisionEvents;
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::resolve::{Change, Lease, PrimaryState};
 
@@ -50,7 +50,7 @@ pub(super) fn is_keyless(known: &KnownLeases, id: LeaseId) -> bool {
 
 /// Returns the leases that may have no keys at some point in these revisions, and so may be new,
 /// gone, or granted again with a different TTL.
-pub(super) fn in_doubt(mirror: &Mirror, revisions: &[Revised]) -> Vec<LeaseId> {
+pub(super) fn possibly_keyless(mirror: &Mirror, revisions: &[RevisionEvents]) -> Vec<LeaseId> {
     let mut lost = BTreeMap::<LeaseId, usize>::new();
     for event in revisions.iter().flat_map(|revised| &revised.events) {
         lost.entry(LeaseId(event.lease)).or_default();
@@ -93,7 +93,7 @@ pub fn to_poll(known: &KnownLeases, listed: &[LeaseId]) -> Vec<LeaseId> {
 /// Returns the changes that a poll has found. A lease with keys is removed only by the events that
 /// delete its keys.
 #[must_use]
-pub fn polled(known: &KnownLeases, mut leases: Ttls) -> Change {
+pub fn change_from_poll(known: &KnownLeases, mut leases: Ttls) -> Change {
     leases.retain(|id, ttl| {
         let old = known.get(id).map(|lease| lease.ttl);
         old != *ttl && (is_keyless(known, *id) || (old == Some(UNKNOWN_TTL) && ttl.is_some()))

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::events::Revised;
-use super::leases::{KnownLeases, Ttls, UNKNOWN_TTL, is_keyless, known_in, polled};
+use super::events::RevisionEvents;
+use super::leases::{KnownLeases, Ttls, UNKNOWN_TTL, change_from_poll, is_keyless, known_in};
 use super::packed_keys::{KeyState, PackedKeys};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, MemberId, Revision, Term};
@@ -37,18 +37,22 @@ pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
 
 /// Converts a checkpoint of the raft source into one of the watch source. The index continues as a
 /// plain counter.
-pub fn adopt(checkpoint: &mut Checkpoint) {
+pub fn adopt_checkpoint(checkpoint: &mut Checkpoint) {
     checkpoint.member = MemberId(0);
     if checkpoint.source == RecordedSource::Raft {
         checkpoint.source = RecordedSource::Watch(index_lead(checkpoint));
-        (checkpoint.term, checkpoint.fingerprint, checkpoint.releases) = (Term(0), None, None);
+        (
+            checkpoint.term,
+            checkpoint.fingerprint,
+            checkpoint.etcd_versions,
+        ) = (Term(0), None, None);
     }
 }
 
 /// Splits the change from a poll into small parts, because the replica never splits a numbered
 /// update.
 #[must_use]
-pub fn in_parts(change: Change) -> Vec<Change> {
+pub fn split_change(change: Change) -> Vec<Change> {
     let fits = |part: &Change| {
         part.leases.len() <= LEASES_PER_UPDATE
             && part
@@ -131,7 +135,7 @@ impl Mirror {
 
     /// True if the resent events of the last revision match the mirror. Keys out of scope may be
     /// missing from the mirror, because the user may have lacked permission to read them earlier.
-    pub(super) fn recognises(&self, revised: &Revised, scope: &Scope) -> bool {
+    pub(super) fn matches_last_revision(&self, revised: &RevisionEvents, scope: &Scope) -> bool {
         let change = self.net_effect(
             revised
                 .events
@@ -152,10 +156,10 @@ impl Mirror {
     }
 
     /// Applies the next revision and returns its update. `ttls` has the primary's responses for the
-    /// leases that `in_doubt` returned.
+    /// leases that `possibly_keyless` returned.
     pub(super) fn advance(
         &mut self,
-        revised: &Revised,
+        revised: &RevisionEvents,
         ttls: &Ttls,
         sees_all_keys: bool,
     ) -> Update {
@@ -192,7 +196,7 @@ impl Mirror {
             UNSEEN
         };
         let mut update = self.update(change);
-        let ended = polled(
+        let ended = change_from_poll(
             &self.leases,
             ended.into_iter().map(|id| (id, None)).collect(),
         );
@@ -292,7 +296,7 @@ impl Mirror {
 mod tests {
     use super::*;
     use crate::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
-    use crate::source::watch::leases::{in_doubt, to_poll};
+    use crate::source::watch::leases::{possibly_keyless, to_poll};
 
     const LEASE: LeaseId = LeaseId(7);
 
@@ -311,7 +315,7 @@ mod tests {
     }
 
     /// A revision that creates a key with `LEASE`, or deletes the key.
-    fn revised(revision: i64, key: &'static str, value: Option<&'static str>) -> Revised {
+    fn revised(revision: i64, key: &'static str, value: Option<&'static str>) -> RevisionEvents {
         let deletion = KeyValue {
             key: key.into(),
             mod_revision: revision,
@@ -327,7 +331,7 @@ mod tests {
             },
             None => deletion,
         };
-        Revised {
+        RevisionEvents {
             revision: Revision(revision),
             events: vec![event],
         }
@@ -337,10 +341,10 @@ mod tests {
     fn other_events_in_the_last_revision_are_not_recognised() {
         let mut mirror = mirror();
         mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
-        assert!(mirror.recognises(&revised(2, "a", Some("v")), &Scope::all()));
+        assert!(mirror.matches_last_revision(&revised(2, "a", Some("v")), &Scope::all()));
         for (key, value) in [("a", Some("w")), ("a", None), ("b", Some("v")), ("b", None)] {
             assert!(
-                !mirror.recognises(&revised(2, key, value), &Scope::all()),
+                !mirror.matches_last_revision(&revised(2, key, value), &Scope::all()),
                 "{key} {value:?}"
             );
         }
@@ -360,7 +364,7 @@ mod tests {
                 let mut next = revised(revision, key, rng.bool().then_some("v"));
                 next.events[0].lease *= rng.i64(0..3);
                 let ttls = Ttls::from([(LEASE, rng.bool().then_some(5))]);
-                let poll = mirror.update(polled(&mirror.leases, ttls.clone()));
+                let poll = mirror.update(change_from_poll(&mirror.leases, ttls.clone()));
                 for update in [poll, mirror.advance(&next, &ttls, false)] {
                     state.apply(&update.change);
                     state.restore_position(update.position);
@@ -370,10 +374,10 @@ mod tests {
                 assert!(mirror.keys.range(&all).eq(rebuilt.keys.range(&all)));
                 assert_eq!(mirror.leases, rebuilt.leases, "seed {seed}");
                 assert_eq!(mirror.digests, rebuilt.digests, "seed {seed}");
-                assert!(rebuilt.recognises(&next, &Scope::all()));
+                assert!(rebuilt.matches_last_revision(&next, &Scope::all()));
                 if let Some(value) = next.events.iter_mut().find(|event| event.version > 0) {
                     value.value = "other".into();
-                    assert!(!rebuilt.recognises(&next, &Scope::all()));
+                    assert!(!rebuilt.matches_last_revision(&next, &Scope::all()));
                 }
                 if rng.u8(..10) == 0 {
                     mirror = rebuilt;
@@ -390,15 +394,15 @@ mod tests {
             &[(LEASE, Some(10))].into(),
             true,
         );
-        assert_eq!(in_doubt(&mirror, &[revised(3, "b", Some("v"))]), []);
+        assert_eq!(possibly_keyless(&mirror, &[revised(3, "b", Some("v"))]), []);
         let again = [revised(3, "a", None), revised(4, "a", Some("v"))];
-        assert_eq!(in_doubt(&mirror, &again), [LEASE]);
+        assert_eq!(possibly_keyless(&mirror, &again), [LEASE]);
         for revised in &again {
             mirror.advance(revised, &[(LEASE, Some(20))].into(), true);
         }
         assert_eq!(mirror.leases[&LEASE].ttl, 20);
         assert!(
-            polled(&mirror.leases, [(LEASE, Some(10))].into()).is_empty(),
+            change_from_poll(&mirror.leases, [(LEASE, Some(10))].into()).is_empty(),
             "a late answer"
         );
         let ended = mirror.advance(&revised(5, "a", None), &[(LEASE, None)].into(), true);
@@ -411,10 +415,10 @@ mod tests {
         mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
         assert_eq!(to_poll(&mirror.leases, &[LEASE]), [LEASE]);
         assert!(
-            polled(&mirror.leases, [(LEASE, None)].into()).is_empty(),
+            change_from_poll(&mirror.leases, [(LEASE, None)].into()).is_empty(),
             "it still has a key"
         );
-        mirror.update(polled(&mirror.leases, [(LEASE, Some(5))].into()));
+        mirror.update(change_from_poll(&mirror.leases, [(LEASE, Some(5))].into()));
         assert_eq!(to_poll(&mirror.leases, &[LEASE, LeaseId(8)]), [LeaseId(8)]);
     }
 }

@@ -39,11 +39,11 @@ mod users;
 
 pub use events::Interruption;
 pub use follower::Follower;
-pub use full_copy::{Attempt, Copied, FIRST_INDEX, target};
-pub use mirror::{Mirror, adopt, in_parts, next_update};
+pub use full_copy::{CompletedCopy, CopyAttempt, FIRST_INDEX, target};
+pub use mirror::{Mirror, adopt_checkpoint, next_update, split_change};
 pub use namespace_check::verify_saved;
 pub use primary::WatchedPrimary;
 pub use progress::{Poll, Progress};
 pub use reader::Reader;
 pub(super) use source::WatchSource;
-pub use users::{NOT_ROOT, NOT_SHARED, Users, users_change};
+pub use users::{NOT_ROOT, NOT_SHARED, UserPoller, users_change};

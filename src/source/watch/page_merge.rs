@@ -11,14 +11,14 @@ use bytes::Bytes;
 
 use crate::etcd::ids::Revision;
 
-pub(super) struct Overlay<T> {
+pub(super) struct PageMerge<T> {
     /// `None` for a key that an event has deleted.
     keys: BTreeMap<Bytes, Option<T>>,
     watched: Revision,
     read: Revision,
 }
 
-impl<T> Overlay<T> {
+impl<T> PageMerge<T> {
     /// The watch must deliver every revision after `start`.
     pub(super) fn new(start: Revision) -> Self {
         Self {
@@ -74,7 +74,7 @@ mod tests {
                 states.push(state);
             }
             let row = |key: usize, at: usize| vec![(Bytes::from(key.to_string()), states[at][key])];
-            let mut overlay = Overlay::new(Revision(0));
+            let mut overlay = PageMerge::new(Revision(0));
             let end = (0..4).find(|&now| {
                 if now > 0 {
                     overlay.add_events(Revision(now as i64), row(writes[now - 1].0, now));

@@ -9,15 +9,15 @@ use etcd_client::GetOptions;
 use tokio::time::sleep;
 
 use super::{
-    Follower, Interruption, Mirror, NOT_ROOT, Poll, Progress, Users, WatchedPrimary, in_parts,
-    leases, users_change,
+    Follower, Interruption, Mirror, NOT_ROOT, Poll, Progress, UserPoller, WatchedPrimary, leases,
+    split_change, users_change,
 };
 use crate::client::Failure;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::Change;
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// An audit makes a member read all values, so it runs rarely and is throttled.
 const AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
 const AUDIT_PAGE_KEYS: usize = 1_000;
@@ -26,56 +26,56 @@ const NOT_LISTED: &str =
     "leases without keys are not replicated: the primary does not list them for --primary-user";
 
 /// The result of a poll, with a warning if some data was unavailable.
-type Polled = Result<Option<String>, Interruption>;
+type PollResult = Result<Option<String>, Interruption>;
 
 impl Follower<'_> {
     /// Polls until the mirror is found to differ from the primary, or the primary has a new
     /// history.
-    pub(super) async fn poll(&self, users: &mut Users) -> Interruption {
+    pub(super) async fn poll(&self, users: &mut UserPoller) -> Interruption {
         let Err(end) = tokio::select! {
-            end = Box::pin(self.keep_leases()) => end,
-            end = Box::pin(self.keep_users(users)) => end,
-            end = Box::pin(self.keep_keys()) => end,
+            end = Box::pin(self.lease_loop()) => end,
+            end = Box::pin(self.user_loop(users)) => end,
+            end = Box::pin(self.key_loop()) => end,
         };
         end
     }
 
-    async fn keep_leases(&self) -> Result<Infallible, Interruption> {
-        let primary = self.primary.beside();
+    async fn lease_loop(&self) -> Result<Infallible, Interruption> {
+        let primary = self.primary.with_own_connection();
         loop {
             let polled = self.poll_leases(&primary).await;
-            sleep(self.note(&primary, polled, |progress| &mut progress.leases)?).await;
+            sleep(self.publish_poll(&primary, polled, |progress| &mut progress.leases)?).await;
         }
     }
 
-    async fn keep_users(&self, users: &mut Users) -> Result<Infallible, Interruption> {
-        let primary = self.primary.beside();
-        let is_asked = || primary.progress.borrow().is_poll_asked;
+    async fn user_loop(&self, users: &mut UserPoller) -> Result<Infallible, Interruption> {
+        let primary = self.primary.with_own_connection();
+        let is_asked = || primary.progress.borrow().is_poll_requested;
         loop {
             let was_asked = is_asked();
             let polled = Box::pin(self.poll_users(&primary, users)).await;
             if was_asked && polled.is_ok() {
                 primary
                     .progress
-                    .send_modify(|progress| progress.is_poll_asked = false);
+                    .send_modify(|progress| progress.is_poll_requested = false);
             }
             let (has_failed, since) = (polled.is_err(), Instant::now());
             let pause = self
-                .note(&primary, polled, |progress| &mut progress.users)?
+                .publish_poll(&primary, polled, |progress| &mut progress.users)?
                 .max(users.pause);
             while since.elapsed() < pause && (has_failed || !is_asked()) {
-                sleep(LOOK_EVERY).await;
+                sleep(RECHECK_INTERVAL).await;
             }
         }
     }
 
-    async fn keep_keys(&self) -> Result<Infallible, Interruption> {
-        let primary = self.primary.beside();
+    async fn key_loop(&self) -> Result<Infallible, Interruption> {
+        let primary = self.primary.with_own_connection();
         let (mut rest, mut began) = (Some(primary.range.clone()), Instant::now());
         loop {
             let polled = self.poll_keys(&primary).await;
-            let next =
-                Instant::now() + self.note(&primary, polled, |progress| &mut progress.keys)?;
+            let next = Instant::now()
+                + self.publish_poll(&primary, polled, |progress| &mut progress.keys)?;
             if rest.is_none() && began.elapsed() > AUDIT_EVERY {
                 (rest, began) = (Some(primary.range.clone()), Instant::now());
             }
@@ -83,7 +83,10 @@ impl Follower<'_> {
                 match self.audit(&primary, &range).await {
                     Ok(after) => rest = after,
                     Err(error) => {
-                        sleep(self.note(&primary, Err(error), |progress| &mut progress.keys)?).await
+                        sleep(
+                            self.publish_poll(&primary, Err(error), |progress| &mut progress.keys)?,
+                        )
+                        .await
                     }
                 }
                 sleep(AUDIT_PAUSE).await;
@@ -93,17 +96,19 @@ impl Follower<'_> {
     }
 
     /// Publishes the outcome of a poll, and returns the pause until the next poll.
-    fn note(
+    fn publish_poll(
         &self,
         primary: &WatchedPrimary,
-        polled: Polled,
+        polled: PollResult,
         place: fn(&mut Progress) -> &mut Poll,
     ) -> Result<Duration, Interruption> {
         let (poll, pause) = match polled {
             Ok(warning) => (Poll::Done(warning), self.options.poll_every),
-            Err(end @ (Interruption::Compare(_) | Interruption::NewHistory(_))) => return Err(end),
+            Err(end @ (Interruption::NeedsCopy(_) | Interruption::NewHistory(_))) => {
+                return Err(end);
+            }
             Err(error) => {
-                primary.cluster.leave_endpoint();
+                primary.cluster.switch_endpoint();
                 (Poll::Failed(error.to_string()), RETRY_EVERY)
             }
         };
@@ -120,16 +125,16 @@ impl Follower<'_> {
 
     /// Waits until a watch has verified the primary's history: the users of a restored primary must
     /// not reach the standby.
-    async fn verified(&self) {
+    async fn wait_until_verified(&self) {
         while self.primary.progress.borrow().verified.is_none() {
-            sleep(LOOK_EVERY).await;
+            sleep(RECHECK_INTERVAL).await;
         }
     }
 
     async fn send_polled(&self, change: impl FnOnce(&Mirror) -> Change) {
-        self.verified().await;
+        self.wait_until_verified().await;
         self.send(|mirror| {
-            let parts = in_parts(change(mirror)).into_iter();
+            let parts = split_change(change(mirror)).into_iter();
             parts
                 .filter(|part| !part.is_empty())
                 .map(|part| mirror.update(part))
@@ -137,8 +142,8 @@ impl Follower<'_> {
         });
     }
 
-    async fn poll_leases(&self, primary: &WatchedPrimary) -> Polled {
-        self.verified().await;
+    async fn poll_leases(&self, primary: &WatchedPrimary) -> PollResult {
+        self.wait_until_verified().await;
         primary.check_history().await?;
         let (listed, warning) = match primary.cluster.leases().await {
             Err(Failure::Refused(_)) => (Vec::new(), Some(NOT_LISTED.to_owned())),
@@ -146,17 +151,17 @@ impl Follower<'_> {
         };
         let asked = leases::to_poll(&self.mirror().leases, &listed);
         let ttls = primary.cluster.granted_ttls(asked).await?;
-        self.send_polled(|mirror| leases::polled(&mirror.leases, ttls))
+        self.send_polled(|mirror| leases::change_from_poll(&mirror.leases, ttls))
             .await;
         Ok(warning)
     }
 
-    async fn poll_users(&self, primary: &WatchedPrimary, users: &mut Users) -> Polled {
-        self.verified().await;
+    async fn poll_users(&self, primary: &WatchedPrimary, users: &mut UserPoller) -> PollResult {
+        self.wait_until_verified().await;
         primary.check_history().await?;
         let known = self.mirror().keyless.auth().clone();
         let new = match users.read(primary, &known).await {
-            Err(failure) if failure.is_denied() => return Ok(Some(NOT_ROOT.to_owned())),
+            Err(failure) if failure.is_permission_denied() => return Ok(Some(NOT_ROOT.to_owned())),
             new => new?,
         };
         self.send_polled(|mirror| users_change(&mirror.keyless, &new))
@@ -165,10 +170,10 @@ impl Follower<'_> {
     }
 
     /// Compares the key count and detects compactions.
-    async fn poll_keys(&self, primary: &WatchedPrimary) -> Polled {
-        self.verified().await;
+    async fn poll_keys(&self, primary: &WatchedPrimary) -> PollResult {
+        self.wait_until_verified().await;
         primary.check_history().await?;
-        self.count(primary).await?;
+        self.check_key_count(primary).await?;
         let at = self.mirror().position();
         let compacted = primary
             .compact_revision(at.compact_revision, at.revision)
@@ -178,13 +183,16 @@ impl Follower<'_> {
     }
 
     /// Fails if the key counts differ. Returns false if the mirror's revision is compacted.
-    pub(super) async fn count(&self, primary: &WatchedPrimary) -> Result<bool, Interruption> {
+    pub(super) async fn check_key_count(
+        &self,
+        primary: &WatchedPrimary,
+    ) -> Result<bool, Interruption> {
         let (revision, ours) = {
             let mirror = self.mirror();
             (mirror.revision(), mirror.keys.len())
         };
         match primary.count_at(revision).await? {
-            Some(theirs) if theirs != ours => Err(Interruption::Compare(format!(
+            Some(theirs) if theirs != ours => Err(Interruption::NeedsCopy(format!(
                 "the primary's count of keys at revision {revision} is {theirs}, and the ledger's {ours}"
             ))),
             theirs => Ok(theirs.is_some()),
@@ -197,7 +205,7 @@ impl Follower<'_> {
         while let Some(range) = rest {
             rest = self.audit(primary, &range).await?;
             if rest.as_ref() == Some(&range) {
-                return Err(Interruption::Compare(format!(
+                return Err(Interruption::NeedsCopy(format!(
                     "the primary has compacted revision {}",
                     self.mirror().revision()
                 )));
@@ -245,7 +253,7 @@ impl Follower<'_> {
         });
         match theirs.eq(ours.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
             true => Ok(rest),
-            false => Err(Interruption::Compare(format!(
+            false => Err(Interruption::NeedsCopy(format!(
                 "the primary's keys at revision {revision} differ from the ledger"
             ))),
         }

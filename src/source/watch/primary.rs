@@ -10,8 +10,8 @@ use etcd_client::{GetOptions, GetResponse, ResponseHeader};
 use tokio::sync::watch;
 
 use super::{Interruption, Progress};
-use crate::client::{Cluster, Failure, Role, Watch, alarm_of};
-use crate::config::Client;
+use crate::client::{Cluster, Failure, Role, Watch, parse_alarm};
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::freeze;
@@ -31,7 +31,7 @@ pub struct WatchedPrimary {
     pub snapshot_bytes_max: u64,
     /// The endpoints are known to expose only a namespace, so snapshots cannot be used.
     pub is_namespace: bool,
-    client: Client,
+    client: ClusterConfig,
     pub(super) scope: Scope,
     /// All keys, or the smallest range that covers the scope if the user may not read all keys.
     pub(super) range: KeyRange,
@@ -39,19 +39,16 @@ pub struct WatchedPrimary {
 
 impl WatchedPrimary {
     /// Tries each endpoint once, and determines which keys the user may read.
-    pub async fn meet(client: &Client, scope: &Scope) -> Result<Self, Interruption> {
+    pub async fn discover(client: &ClusterConfig, scope: &Scope) -> Result<Self, Interruption> {
         let cluster = client.cluster(Role::PRIMARY, Duration::ZERO);
-        let mut found = readable(&cluster, scope).await;
+        let mut found = readable_range(&cluster, scope).await;
         for _ in 1..client.endpoints.len() {
-            if found
-                .as_ref()
-                .is_err_and(Failure::suggests_another_endpoint)
-            {
-                cluster.leave_endpoint();
-                found = readable(&cluster, scope).await;
+            if found.as_ref().is_err_and(Failure::is_retryable) {
+                cluster.switch_endpoint();
+                found = readable_range(&cluster, scope).await;
             }
         }
-        let range = found.map_err(|failure| match failure.is_denied() {
+        let range = found.map_err(|failure| match failure.is_permission_denied() {
             true => Interruption::Refused(format!(
                 "user {:?} may not read one range around all keys in scope ({}): give one of its roles the right to \
                  read all keys. Or do without a seed, name one prefix that it may read with --include-prefix, \
@@ -62,7 +59,7 @@ impl WatchedPrimary {
             false => failure.into(),
         })?;
         Ok(Self {
-            id: cluster.about_by(range.start()).await?.cluster,
+            id: cluster.read_header_via_key(range.start()).await?.cluster,
             cluster: Arc::new(cluster),
             progress: watch::Sender::default(),
             held_bytes_max: 256 << 20,
@@ -77,7 +74,7 @@ impl WatchedPrimary {
     /// Returns a clone with its own connection: over TLS, large reads starve a watch on the same
     /// connection (etcd issue 15402).
     #[must_use]
-    pub(super) fn beside(&self) -> Self {
+    pub(super) fn with_own_connection(&self) -> Self {
         Self {
             cluster: Arc::new(self.connect()),
             ..self.clone()
@@ -100,7 +97,7 @@ impl WatchedPrimary {
 
     /// Describes the guarantees that are lost if not all keys are visible.
     #[must_use]
-    pub fn limits(&self) -> Option<&'static str> {
+    pub fn limitations(&self) -> Option<&'static str> {
         if self.is_namespace {
             return Some(
                 "--primary-endpoints show only a namespace, so the standby has revisions of its \
@@ -124,7 +121,9 @@ impl WatchedPrimary {
         let counted = GetOptions::new().with_count_only();
         let response = self.cluster.get(self.range.start(), counted).await?;
         let Some(header) = response.header() else {
-            return Err(Interruption::Lost("a response has no header".to_owned()));
+            return Err(Interruption::Unreachable(
+                "a response has no header".to_owned(),
+            ));
         };
         let (found, expected) = (ClusterId(header.cluster_id()), self.id);
         if found != expected {
@@ -135,20 +134,20 @@ impl WatchedPrimary {
 
     /// Polls for a freeze, which produces no event. Also keeps the lag up to date while no watch is
     /// open, so that a long comparison is not mistaken for an unreachable primary.
-    pub async fn keep_contact(&self) -> Infallible {
-        let primary = self.beside();
+    pub async fn poll_status(&self) -> Infallible {
+        let primary = self.with_own_connection();
         loop {
             tokio::time::sleep(CONTACT_EVERY).await;
             let asked = Instant::now();
             let (Ok(head), Ok(status)) = tokio::join!(primary.head(), primary.status()) else {
                 // The watch reports an unreachable primary.
-                primary.cluster.leave_endpoint();
+                primary.cluster.switch_endpoint();
                 continue;
             };
             let mut alarms = status
                 .iter()
                 .flat_map(|status| status.errors())
-                .filter_map(|error| alarm_of(error));
+                .filter_map(|error| parse_alarm(error));
             let is_frozen = alarms.any(|(member, _)| freeze::is_member(member));
             self.progress.send_modify(|progress| {
                 progress.note_head(head, asked);
@@ -173,7 +172,7 @@ impl WatchedPrimary {
             .await
             .map_err(Interruption::from)
         {
-            Err(Interruption::Lost(why)) if self.head().await.is_ok() => {
+            Err(Interruption::Unreachable(why)) if self.head().await.is_ok() => {
                 Err(Interruption::NoWatch(why))
             }
             opened => opened,
@@ -191,7 +190,7 @@ impl WatchedPrimary {
             .with_range(range.request_end())
             .with_revision(revision.0);
         match self.cluster.get_large(range.start(), options).await {
-            Err(Failure::Already(_)) => Ok(None),
+            Err(Failure::AlreadyDone(_)) => Ok(None),
             answer => answer.map(Some),
         }
     }
@@ -213,7 +212,7 @@ impl WatchedPrimary {
         Ok(keys)
     }
 
-    pub(super) async fn keeps(&self, revision: Revision) -> Result<bool, Failure> {
+    pub(super) async fn has_revision(&self, revision: Revision) -> Result<bool, Failure> {
         let (key, counted) = (
             KeyRange::single(self.range.start()),
             GetOptions::new().with_count_only(),
@@ -230,12 +229,12 @@ impl WatchedPrimary {
         held: Revision,
     ) -> Result<Revision, Failure> {
         let (mut gone, mut kept) = (known.0.max(1), held.0);
-        if self.keeps(Revision(gone)).await? {
+        if self.has_revision(Revision(gone)).await? {
             return Ok(known);
         }
         while kept - gone > 1 {
             let middle = gone.midpoint(kept);
-            if self.keeps(Revision(middle)).await? {
+            if self.has_revision(Revision(middle)).await? {
                 kept = middle;
             } else {
                 gone = middle;
@@ -266,9 +265,9 @@ pub(super) fn all_keys() -> KeyRange {
     KeyRange::from(Bytes::from_static(b"\0"))
 }
 
-async fn readable(cluster: &Cluster, scope: &Scope) -> Result<KeyRange, Failure> {
+async fn readable_range(cluster: &Cluster, scope: &Scope) -> Result<KeyRange, Failure> {
     let denied = match count(cluster, &all_keys()).await {
-        Err(failure) if failure.is_denied() => failure,
+        Err(failure) if failure.is_permission_denied() => failure,
         counted => return counted.map(|_| all_keys()),
     };
     // Use one range: separate watches have no common order, and would split revisions.

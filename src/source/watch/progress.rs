@@ -20,13 +20,13 @@ pub enum Poll {
 pub struct Progress {
     /// The primary's latest known revision.
     pub head: Revision,
-    pub heard: Option<Instant>,
+    pub last_contact: Option<Instant>,
     /// Why no watch is open.
     pub error: Option<String>,
     /// The open watch has caught up to this revision, and the key count matched.
     pub verified: Option<Revision>,
     /// A command is waiting for the next poll of users and roles.
-    pub is_poll_asked: bool,
+    pub is_poll_requested: bool,
     /// A lower bound of the primary's raft index minus its revision.
     pub index_lead: Option<i64>,
     pub is_frozen: bool,
@@ -41,47 +41,51 @@ pub struct Progress {
     pub gaps: u64,
     pub comparisons: u64,
     /// Revisions that are received but not yet in the standby, with arrival time and size.
-    held: VecDeque<(Revision, Instant, usize)>,
+    buffered: VecDeque<(Revision, Instant, usize)>,
     /// Revisions that linearizable reads have reported and that are not yet in the standby.
-    named: VecDeque<(Revision, Instant)>,
+    reported_heads: VecDeque<(Revision, Instant)>,
 }
 
 impl Progress {
     pub(super) fn note_head(&mut self, head: Revision, asked: Instant) {
         if head > self.head {
             self.head = head;
-            self.named.push_back((head, asked));
+            self.reported_heads.push_back((head, asked));
         }
-        self.heard = self.heard.max(Some(asked));
+        self.last_contact = self.last_contact.max(Some(asked));
     }
 
     pub(super) fn note_received(&mut self, revision: Revision, bytes: usize, now: Instant) {
         self.head = self.head.max(revision);
         // A failed read closes the watch within seconds, so an event counts as contact with the
         // primary.
-        self.heard = Some(now);
-        self.held.push_back((revision, now, bytes));
+        self.last_contact = Some(now);
+        self.buffered.push_back((revision, now, bytes));
         self.held_bytes += bytes;
     }
 
     /// Records that the revisions up to `revision` are no longer buffered.
-    pub(super) fn release(&mut self, revision: Revision) {
+    pub(super) fn free_up_to(&mut self, revision: Revision) {
         let count = self
-            .held
+            .buffered
             .iter()
             .take_while(|held| held.0 <= revision)
             .count();
-        self.held_bytes -= self.held.drain(..count).map(|held| held.2).sum::<usize>();
+        self.held_bytes -= self
+            .buffered
+            .drain(..count)
+            .map(|held| held.2)
+            .sum::<usize>();
     }
 
     /// Records that the standby has reached `revision`. Returns when the oldest unreplicated
     /// revision became known.
     pub fn note_durable(&mut self, revision: Revision) -> Option<Instant> {
-        self.release(revision);
-        self.named.retain(|named| named.0 > revision);
+        self.free_up_to(revision);
+        self.reported_heads.retain(|named| named.0 > revision);
         let oldest = [
-            self.held.front().map(|held| held.1),
-            self.named.front().map(|named| named.1),
+            self.buffered.front().map(|held| held.1),
+            self.reported_heads.front().map(|named| named.1),
         ];
         oldest.into_iter().flatten().min()
     }

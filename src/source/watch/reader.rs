@@ -11,12 +11,12 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::WatchedPrimary;
-use super::events::{Interruption, Revised, Sequence};
-use crate::client::{Failure, Watch, Watched};
+use super::events::{Interruption, RevisionEvents, RevisionSequence};
+use crate::client::{Failure, Watch, WatchMessage};
 use crate::etcd::ids::Revision;
 use crate::etcd::version::Version;
 
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const HEAD_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// A watch that is behind and delivers nothing for this many reads is abandoned.
 const SILENT_READS_MAX: u32 = 15;
 /// After this many reads, check for a namespace if there are at most `FEW_KEYS` keys, which are
@@ -24,17 +24,17 @@ const SILENT_READS_MAX: u32 = 15;
 const SILENT_READS_EARLY: u32 = 2;
 const FEW_KEYS: usize = 10_000;
 /// A watch that has fallen this many revisions further behind than at its start is abandoned.
-const SLIPPED_MAX: i64 = 20_000;
+const LAG_GROWTH_MAX: i64 = 20_000;
 /// grpc-proxy drops progress requests and logs an error for each. No more are sent after reads have
 /// had to substitute for the response this many times.
 const UNANSWERED_MAX: u32 = 3;
-const TAKEN_MAX: usize = 1_000;
+const REVISIONS_PER_TAKE: usize = 1_000;
 
 /// An open watch. Dropping it closes the watch.
 pub struct Reader {
     /// The watch delivers every revision after this one.
     pub(super) start: Revision,
-    revisions: mpsc::UnboundedReceiver<Revised>,
+    revisions: mpsc::UnboundedReceiver<RevisionEvents>,
     task: AbortOnDropHandle<Result<Infallible, Interruption>>,
 }
 
@@ -49,15 +49,15 @@ impl Reader {
         let (watch, now) = primary.open_watch(from).await?;
         let start = from.unwrap_or(now);
         let (sender, revisions) = mpsc::unbounded_channel();
-        let task = Task {
+        let task = ReaderTask {
             primary: primary.clone(),
-            sequence: Sequence {
+            sequence: RevisionSequence {
                 last: start,
                 repeats: from.is_some(),
                 is_dense,
             },
             start,
-            behind_max: now.0 - start.0 + SLIPPED_MAX,
+            behind_max: now.0 - start.0 + LAG_GROWTH_MAX,
             trusts_progress,
             has_progress: false,
             unanswered: 0,
@@ -78,14 +78,19 @@ impl Reader {
 
     /// Returns at least one revision or, after the last one, the error that ended the watch. Cancel
     /// safe. Must not be called again after an error.
-    pub(super) async fn take(&mut self) -> Result<Vec<Revised>, Interruption> {
+    pub(super) async fn take(&mut self) -> Result<Vec<RevisionEvents>, Interruption> {
         let mut revisions = Vec::new();
-        if self.revisions.recv_many(&mut revisions, TAKEN_MAX).await > 0 {
+        if self
+            .revisions
+            .recv_many(&mut revisions, REVISIONS_PER_TAKE)
+            .await
+            > 0
+        {
             return Ok(revisions);
         }
         match (&mut self.task).await {
             Ok(Err(interruption)) => Err(interruption),
-            Err(error) => Err(Interruption::Lost(error.to_string())),
+            Err(error) => Err(Interruption::Unreachable(error.to_string())),
         }
     }
 }
@@ -93,12 +98,12 @@ impl Reader {
 async fn orders_progress(primary: &WatchedPrimary) -> bool {
     let status = primary.status().await.ok().flatten();
     let release = status.and_then(|status| Version::parse(status.version()));
-    release.is_some_and(Version::orders_progress)
+    release.is_some_and(Version::sends_progress_after_events)
 }
 
-struct Task {
+struct ReaderTask {
     primary: WatchedPrimary,
-    sequence: Sequence,
+    sequence: RevisionSequence,
     start: Revision,
     behind_max: i64,
     trusts_progress: bool,
@@ -108,17 +113,17 @@ struct Task {
     unanswered: u32,
     /// The revision and key count of the last such read.
     counted: Option<(Revision, usize)>,
-    sender: mpsc::UnboundedSender<Revised>,
+    sender: mpsc::UnboundedSender<RevisionEvents>,
 }
 
-impl Task {
+impl ReaderTask {
     async fn run(mut self, mut watch: Watch) -> Result<Infallible, Interruption> {
         let primary = &self.primary.clone();
         let head_after = |pause| async move {
             tokio::time::sleep(pause).await;
             (Instant::now(), primary.head().await)
         };
-        let mut next_head = pin!(head_after(ASK_EVERY));
+        let mut next_head = pin!(head_after(HEAD_READ_INTERVAL));
         let mut silent_reads = 0;
         loop {
             tokio::select! {
@@ -135,37 +140,37 @@ impl Task {
                 (asked, head) = &mut next_head => {
                     let head = head?;
                     primary.progress.send_modify(|progress| progress.note_head(head, asked));
-                    self.keep_up(&mut watch, head, silent_reads).await?;
+                    self.check_progress(&mut watch, head, silent_reads).await?;
                     silent_reads = if head > self.sequence.last { silent_reads + 1 } else { 0 };
                     // Read again sooner, so that an idle prefix does not count as lagging.
                     let needs_read = !self.sequence.is_dense && !self.has_progress;
                     let is_urgent = needs_read && silent_reads == 1;
-                    next_head.set(head_after(if is_urgent { ASK_EVERY / 2 } else { ASK_EVERY }));
+                    next_head.set(head_after(if is_urgent { HEAD_READ_INTERVAL / 2 } else { HEAD_READ_INTERVAL }));
                 }
             }
         }
     }
 
-    fn accept(&mut self, watched: Result<Watched, Failure>) -> Result<(), Interruption> {
+    fn accept(&mut self, watched: Result<WatchMessage, Failure>) -> Result<(), Interruption> {
         let revisions = match watched {
-            Ok(Watched::Events(events)) => self.sequence.accept(events)?,
-            Ok(Watched::Progress(revision)) if self.trusts_progress => {
+            Ok(WatchMessage::Events(events)) => self.sequence.accept(events)?,
+            Ok(WatchMessage::Progress(revision)) if self.trusts_progress => {
                 self.has_progress = true;
                 Vec::from_iter(self.sequence.skip_to(revision))
             }
-            Ok(Watched::Progress(_)) => Vec::new(),
-            Ok(Watched::Compacted(revision)) => {
-                return Err(Interruption::Compare(format!(
+            Ok(WatchMessage::Progress(_)) => Vec::new(),
+            Ok(WatchMessage::Compacted(revision)) => {
+                return Err(Interruption::NeedsCopy(format!(
                     "the primary has compacted its history up to revision {revision}"
                 )));
             }
-            Err(Failure::TooLarge(why)) => return Err(Interruption::Compare(why)),
+            Err(Failure::TooLarge(why)) => return Err(Interruption::NeedsCopy(why)),
             Err(failure) => return Err(failure.into()),
         };
         self.deliver(revisions)
     }
 
-    fn deliver(&self, revisions: Vec<Revised>) -> Result<(), Interruption> {
+    fn deliver(&self, revisions: Vec<RevisionEvents>) -> Result<(), Interruption> {
         let now = Instant::now();
         for revised in revisions {
             let payload: usize = revised
@@ -185,13 +190,13 @@ impl Task {
             let _aborted = self.sender.send(revised);
         }
         match self.primary.progress.borrow().held_bytes > self.primary.held_bytes_max {
-            true => Err(Interruption::Full),
+            true => Err(Interruption::BufferFull),
             false => Ok(()),
         }
     }
 
     /// Checks that the watch is advancing towards `head`, the revision that a read has returned.
-    async fn keep_up(
+    async fn check_progress(
         &mut self,
         watch: &mut Watch,
         head: Revision,
@@ -211,13 +216,13 @@ impl Task {
             self.primary.check_visible(next, keys_max).await?;
         }
         if silent_reads >= SILENT_READS_MAX {
-            return Err(Interruption::Compare(format!(
+            return Err(Interruption::NeedsCopy(format!(
                 "the watch does not deliver revision {head}"
             )));
         }
         if self.sequence.is_dense {
             return match behind > self.behind_max {
-                true => Err(Interruption::Compare(format!(
+                true => Err(Interruption::NeedsCopy(format!(
                     "the watch has fallen {behind} revisions behind"
                 ))),
                 false => Ok(()),
@@ -248,7 +253,7 @@ impl Task {
             Some(_) | None => primary.count_at(last).await?,
         };
         let Some((now, count)) = now.zip(count) else {
-            return Err(Interruption::Compare(format!(
+            return Err(Interruption::NeedsCopy(format!(
                 "the primary has compacted revision {last}"
             )));
         };

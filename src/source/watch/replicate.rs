@@ -10,16 +10,18 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::session::WatchSession;
-use super::{Attempt, Follower, Interruption, Mirror, Reader, Users, adopt, target};
+use super::{
+    CopyAttempt, Follower, Interruption, Mirror, Reader, UserPoller, adopt_checkpoint, target,
+};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Halt};
 use crate::ledger::checkpoint::{self, RecordedSource};
 use crate::pipeline::resolve::Rules;
-use crate::pipeline::{self, Judge};
-use crate::replica::{End, Input, Replica};
+use crate::pipeline::{self, ApplyRules};
+use crate::replica::{FollowEnd, Input, Replica};
 use crate::source::{NewHistory, Stop, snapshot_file};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::status::Phase;
 use crate::text::{ToMessage, message};
 
@@ -49,13 +51,13 @@ impl WatchSession<'_> {
         drop(discovered.wait_for(|urls| self.has_new_url(urls)).await);
     }
 
-    pub(super) async fn resume(&self, replica: &mut Replica<Etcd>) -> Stop {
+    pub(super) async fn resume(&self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let checkpoint = replica.checkpoint_mut();
-        if checkpoint.is_disowned() && !checkpoint.is_by_content() {
+        if checkpoint.is_marked_diverged() && !checkpoint.is_by_content() {
             let evidence = "an earlier process found that out".to_owned();
             return new_history(&Interruption::NewHistory(evidence));
         }
-        adopt(checkpoint);
+        adopt_checkpoint(checkpoint);
         self.primary.expect_history_of(checkpoint);
         // Each watch and each copy checks again, and reports a failure.
         if let Some(Err(error)) = self.cx.unless_stopped(self.primary.check_history()).await {
@@ -67,9 +69,9 @@ impl WatchSession<'_> {
 
     async fn follow_and_compare(
         &self,
-        replica: &mut Replica<Etcd>,
+        replica: &mut Replica<EtcdStandby>,
     ) -> ControlFlow<Stop, Infallible> {
-        let mut users = Users::new(self.cx.config.data_dir.clone());
+        let mut users = UserPoller::new(self.cx.config.data_dir.clone());
         let (mut reader, mut backoff) = (None, Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX));
         loop {
             let began = Instant::now();
@@ -104,16 +106,16 @@ impl WatchSession<'_> {
     /// Follows the watch. Continues with the reason why a comparison is needed.
     async fn follow(
         &self,
-        replica: &mut Replica<Etcd>,
+        replica: &mut Replica<EtcdStandby>,
         reader: Option<Reader>,
-        users: &mut Users,
+        users: &mut UserPoller,
     ) -> ControlFlow<Stop, String> {
         // No event ends a freeze, and a switchover records its own.
         replica.checkpoint_mut().frozen = None;
         let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
         let (updates, entries) = mpsc::unbounded_channel();
         let follower = Follower::new(&self.primary, self.settings, mirror, updates);
-        let (_judging, judge) = watch::channel(Ok(Judge::Rules(Rules::newest())));
+        let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(Rules::newest())));
         let input = Input {
             entries,
             durable: watch::Sender::default(),
@@ -132,22 +134,24 @@ impl WatchSession<'_> {
             }
             () = self.until_members_replaced() => {
                 let end = following.await;
-                if matches!(end, End::Closed) {
+                if matches!(end, FollowEnd::Closed) {
                     return Break(Stop::Reconnect);
                 }
                 (end, None)
             }
         };
         match (end, interruption) {
-            (End::Closed, Some(why @ Interruption::NewHistory(_))) => Break(new_history(&why)),
-            (End::Closed, Some(why @ Interruption::Namespace(_))) => {
+            (FollowEnd::Closed, Some(why @ Interruption::NewHistory(_))) => {
+                Break(new_history(&why))
+            }
+            (FollowEnd::Closed, Some(why @ Interruption::Namespace(_))) => {
                 Break(self.reconnect_as_namespace(&why))
             }
-            (End::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
+            (FollowEnd::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
                 Break(Stop::Halt(Halt::new(Exit::ClusterMismatch, &why)))
             }
-            (End::Closed, Some(why)) => Continue(why.to_string()),
-            (End::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
+            (FollowEnd::Closed, Some(why)) => Continue(why.to_string()),
+            (FollowEnd::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
                 Continue(gap.to_string())
             }
             (end, _) => Break(end.halt().into()),
@@ -157,7 +161,7 @@ impl WatchSession<'_> {
     /// Installs a copy of the primary. Continues with a watch on the revisions after that copy.
     async fn compare(
         &self,
-        replica: &mut Replica<Etcd>,
+        replica: &mut Replica<EtcdStandby>,
         mut why: String,
         mut wait: Duration,
     ) -> ControlFlow<Stop, Reader> {
@@ -174,9 +178,9 @@ impl WatchSession<'_> {
             sleep(wait).await;
             let copying = async {
                 let file = snapshot_file::create(folder)?;
-                let attempt = Attempt {
-                    folder,
-                    held,
+                let attempt = CopyAttempt {
+                    temp_dir: folder,
+                    standby_revision: held,
                     is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
                     on_received: &|| drop(phase.send_replace(Phase::Installing(None))),
                 };
@@ -207,7 +211,7 @@ impl WatchSession<'_> {
                 return Break(Stop::Reconnect);
             }
             tracing::warn!(reason = why, "cannot copy the primary, retrying");
-            self.primary.cluster.leave_endpoint();
+            self.primary.cluster.switch_endpoint();
             wait = backoff.next_wait();
         };
         match Box::pin(replica.install(target, Rules::newest())).await {

@@ -21,9 +21,9 @@ use crate::etcd::ids::Revision;
 use crate::ledger::checkpoint::Checkpoint;
 
 /// etcd 3.3 updates its index after its revision, so a single low index proves nothing.
-const SHORT_LOOKS: u32 = 3;
-const LOOKS_MAX: u32 = 8;
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const SHORT_LOG_CONFIRMATIONS: u32 = 3;
+const ATTEMPTS_MAX: u32 = 8;
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 impl WatchedPrimary {
     /// Makes later checks compare the primary with the history of this checkpoint.
@@ -36,7 +36,7 @@ impl WatchedPrimary {
     pub async fn check_history(&self) -> Result<(), Interruption> {
         let known = self.progress.borrow().index_lead;
         let (mut read_from, mut short_looks) = (BTreeMap::new(), 0);
-        for look in 0..LOOKS_MAX {
+        for look in 0..ATTEMPTS_MAX {
             // Add one read per attempt, so that a round-robin balancer cannot always send the reads
             // and the status request to different members.
             let mut latest = Revision(0);
@@ -61,17 +61,17 @@ impl WatchedPrimary {
             }
             if before.is_some() {
                 short_looks += 1;
-                if short_looks == SHORT_LOOKS {
+                if short_looks == SHORT_LOG_CONFIRMATIONS {
                     let why = "its raft log is too short for its revision";
                     return Err(Interruption::NewHistory(why.to_owned()));
                 }
                 // Writes during the pause raise the index, which would hide a short log if compared
                 // with the old revisions.
                 read_from.clear();
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
-        Err(Interruption::Lost(
+        Err(Interruption::Unreachable(
             "its history cannot be verified: reads and status requests reach different members"
                 .to_owned(),
         ))

@@ -7,13 +7,13 @@ use std::sync::atomic::AtomicBool;
 use tokio::sync::Notify;
 
 use super::primary::WatchedPrimary;
-use crate::config::Watching;
+use crate::config::WatchSettings;
 use crate::source::Context;
 
 pub(super) struct WatchSession<'a> {
     pub(super) cx: &'a Context,
     pub(super) primary: WatchedPrimary,
-    pub(super) settings: Watching,
+    pub(super) settings: WatchSettings,
     /// Has deferred updates written without waiting for the next revision.
     pub(super) flush: Arc<Notify>,
     /// Set for the following sessions, once the endpoints turn out to expose only a namespace.

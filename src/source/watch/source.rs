@@ -11,14 +11,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::discover_urls::follow_members;
 use super::primary::WatchedPrimary;
 use super::session::WatchSession;
-use crate::config::{Client, Watching};
+use crate::config::{ClusterConfig, WatchSettings};
 use crate::etcd::backoff::Backoff;
 use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::source::context::with_discovered;
 use crate::source::{Context, Environment, Primary, Session, Source, Stop};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 use crate::status::Phase;
 use crate::text::ToMessage as _;
 
@@ -28,14 +28,18 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 
 pub(in crate::source) struct WatchSource {
-    primary: Client,
-    settings: Watching,
+    primary: ClusterConfig,
+    settings: WatchSettings,
     is_namespace: AtomicBool,
     _member_poll: AbortOnDropHandle<()>,
 }
 
 impl WatchSource {
-    pub(in crate::source) fn new(env: &Environment, primary: &Client, settings: Watching) -> Self {
+    pub(in crate::source) fn new(
+        env: &Environment,
+        primary: &ClusterConfig,
+        settings: WatchSettings,
+    ) -> Self {
         let member_poll = tokio::spawn(follow_members(primary.clone(), Arc::clone(&env.board)));
         Self {
             primary: primary.clone(),
@@ -52,7 +56,7 @@ impl WatchSource {
         cx.board.phase.send_replace(phase);
         loop {
             let client = with_discovered(self.primary.clone(), &cx.board);
-            match WatchedPrimary::meet(&client, &cx.config.replica.scope).await {
+            match WatchedPrimary::discover(&client, &cx.config.replica.scope).await {
                 Ok(primary) => return primary,
                 Err(error) => cx.cannot_join(&error.to_message()),
             }
@@ -92,12 +96,12 @@ impl Session for WatchSession<'_> {
         }
     }
 
-    async fn replicate(&mut self, replica: &mut Replica<Etcd>) -> Stop {
+    async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let checkpoint = replica.checkpoint();
         let was_raft = checkpoint.source == RecordedSource::Raft && checkpoint.index.0 > 0;
         tokio::select! {
             stop = Box::pin(self.resume(replica)) => stop,
-            never = Box::pin(self.primary.keep_contact()) => match never {},
+            never = Box::pin(self.primary.poll_status()) => match never {},
             never = Box::pin(self.publish_status()) => match never {},
             never = Box::pin(self.respond_to_commands(was_raft)) => match never {},
         }

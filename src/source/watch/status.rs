@@ -31,7 +31,10 @@ impl WatchSession<'_> {
                 self.flush.notify_waiters();
             }
             board.source.send_replace(view);
-            board.replica.head.send_replace(progress.borrow().head);
+            board
+                .replica
+                .primary_revision
+                .send_replace(progress.borrow().head);
             tokio::time::sleep(PUBLISH_EVERY).await;
         }
     }
@@ -50,7 +53,7 @@ impl WatchSession<'_> {
         ];
         SourceView {
             primary: Some(self.primary.id),
-            last_heard: progress.heard,
+            last_heard: progress.last_contact,
             missing: u64::try_from(head.0 - durable.0).unwrap_or_default(),
             behind_since,
             error: progress.error.clone(),
@@ -86,7 +89,7 @@ impl WatchSession<'_> {
             row(
                 "keys",
                 format!("exact; compared if more than {most} revisions behind, or compacted"),
-                self.primary.limits(),
+                self.primary.limitations(),
             ),
             row(
                 "leases",

@@ -16,17 +16,17 @@ use crate::pipeline::resolve::{
     AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
 };
 use crate::snapshot::{self, bbolt::PageSource as _};
-use crate::standby::{Auth as _, Etcd, read_users};
+use crate::standby::{Auth as _, EtcdStandby, read_users};
 
 pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does not \
     enable auth on the standby: give --primary-user role root";
 pub const NOT_SHARED: &str = "are not copied by a shared stream";
 /// Matches no hash, so the standby's status lists the user as unable to log in.
-const UNREAD: Password = Password::Digest([0xff; 16]);
+const UNKNOWN_PASSWORD: Password = Password::Digest([0xff; 16]);
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub struct Users {
-    folder: PathBuf,
+pub struct UserPoller {
+    temp_dir: PathBuf,
     has_listed: bool,
     /// When the last snapshot was attempted, and the pause that must follow.
     tried: Option<(Instant, Duration)>,
@@ -39,12 +39,12 @@ pub struct Users {
     pub(super) pause: Duration,
 }
 
-impl Users {
+impl UserPoller {
     /// Snapshots are stored in `folder` while they are read.
     #[must_use]
     pub fn new(folder: PathBuf) -> Self {
         Self {
-            folder,
+            temp_dir: folder,
             has_listed: false,
             tried: None,
             failed: None,
@@ -54,7 +54,7 @@ impl Users {
     }
 
     /// Lets the next change trigger a snapshot immediately, unless the last snapshot failed.
-    pub fn hurry(&mut self) {
+    pub fn skip_snapshot_pause(&mut self) {
         if let (Some((_, pause)), None) = (&mut self.tried, &self.failed) {
             *pause = Duration::ZERO;
         }
@@ -76,7 +76,7 @@ impl Users {
         }
         // Use one connection, so that the snapshot is no older than the lists (unless a load
         // balancer spreads the requests).
-        let mut member = Etcd::new(primary.connect());
+        let mut member = EtcdStandby::new(primary.connect());
         let mut store = read_users(&mut member).await?;
         store.enabled = match status {
             Some((enabled, _)) => enabled,
@@ -98,7 +98,10 @@ impl Users {
         if is_current && listed == *known {
             return Ok(listed);
         }
-        let has_unread = listed.users().values().any(|user| user.password == UNREAD);
+        let has_unread = listed
+            .users()
+            .values()
+            .any(|user| user.password == UNKNOWN_PASSWORD);
         let has_changed = status.is_some() || has_unread || listed != *known;
         if self.is_due(has_changed) {
             match self
@@ -134,9 +137,9 @@ impl Users {
     }
 
     async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, String> {
-        let file = tempfile::tempfile_in(&self.folder);
+        let file = tempfile::tempfile_in(&self.temp_dir);
         let file =
-            file.map_err(|error| format!("cannot write to {}: {error}", self.folder.display()))?;
+            file.map_err(|error| format!("cannot write to {}: {error}", self.temp_dir.display()))?;
         let saved = save(member, &file, bytes_max).await;
         let database = saved.map_err(|why| format!("cannot save a snapshot: {why}"))?;
         // One second per megabyte.
@@ -150,7 +153,7 @@ fn listed(store: Store, known: &AuthState, revision: u64) -> AuthState {
     let mut auth = AuthState::new(store.enabled, revision);
     for (name, roles) in store.users {
         let user = known.users().get(&name);
-        let (password, login) = user.map_or((UNREAD, Login::Password), |user| {
+        let (password, login) = user.map_or((UNKNOWN_PASSWORD, Login::Password), |user| {
             (user.password.clone(), user.login)
         });
         auth.insert_user(

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::read_queue::Walk;
+use super::read_queue::ReadQueue;
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
-use crate::standby::shared::{Copies, Detail, Pair, Standing};
-use crate::zookeeper::codec::{Aspect, ReadOutcome};
+use crate::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
+use crate::zookeeper::codec::{NodePart, ReadOutcome};
 use crate::zookeeper::path;
 use crate::zookeeper::{Disconnect, Ensemble, ZooKeeperSession};
 
@@ -44,17 +44,17 @@ impl Finding {
         matches!(self, Self::Missing | Self::Extra | Self::Value)
     }
 
-    fn of(node: Option<&ReadOutcome>, pair: &Pair, is_preview: bool) -> Option<Self> {
+    fn of(node: Option<&ReadOutcome>, pair: &KeyAndCopy, is_preview: bool) -> Option<Self> {
         if is_preview && let (Some(ReadOutcome::Node(node)), Some(key)) = (node, &pair.public) {
             return (key.value != node.data || key.lease != LeaseId(0)).then_some(Self::Shadowed);
         }
-        match (node, &pair.copy, pair.standing()) {
+        match (node, &pair.copy, pair.ownership()) {
             (Some(ReadOutcome::Denied), ..) => Some(Self::Unreadable),
             (Some(ReadOutcome::Node(node)), Some(copy), _) if node.data != copy.value => {
                 Some(Self::Value)
             }
-            (Some(_), _, Standing::Ours) | (None, _, Standing::Absent) => None,
-            (Some(_), _, Standing::Shadowed) => Some(Self::Shadowed),
+            (Some(_), _, Ownership::Owned) | (None, _, Ownership::Absent) => None,
+            (Some(_), _, Ownership::Shadowed) => Some(Self::Shadowed),
             (Some(_), ..) => Some(Self::Missing),
             (None, Some(_), _) => Some(Self::Extra),
             (None, None, _) => Some(Self::Foreign),
@@ -146,7 +146,7 @@ async fn read(
     paths: &[Bytes],
     below: Option<&Scope>,
 ) -> Result<BTreeMap<Bytes, ReadOutcome>, Disconnect> {
-    let (mut walk, mut tree) = (Walk::of(paths.to_vec()), BTreeMap::new());
+    let (mut walk, mut tree) = (ReadQueue::of(paths.to_vec()), BTreeMap::new());
     while !walk.is_empty() {
         let reads = walk.next_batch();
         let outcomes = session.read(&reads).await?;
@@ -158,12 +158,12 @@ async fn read(
                     let children = names.iter().map(|name| path::child(&path, name));
                     let wanted =
                         children.filter(|it| below.is_some_and(|scope| scope.contains(it)));
-                    wanted.for_each(|child| walk.push((Aspect::Data, child)));
+                    wanted.for_each(|child| walk.push((NodePart::Data, child)));
                     continue;
                 }
                 ReadOutcome::Missing => continue,
                 ReadOutcome::Node(node) if node.has_children && below.is_some() => {
-                    walk.push((Aspect::Children, path.clone()));
+                    walk.push((NodePart::Children, path.clone()));
                 }
                 ReadOutcome::Node(_) | ReadOutcome::Denied => {}
             }

@@ -10,17 +10,17 @@ use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Cluster, Failure, Wait};
+use crate::client::{Cluster, Failure, RetryTimer};
 use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::{Mode, Scope};
-use crate::replica::lock::lease_of;
+use crate::replica::lock::lock_lease_id;
 use crate::standby::shared::stream_names;
 
 const TTL_SECONDS: i64 = 3;
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
@@ -85,7 +85,7 @@ impl Request {
         stream: &str,
         stop: &CancellationToken,
     ) -> Result<String, Fatal> {
-        let lock = standby.look_at_leases(&[lease_of(stream)]).await?;
+        let lock = standby.describe_leases(&[lock_lease_id(stream)]).await?;
         if lock.iter().all(Option::is_none) {
             let message = format!("no process runs for stream {stream:?}: start it first");
             return Err(Fatal::new(Exit::Failed, message));
@@ -100,11 +100,11 @@ impl Request {
             Some(PutOptions::new().with_lease(lease.0)),
         );
         standby.txn(&Txn::new().and_then([put])).await?;
-        let mut wait = Wait::new(ANSWER_WITHIN);
+        let mut wait = RetryTimer::new(RESPONSE_TIMEOUT);
         let (mut answer, why) = (None, "it answers once it has read the whole tree");
         let mut goes_on = true;
         while answer.is_none() && goes_on {
-            let pause = stop.run_until_cancelled(wait.again("the running process", &why));
+            let pause = stop.run_until_cancelled(wait.wait_for_retry("the running process", &why));
             goes_on = pause.await == Some(true);
             standby.renew(&[lease]).await?;
             answer = standby.read(&key).await?.filter(|it| !it.value.is_empty());
@@ -139,7 +139,7 @@ impl Request {
         }))
     }
 
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         self,
         standby: &Cluster,
         stream: &str,

@@ -12,24 +12,25 @@ use crate::ledger::checkpoint::zookeeper::{Census, Hold};
 
 const WINDOW: Duration = Duration::from_secs(60);
 /// Losing at most this many nodes never delays deletions.
-const FEW: u64 = 10;
+const SMALL_LOSS_MAX: u64 = 10;
 /// Sessions expire in waves, one `tickTime` (2 s) apart. A trend is over after a longer pause.
 const PAUSE: Duration = Duration::from_secs(3);
 /// The waves of one outage take a third of a session timeout, which is 40 s at most by default.
-const FALL_MAX: Duration = Duration::from_secs(15);
+const DECLINE_MAX: Duration = Duration::from_secs(15);
 /// A longer gap between two counts is an outage. Providers get a grace period afterwards to
 /// register again.
 const OUTAGE: Duration = Duration::from_secs(10);
 
 /// True if the count of any kind of node has dropped by more than `1 / share`, and by more than
-/// `FEW`.
+/// `SMALL_LOSS_MAX`.
 fn has_lost(before: Census, now: Census, share: u64) -> bool {
     let pairs = [
         (before.nodes, now.nodes),
         (before.ephemeral, now.ephemeral),
         (before.providers, now.providers),
     ];
-    let is_many = |(before, now): (u64, u64)| before.saturating_sub(now) > FEW.max(before / share);
+    let is_many =
+        |(before, now): (u64, u64)| before.saturating_sub(now) > SMALL_LOSS_MAX.max(before / share);
     pairs.into_iter().any(is_many)
 }
 
@@ -50,7 +51,7 @@ struct Trend {
 }
 
 #[derive(Debug)]
-pub(super) struct Brake {
+pub(super) struct DeletionGuard {
     /// The duration of a hold. Zero disables the guard.
     hold_for: Duration,
     /// The highest count of each recent second.
@@ -62,7 +63,7 @@ pub(super) struct Brake {
     pub(super) hold: Option<Hold>,
 }
 
-impl Brake {
+impl DeletionGuard {
     pub(super) fn new(hold_for: Duration, stored: Census, hold: Option<Hold>) -> Self {
         Self {
             hold_for,
@@ -76,7 +77,7 @@ impl Brake {
     }
 
     /// Ends any hold, and accepts `live` as the new baseline.
-    pub(super) fn release(&mut self, live: Census) {
+    pub(super) fn reset(&mut self, live: Census) {
         *self = Self::new(self.hold_for, live, None);
     }
 
@@ -101,11 +102,11 @@ impl Brake {
             let is_over = recovery.is_some_and(|trend| now >= trend.reached + PAUSE)
                 || self.deadline().is_some_and(|deadline| now >= deadline);
             if is_over {
-                self.release(live);
+                self.reset(live);
             }
             return is_over;
         }
-        self.note(live, now);
+        self.record_count(live, now);
         let peak = self.peak();
         if has_lost(peak, live, 2) {
             self.trend = None;
@@ -117,7 +118,7 @@ impl Brake {
         }
         // Wait out a decline, or half of the keys would be deleted before the hold starts.
         let fall = self.track(has_lost(peak, live, 10), live.nodes, now, u64::lt);
-        fall.is_none_or(|fall| now >= (fall.reached + PAUSE).min(fall.began + FALL_MAX))
+        fall.is_none_or(|fall| now >= (fall.reached + PAUSE).min(fall.began + DECLINE_MAX))
     }
 
     fn track(
@@ -141,7 +142,7 @@ impl Brake {
     }
 
     /// Records the previous count as valid until `now`, however long ZooKeeper was unreachable.
-    fn note(&mut self, live: Census, now: Duration) {
+    fn record_count(&mut self, live: Census, now: Duration) {
         let previous = std::mem::replace(&mut self.last, live);
         match self.peaks.back_mut() {
             Some((second, peak)) if *second == now.as_secs() => *peak = highest(*peak, previous),
@@ -172,7 +173,7 @@ mod tests {
             ephemeral: providers + 3_000,
             providers,
         };
-        let mut brake = Brake::new(Duration::from_secs(hold_for), census(stored), None);
+        let mut brake = DeletionGuard::new(Duration::from_secs(hold_for), census(stored), None);
         let verdicts = counts.iter().map(|(second, count)| {
             match (
                 brake.allows(census(*count), Duration::from_secs(*second)),

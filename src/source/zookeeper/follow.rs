@@ -16,12 +16,12 @@ use super::write::{recover, stored_mark, write};
 use crate::client::Failure;
 use crate::config::ZooKeeperSettings;
 use crate::etcd::backoff::Backoff;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::Change;
 use crate::replica::{self, Replica};
-use crate::standby::Etcd;
-use crate::standby::shared::{Adoption, Copies, Sample};
+use crate::standby::EtcdStandby;
+use crate::standby::shared::{Adoption, Copies, KeySample};
 use crate::zookeeper::{Disconnect, ZooKeeperSession};
 
 /// The longest wait for an event: holds expire, and deleted keys are restored, without any event.
@@ -29,10 +29,10 @@ const IDLE: Duration = Duration::from_millis(100);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// After this long without a session, a server that is behind the last seen zxid is accepted.
-const INSIST_FOR: Duration = Duration::from_secs(5);
+const REQUIRE_ZXID_FOR: Duration = Duration::from_secs(5);
 /// A session that shows a different tree is dropped after this time, in case the server name
 /// resolves to the original ensemble again.
-const DOUBTED_SESSION: Duration = Duration::from_secs(15);
+const OTHER_TREE_SESSION_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug, thiserror::Error)]
 enum Interruption {
@@ -47,7 +47,7 @@ enum Interruption {
 /// whole tree.
 pub(super) async fn follow(
     settings: &ZooKeeperSettings,
-    replica: &mut Replica<Etcd>,
+    replica: &mut Replica<EtcdStandby>,
     show: &(dyn Fn(&ZooKeeperView) + Sync),
 ) -> Result<Infallible, replica::CommitError> {
     Box::pin(recover(replica)).await?;
@@ -92,7 +92,7 @@ pub(super) async fn follow(
 
 struct Follower<'a> {
     settings: &'a ZooKeeperSettings,
-    replica: &'a mut Replica<Etcd>,
+    replica: &'a mut Replica<EtcdStandby>,
     mirror: Mirror,
     /// The start time on the monotonic clock and on the system clock: a jump of the system clock
     /// must not end a hold.
@@ -120,10 +120,10 @@ impl Follower<'_> {
     async fn connect(&mut self) -> Result<ZooKeeperSession, replica::CommitError> {
         let (ensemble, roots) = (&self.settings.ensemble, &self.mirror.roots().to_vec());
         let (began, zxid) = (Instant::now(), self.mirror.identity.zxid);
-        let is_doubted = self.mirror.identity.doubt().is_some();
+        let is_doubted = self.mirror.identity.mismatch().is_some();
         loop {
             let pause = self.backoff.next_wait();
-            let yields = zxid > 0 && (is_doubted || began.elapsed() > INSIST_FOR);
+            let yields = zxid > 0 && (is_doubted || began.elapsed() > REQUIRE_ZXID_FOR);
             let mut attempt = Box::pin(async move {
                 sleep(pause).await;
                 match ensemble.connect(roots, zxid).await {
@@ -134,7 +134,7 @@ impl Follower<'_> {
             let connected = loop {
                 match timeout(IDLE, &mut attempt).await {
                     Ok(connected) => break connected,
-                    Err(_pending) => self.tend_standby().await?,
+                    Err(_pending) => self.maintain_standby().await?,
                 }
             };
             match connected {
@@ -181,10 +181,10 @@ impl Follower<'_> {
                 self.view.handled = Some(round);
             }
             self.publish();
-            self.tend_standby().await?;
-            if self.mirror.identity.doubt().is_none() || !self.mirror.is_compared() {
+            self.maintain_standby().await?;
+            if self.mirror.identity.mismatch().is_none() || !self.mirror.is_compared() {
                 trusted = Instant::now();
-            } else if trusted.elapsed() > DOUBTED_SESSION {
+            } else if trusted.elapsed() > OTHER_TREE_SESSION_MAX {
                 return Ok(());
             }
             if self.mirror.reads_left() > 0 {
@@ -208,7 +208,7 @@ impl Follower<'_> {
         self.view.zxid = session.zxid;
         let is_first_copy = !stored_mark(self.replica).is_copied;
         let change = Change {
-            puts: self.mirror.absorb(outcomes, self.replica.state()),
+            puts: self.mirror.apply_outcomes(outcomes, self.replica.state()),
             ..Change::deleting(
                 self.mirror
                     .deletions(session.zxid, self.now())
@@ -230,18 +230,18 @@ impl Follower<'_> {
             self.view.refusal = failure.to_string();
             skipped.push(key);
         }
-        self.mirror.skipped(skipped, self.replica.state());
+        self.mirror.record_oversized(skipped, self.replica.state());
         self.view.is_copied = stored_mark(self.replica).is_copied;
         if is_first_copy && self.view.is_copied {
-            self.replica.survey_again();
+            self.replica.request_survey();
         }
         Ok(())
     }
 
     /// Periodic work on the standby that no event triggers: auditing keys, checking the fence, and
     /// serving operator requests.
-    async fn tend_standby(&mut self) -> Result<(), replica::CommitError> {
-        Box::pin(self.replica.check_some(None, &CancellationToken::new())).await?;
+    async fn maintain_standby(&mut self) -> Result<(), replica::CommitError> {
+        Box::pin(self.replica.audit_step(None, &CancellationToken::new())).await?;
         self.mirror.rewrite(self.replica.take_damaged());
         if !is_due(&mut self.fenced, SYNC_EVERY) {
             return Ok(());
@@ -269,12 +269,12 @@ impl Follower<'_> {
                 self.mirror.allow_deletions(self.replica.state());
                 format!(
                     "allowed the deletion of {}",
-                    counted(self.mirror.missing(), "key")
+                    pluralize(self.mirror.missing(), "key")
                 )
             }
             Request::Compare => {
                 self.mirror.compare(self.replica.state());
-                self.replica.check_now();
+                self.replica.request_audit();
                 "comparing".to_owned()
             }
             Request::Take => {
@@ -286,15 +286,15 @@ impl Follower<'_> {
                     Err(failure) => return Ok(Err(failure)),
                 };
                 self.replica.standby().adopt(Adoption::Orphans);
-                self.replica.put_back(survey.shadowed).await?;
+                self.replica.restore_shared_keys(survey.shadowed).await?;
                 self.replica.standby().adopt(Adoption::Never);
-                self.replica.survey_again();
+                self.replica.request_survey();
                 "took over the unclaimed keys".to_owned()
             }
         };
         tracing::info!("at an operator's request: {answer}");
         let cluster = self.replica.standby().cluster();
-        Ok(request.answer(cluster, stream, revision, &answer).await)
+        Ok(request.respond(cluster, stream, revision, &answer).await)
     }
 
     fn publish(&mut self) {
@@ -305,21 +305,21 @@ impl Follower<'_> {
             is_compared: mirror.is_compared(),
             nodes: mirror.live,
             missing: mirror.missing(),
-            held: mirror.held(self.now()),
-            absent_prefixes: Sample::of(mirror.absent_roots(ledger).iter()),
-            unreadable: Sample::of(mirror.unreadable.iter()),
-            too_large: Sample::of(mirror.too_large.iter()),
+            held: mirror.held_deletions(self.now()),
+            absent_prefixes: KeySample::of(mirror.absent_roots(ledger).iter()),
+            unreadable: KeySample::of(mirror.unreadable.iter()),
+            too_large: KeySample::of(mirror.too_large.iter()),
             has_applications: ledger.keys_in(&applications).next().is_some(),
             fixed: mirror.fixed,
             ..self.view.clone()
         };
-        log_news(&self.view, &view);
+        log_status_changes(&self.view, &view);
         (self.show)(&view);
         self.view = view;
     }
 }
 
-fn log_news(previous: &ZooKeeperView, view: &ZooKeeperView) {
+fn log_status_changes(previous: &ZooKeeperView, view: &ZooKeeperView) {
     if view.is_compared && !previous.is_compared {
         let (nodes, missing) = (view.nodes.nodes, view.missing);
         tracing::info!(nodes, missing, zxid = %format_args!("{:#x}", view.zxid), "compared the tree");

@@ -21,16 +21,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::deletion_guard::Brake;
-use super::read_queue::Walk;
+use super::deletion_guard::DeletionGuard;
+use super::read_queue::ReadQueue;
 use super::status::HeldDeletions;
-use super::tree_identity::Identity;
+use super::tree_identity::TreeIdentity;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::ledger::checkpoint::zookeeper::{Census, Mark};
 use crate::pipeline::resolve::{KeyMeta, PrimaryState, Row, Value};
 use crate::pipeline::scope::Scope;
 use crate::zookeeper::Watches;
-use crate::zookeeper::codec::{Aspect, Read, ReadOutcome, Znode};
+use crate::zookeeper::codec::{NodePart, Read, ReadOutcome, Znode};
 use crate::zookeeper::path;
 
 /// The ledger's `version` field of a key stores the kind of the node.
@@ -38,7 +38,7 @@ const PERSISTENT: i64 = 1;
 const EPHEMERAL: i64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lane {
+enum ReadOrigin {
     Round,
     Comparison,
 }
@@ -49,16 +49,16 @@ pub(super) struct Mirror {
     watches: Watches,
     /// The reads for one set of events. Later events wait for the next round, so every round
     /// terminates.
-    round: Walk,
-    comparison: Walk,
+    round: ReadQueue,
+    comparison: ReadQueue,
     /// Known ephemeral nodes that no child list has contained yet in this comparison. The others
     /// move to `listed`.
     unlisted: BTreeSet<Bytes>,
     listed: Vec<Bytes>,
     /// It is known which nodes exist in this session.
     is_counted: bool,
-    /// The batch in flight. Data sorts before children: see [`Self::absorb`].
-    asked: BTreeMap<Read, Lane>,
+    /// The batch in flight. Data sorts before children: see [`Self::apply_outcomes`].
+    in_flight: BTreeMap<Read, ReadOrigin>,
     /// The whole tree has been read in this session.
     is_compared: bool,
     is_copied: bool,
@@ -72,8 +72,8 @@ pub(super) struct Mirror {
     /// Keys to write to the standby again, even if they match the ledger.
     damaged: BTreeSet<Bytes>,
     pub(super) fixed: u64,
-    pub(super) identity: Identity,
-    brake: Brake,
+    pub(super) identity: TreeIdentity,
+    deletion_guard: DeletionGuard,
 }
 
 impl Mirror {
@@ -87,9 +87,9 @@ impl Mirror {
         Self {
             scope,
             watches: Watches::default(),
-            round: Walk::of([]),
-            comparison: Walk::of([]),
-            asked: BTreeMap::new(),
+            round: ReadQueue::of([]),
+            comparison: ReadQueue::of([]),
+            in_flight: BTreeMap::new(),
             is_compared: false,
             is_copied: mark.is_copied,
             began_at: mark.began_at,
@@ -102,8 +102,8 @@ impl Mirror {
             too_large: BTreeSet::new(),
             damaged: BTreeSet::new(),
             fixed: 0,
-            identity: Identity::new(mark),
-            brake: Brake::new(hold, mark.peak.unwrap_or(live), mark.hold),
+            identity: TreeIdentity::new(mark),
+            deletion_guard: DeletionGuard::new(hold, mark.peak.unwrap_or(live), mark.hold),
         }
     }
 
@@ -121,7 +121,7 @@ impl Mirror {
     pub(super) fn connected(&mut self, watches: Watches, zxid: i64, ledger: &PrimaryState) {
         self.watches = watches;
         (self.is_counted, self.is_compared) = (false, false);
-        self.round = Walk::of([]);
+        self.round = ReadQueue::of([]);
         self.identity.connected(zxid);
         self.compare(ledger);
     }
@@ -142,7 +142,7 @@ impl Mirror {
         }
         let skipped = self.unreadable.iter().chain(&self.too_large).cloned();
         let roots = self.absent_roots(ledger).into_iter();
-        self.comparison = Walk::of(roots.chain(known).chain(skipped));
+        self.comparison = ReadQueue::of(roots.chain(known).chain(skipped));
     }
 
     /// Rereads the nodes for which no event may arrive: an ACL change produces no event, and a
@@ -152,7 +152,7 @@ impl Mirror {
             self.compare(ledger);
         } else if self.comparison.is_empty() {
             let unreadable = self.unreadable.iter().cloned();
-            self.comparison = Walk::of(unreadable.chain(self.absent_roots(ledger)));
+            self.comparison = ReadQueue::of(unreadable.chain(self.absent_roots(ledger)));
         }
     }
 
@@ -184,7 +184,7 @@ impl Mirror {
 
     pub(super) fn rewrite(&mut self, keys: Vec<Bytes>) {
         for key in keys {
-            self.comparison.push((Aspect::Data, key.clone()));
+            self.comparison.push((NodePart::Data, key.clone()));
             self.damaged.insert(key);
         }
     }
@@ -204,16 +204,19 @@ impl Mirror {
 
     pub(super) fn next_batch(&mut self) -> Vec<Read> {
         let compared = self.comparison.next_batch().into_iter();
-        self.asked = compared.map(|read| (read, Lane::Comparison)).collect();
+        self.in_flight = compared
+            .map(|read| (read, ReadOrigin::Comparison))
+            .collect();
         let named = self.round.next_batch().into_iter();
-        self.asked.extend(named.map(|read| (read, Lane::Round)));
-        self.asked.keys().cloned().collect()
+        self.in_flight
+            .extend(named.map(|read| (read, ReadOrigin::Round)));
+        self.in_flight.keys().cloned().collect()
     }
 
     /// Processes the outcomes of the last batch, and returns the puts. Child lists are read and
     /// processed last, so a node that is recreated right after it was found missing is discovered
     /// again.
-    pub(super) fn absorb(
+    pub(super) fn apply_outcomes(
         &mut self,
         outcomes: Vec<ReadOutcome>,
         ledger: &PrimaryState,
@@ -221,8 +224,9 @@ impl Mirror {
         self.round.adapt(&outcomes);
         self.comparison.adapt(&outcomes);
         let mut puts = BTreeMap::new();
-        for (((aspect, path), lane), outcome) in
-            std::mem::take(&mut self.asked).into_iter().zip(outcomes)
+        for (((aspect, path), lane), outcome) in std::mem::take(&mut self.in_flight)
+            .into_iter()
+            .zip(outcomes)
         {
             match outcome {
                 ReadOutcome::Node(node) => puts.extend(self.found(path, node, lane, ledger)),
@@ -230,25 +234,25 @@ impl Mirror {
                     for name in names {
                         let child = path::child(&path, &name);
                         if !self.is_live(&child, ledger) && self.scope.contains(&child) {
-                            self.walk(lane).push((Aspect::Data, child));
+                            self.queue(lane).push((NodePart::Data, child));
                         } else {
                             self.listed.extend(self.unlisted.take(&child));
                         }
                     }
                 }
                 // The deletion of the node produces its own event.
-                ReadOutcome::Missing if aspect == Aspect::Children => {}
+                ReadOutcome::Missing if aspect == NodePart::Children => {}
                 ReadOutcome::Missing => {
                     self.observe(&path, None);
                     if let Some(known) = ledger.key(&path)
                         && self.missing.insert(path.clone())
                     {
                         count(&mut self.live, &path, known, -1);
-                        self.fixed += u64::from(lane == Lane::Comparison);
+                        self.fixed += u64::from(lane == ReadOrigin::Comparison);
                     }
                 }
                 ReadOutcome::Denied => {
-                    self.revive(&path, ledger);
+                    self.unmark_missing(&path, ledger);
                     // No child list will show whether these missing descendants exist again.
                     let below = self
                         .missing
@@ -271,9 +275,9 @@ impl Mirror {
         if self.unlisted.is_empty() {
             self.is_counted = true;
             self.is_compared |= self.listed.is_empty();
-            self.comparison = Walk::of(std::mem::take(&mut self.listed));
+            self.comparison = ReadQueue::of(std::mem::take(&mut self.listed));
         } else {
-            self.comparison = Walk::of(std::mem::take(&mut self.unlisted));
+            self.comparison = ReadQueue::of(std::mem::take(&mut self.unlisted));
         }
     }
 
@@ -281,13 +285,13 @@ impl Mirror {
         &mut self,
         path: Bytes,
         node: Znode,
-        lane: Lane,
+        lane: ReadOrigin,
         ledger: &PrimaryState,
     ) -> Option<(Bytes, Row)> {
         self.observe(&path, Some(&node));
-        self.revive(&path, ledger);
+        self.unmark_missing(&path, ledger);
         if node.has_children || (self.watches == Watches::OneShot && !node.is_ephemeral) {
-            self.walk(lane).push((Aspect::Children, path.clone()));
+            self.queue(lane).push((NodePart::Children, path.clone()));
         }
         let meta = KeyMeta {
             created: Revision(node.czxid),
@@ -307,7 +311,7 @@ impl Mirror {
             None => {}
         }
         count(&mut self.live, &path, &meta, 1);
-        self.fixed += u64::from(self.is_copied && lane == Lane::Comparison);
+        self.fixed += u64::from(self.is_copied && lane == ReadOrigin::Comparison);
         // Skip an unchanged value, so that a provider that registers again causes no event for its
         // consumers.
         let is_same = is_intact && known.is_some_and(|known| known.digest == meta.digest);
@@ -322,7 +326,7 @@ impl Mirror {
             .observe(&self.scope.prefixes().include, path, node);
     }
 
-    fn revive(&mut self, path: &Bytes, ledger: &PrimaryState) {
+    fn unmark_missing(&mut self, path: &Bytes, ledger: &PrimaryState) {
         if self.missing.remove(path)
             && let Some(known) = ledger.key(path)
         {
@@ -334,10 +338,10 @@ impl Mirror {
         ledger.key(path).is_some() && !self.missing.contains(path)
     }
 
-    fn walk(&mut self, lane: Lane) -> &mut Walk {
+    fn queue(&mut self, lane: ReadOrigin) -> &mut ReadQueue {
         match lane {
-            Lane::Round => &mut self.round,
-            Lane::Comparison => &mut self.comparison,
+            ReadOrigin::Round => &mut self.round,
+            ReadOrigin::Comparison => &mut self.comparison,
         }
     }
 
@@ -349,8 +353,8 @@ impl Mirror {
         // A first start with a wrong address or login must not count as the first copy, which alone
         // may adopt existing keys.
         self.is_copied |= self.live.nodes > 0 && self.unreadable.is_empty();
-        self.identity.settle(zxid, !self.missing.is_empty());
-        if self.identity.doubt().is_some() || !self.brake.allows(self.live, now) {
+        self.identity.finish_scan(zxid, !self.missing.is_empty());
+        if self.identity.mismatch().is_some() || !self.deletion_guard.allows(self.live, now) {
             return BTreeSet::new();
         }
         std::mem::take(&mut self.missing)
@@ -358,32 +362,32 @@ impl Mirror {
 
     /// Accepts the tree in its current state, at an operator's request.
     pub(super) fn allow_deletions(&mut self, ledger: &PrimaryState) {
-        self.brake.release(self.live);
-        if self.identity.doubt().is_some() {
-            self.identity = Identity::new(&Mark::default());
+        self.deletion_guard.reset(self.live);
+        if self.identity.mismatch().is_some() {
+            self.identity = TreeIdentity::new(&Mark::default());
             // The comparison finds the new anchors.
             self.compare(ledger);
         }
     }
 
     /// Called after each step is written, with the keys that were too large to write.
-    pub(super) fn skipped(&mut self, paths: Vec<Bytes>, ledger: &PrimaryState) {
+    pub(super) fn record_oversized(&mut self, paths: Vec<Bytes>, ledger: &PrimaryState) {
         if !paths.is_empty() {
             self.too_large.extend(paths);
             self.live = census(&self.scope, ledger, &self.missing);
         }
     }
 
-    pub(super) fn held(&self, now: Duration) -> Option<HeldDeletions> {
+    pub(super) fn held_deletions(&self, now: Duration) -> Option<HeldDeletions> {
         let keys = self.missing.len();
-        if let Some(doubt) = self.identity.doubt() {
+        if let Some(doubt) = self.identity.mismatch() {
             return Some(HeldDeletions {
                 keys,
                 reason: doubt.to_string(),
                 seconds_left: None,
             });
         }
-        let (before, live) = (self.brake.hold?.before?, self.live);
+        let (before, live) = (self.deletion_guard.hold?.before?, self.live);
         Some(HeldDeletions {
             keys,
             reason: format!(
@@ -396,7 +400,12 @@ impl Mirror {
                 live.providers,
                 before.providers
             ),
-            seconds_left: Some(self.brake.deadline()?.saturating_sub(now).as_secs()),
+            seconds_left: Some(
+                self.deletion_guard
+                    .deadline()?
+                    .saturating_sub(now)
+                    .as_secs(),
+            ),
         })
     }
 
@@ -407,8 +416,8 @@ impl Mirror {
             anchors: self.identity.anchors.clone(),
             is_rewound: self.identity.is_rewound,
             is_copied: self.is_copied,
-            hold: self.brake.hold,
-            peak: Some(self.brake.peak()),
+            hold: self.deletion_guard.hold,
+            peak: Some(self.deletion_guard.peak()),
             began_at: self.began_at,
         }
     }

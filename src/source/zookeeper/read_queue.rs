@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::zookeeper::codec::{Aspect, Read, ReadOutcome};
+use crate::zookeeper::codec::{NodePart, Read, ReadOutcome};
 
 /// The server builds replies in memory without any limit, and any node may have 1 MiB of data.
 const READS_MAX: usize = 32;
@@ -17,15 +17,18 @@ const PATH_BYTES_MAX: usize = 256 << 10;
 const REPLY_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
-pub(super) struct Walk {
+pub(super) struct ReadQueue {
     due: VecDeque<Read>,
     reads_max: usize,
 }
 
-impl Walk {
+impl ReadQueue {
     pub(super) fn of(paths: impl IntoIterator<Item = Bytes>) -> Self {
         Self {
-            due: paths.into_iter().map(|path| (Aspect::Data, path)).collect(),
+            due: paths
+                .into_iter()
+                .map(|path| (NodePart::Data, path))
+                .collect(),
             reads_max: READS_MAX,
         }
     }
@@ -48,8 +51,8 @@ impl Walk {
         while let Some((aspect, path)) = self.due.front() {
             bytes += path.len();
             weight += match aspect {
-                Aspect::Data => 1,
-                Aspect::Children => LIST_WEIGHT,
+                NodePart::Data => 1,
+                NodePart::Children => LIST_WEIGHT,
             };
             if !batch.is_empty() && (weight > self.reads_max || bytes > PATH_BYTES_MAX) {
                 break;
@@ -77,7 +80,7 @@ mod tests {
 
     #[test]
     fn batches_stay_bounded_after_small_nodes() {
-        let mut walk = Walk::of((0..10_000).map(|number| Bytes::from(format!("/{number}"))));
+        let mut walk = ReadQueue::of((0..10_000).map(|number| Bytes::from(format!("/{number}"))));
         while !walk.is_empty() {
             let batch = walk.next_batch();
             assert!((1..=32).contains(&batch.len()), "{}", batch.len());

@@ -13,8 +13,8 @@ use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::source::{Context, Primary, Session, Source, Stop};
-use crate::standby::Etcd;
-use crate::standby::shared::Sample;
+use crate::standby::EtcdStandby;
+use crate::standby::shared::KeySample;
 use crate::status::{Phase, SourceView};
 use crate::zookeeper::CLUSTER;
 
@@ -57,7 +57,7 @@ impl Session for ReplicationSession<'_> {
         }
     }
 
-    async fn replicate(&mut self, replica: &mut Replica<Etcd>) -> Stop {
+    async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let was_copied =
             matches!(&replica.checkpoint().source, RecordedSource::ZooKeeper(it) if it.is_copied);
         let (cx, copied) = (self.cx, CancellationToken::new());
@@ -94,7 +94,7 @@ async fn log_leftovers(cx: &Context, copied: &CancellationToken) -> Infallible {
                 .zip(remarks)
                 .filter(|(keys, _)| !keys.is_empty())
             {
-                tracing::warn!(keys = %Sample::of(keys.iter()), "{remark}");
+                tracing::warn!(keys = %KeySample::of(keys.iter()), "{remark}");
             }
         }
         Err(error) => tracing::warn!(%error, "cannot list leftovers; `etcd-syncer check` does"),

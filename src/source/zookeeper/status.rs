@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::ledger::checkpoint::zookeeper::Census;
-use crate::standby::shared::Sample;
+use crate::standby::shared::KeySample;
 use crate::text::{Command, Message, ToMessage, message};
 use crate::zookeeper::Watches;
 
@@ -30,9 +30,9 @@ pub struct ZooKeeperView {
     /// Keys that were replicated under earlier prefixes and are now out of scope.
     pub outside: usize,
     pub held: Option<HeldDeletions>,
-    pub absent_prefixes: Sample,
-    pub unreadable: Sample,
-    pub too_large: Sample,
+    pub absent_prefixes: KeySample,
+    pub unreadable: KeySample,
+    pub too_large: KeySample,
     /// etcd's error for the last oversized node, with the flag to raise.
     pub refusal: String,
     pub has_applications: bool,
@@ -53,7 +53,7 @@ pub struct HeldDeletions {
 
 impl ToMessage for HeldDeletions {
     fn to_message(&self) -> Message {
-        let (keys, reason) = (counted(self.keys, "key"), &self.reason);
+        let (keys, reason) = (pluralize(self.keys, "key"), &self.reason);
         let left = self
             .seconds_left
             .map(|left| format!(" for another {left} s"));
@@ -73,7 +73,7 @@ impl ZooKeeperView {
             (None, Some(HeldDeletions { keys, reason, .. })) => format!(
                 "following {}, and holding back the deletion of {}: {reason}",
                 self.server,
-                counted(keys, "key")
+                pluralize(keys, "key")
             ),
             (None, None) => format!("following {}, and holding back no deletions", self.server),
         }
@@ -105,7 +105,7 @@ impl ZooKeeperView {
                 self.server
             )
         } else if self.missing > 0 && self.backlog == 0 {
-            let keys = counted(self.missing, "key");
+            let keys = pluralize(self.missing, "key");
             format!("many nodes are vanishing: the deletion of {keys} waits for a few seconds")
         } else {
             return None;

@@ -1,7 +1,7 @@
 //! Converts the ZooKeeper source's status into the rows and figures of the status page. Pure.
 
 use super::status::ZooKeeperView;
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::status::{SourceRow, SourceView};
 use crate::zookeeper::Watches;
 
@@ -18,7 +18,7 @@ fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
         );
         rows.push(SourceRow::new("server", server, false));
     }
-    let nodes = counted(view.nodes.nodes, "node");
+    let nodes = pluralize(view.nodes.nodes, "node");
     rows.push(SourceRow::new(
         "tree",
         format!("{nodes}, {} ephemeral", view.nodes.ephemeral),
@@ -31,7 +31,7 @@ fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
     if view.outside > 0 {
         let text = format!(
             "{} of earlier prefixes stay as they are",
-            counted(view.outside, "key")
+            pluralize(view.outside, "key")
         );
         rows.push(SourceRow::new("prefix", text, true));
     }

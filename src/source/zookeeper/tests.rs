@@ -15,7 +15,7 @@ use crate::pipeline::resolve::{
 };
 use crate::pipeline::scope::{Mode, Prefixes, Scope};
 use crate::zookeeper::Watches;
-use crate::zookeeper::codec::{Aspect, Read, ReadOutcome, Znode};
+use crate::zookeeper::codec::{NodePart, Read, ReadOutcome, Znode};
 
 const PATHS: [&str; 8] = [
     "/r/a", "/r/a/b", "/r/a/b/c", "/r/a/d", "/r/x", "/r/x/y", "/r/xx", "/rr",
@@ -48,10 +48,10 @@ impl Server {
             .collect()
     }
 
-    fn fire(&mut self, aspect: Aspect, path: &str) {
+    fn fire(&mut self, aspect: NodePart, path: &str) {
         let read = (aspect, Bytes::from(path.to_owned()));
         let fires = match self.watches {
-            Watches::Recursive => aspect == Aspect::Data,
+            Watches::Recursive => aspect == NodePart::Data,
             Watches::OneShot => self.armed.remove(&read),
         };
         self.events.extend(fires.then_some(read));
@@ -63,7 +63,7 @@ impl Server {
         self.zxid += 1;
         if deletes && self.children(path).is_empty() && self.nodes.remove(path).is_some() {
             self.armed
-                .remove(&(Aspect::Children, path.to_owned().into()));
+                .remove(&(NodePart::Children, path.to_owned().into()));
         } else if parent.is_empty() || self.nodes.contains_key(parent) {
             let new = Znode {
                 czxid: self.zxid,
@@ -74,9 +74,9 @@ impl Server {
         } else {
             return;
         }
-        self.fire(Aspect::Data, path);
+        self.fire(NodePart::Data, path);
         if self.nodes.len() != count {
-            self.fire(Aspect::Children, parent);
+            self.fire(NodePart::Children, parent);
         }
     }
 
@@ -90,8 +90,8 @@ impl Server {
         }
         self.armed.insert(read.clone());
         match read.0 {
-            Aspect::Children => ReadOutcome::Children(children),
-            Aspect::Data => ReadOutcome::Node(Znode {
+            NodePart::Children => ReadOutcome::Children(children),
+            NodePart::Data => ReadOutcome::Node(Znode {
                 has_children: !children.is_empty(),
                 ..node.clone()
             }),
@@ -157,7 +157,7 @@ impl Stream {
             meanwhile(&mut self.server);
             self.server.read(&read)
         });
-        let puts = self.mirror.absorb(outcomes.collect(), &self.ledger);
+        let puts = self.mirror.apply_outcomes(outcomes.collect(), &self.ledger);
         let deletes = self.mirror.deletions(self.server.zxid, Duration::ZERO);
         self.ledger.apply(&Change {
             puts,
@@ -176,7 +176,7 @@ impl Stream {
         let keys = self.ledger.keys().map(|(key, meta)| (key, meta.modified.0));
         keys.eq(nodes.map(|(path, node)| (path.as_bytes(), node.mzxid)))
             && self.mirror.live.nodes == self.ledger.keys().len() as u64
-            && self.mirror.held(Duration::ZERO).is_none()
+            && self.mirror.held_deletions(Duration::ZERO).is_none()
     }
 }
 
@@ -222,7 +222,7 @@ fn a_different_tree_deletes_nothing_unless_an_operator_allows_it() {
             for interrupt in [Stream::reconnect, Stream::restart] {
                 interrupt(&mut stream);
                 stream.settle();
-                let held = stream.mirror.held(Duration::MAX).unwrap();
+                let held = stream.mirror.held_deletions(Duration::MAX).unwrap();
                 assert!(held.reason.contains(reason), "{held:?}");
                 assert!(stream.ledger.key(b"/r/a").is_some());
                 stream.server.zxid += 100;

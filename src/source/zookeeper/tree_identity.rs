@@ -17,7 +17,7 @@ use crate::zookeeper::path;
 
 /// Why the tree may not be the replicated one, so that a missing node proves nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Doubt {
+pub(super) enum TreeMismatch {
     #[error(
         "ZooKeeper has no node {}: the ensemble was emptied, or --zookeeper-servers leads to another one",
         String::from_utf8_lossy(.0)
@@ -33,7 +33,7 @@ pub(super) enum Doubt {
 }
 
 #[derive(Debug)]
-pub(super) struct Identity {
+pub(super) struct TreeIdentity {
     pub(super) anchors: Vec<Anchor>,
     /// The highest zxid seen from the ensemble that has these anchors.
     pub(super) zxid: i64,
@@ -46,12 +46,12 @@ pub(super) struct Identity {
     is_verified: bool,
     /// An anchor was lost, and a comparison must find a replacement.
     pub(super) lost_anchor: bool,
-    doubts: BTreeMap<Bytes, Doubt>,
+    mismatches: BTreeMap<Bytes, TreeMismatch>,
     /// By prefix: nodes that may become anchors once this session is verified.
     candidates: BTreeMap<Bytes, Anchor>,
 }
 
-impl Identity {
+impl TreeIdentity {
     pub(super) fn new(mark: &Mark) -> Self {
         Self {
             anchors: mark.anchors.clone(),
@@ -60,7 +60,7 @@ impl Identity {
             is_behind: false,
             is_verified: mark.anchors.is_empty(),
             lost_anchor: false,
-            doubts: BTreeMap::new(),
+            mismatches: BTreeMap::new(),
             candidates: BTreeMap::new(),
         }
     }
@@ -80,7 +80,7 @@ impl Identity {
         });
         match self.anchors.iter().find(|anchor| anchor.path == path) {
             Some(anchor) if found.as_ref() == Some(anchor) => {
-                self.doubts.remove(path);
+                self.mismatches.remove(path);
                 return self.verify();
             }
             Some(_) if self.is_verified => {
@@ -89,10 +89,10 @@ impl Identity {
             }
             Some(_) => {
                 let doubt = match found {
-                    Some(_) => Doubt::Replaced(path.clone()),
-                    None => Doubt::Emptied(path.clone()),
+                    Some(_) => TreeMismatch::Replaced(path.clone()),
+                    None => TreeMismatch::Emptied(path.clone()),
                 };
-                self.doubts.insert(path.clone(), doubt);
+                self.mismatches.insert(path.clone(), doubt);
             }
             None => {}
         }
@@ -113,7 +113,7 @@ impl Identity {
     /// Accepts this session's ensemble, and replaces the anchors that no longer exist there.
     fn verify(&mut self) {
         self.is_verified = true;
-        for path in std::mem::take(&mut self.doubts).into_keys() {
+        for path in std::mem::take(&mut self.mismatches).into_keys() {
             self.anchors.retain(|anchor| anchor.path != path);
             self.lost_anchor = true;
         }
@@ -126,17 +126,17 @@ impl Identity {
     }
 
     /// Called when it is known which nodes exist in this session, which has reached `zxid`.
-    pub(super) fn settle(&mut self, zxid: i64, has_missing_nodes: bool) {
-        if self.doubts.is_empty() {
+    pub(super) fn finish_scan(&mut self, zxid: i64, has_missing_nodes: bool) {
+        if self.mismatches.is_empty() {
             self.is_rewound = (self.is_rewound || self.is_behind) && has_missing_nodes;
             (self.is_behind, self.zxid) = (false, zxid);
             self.verify();
         }
     }
 
-    pub(super) fn doubt(&self) -> Option<Doubt> {
-        let first = self.doubts.values().next().cloned();
-        first.or(self.is_rewound.then_some(Doubt::Rewound))
+    pub(super) fn mismatch(&self) -> Option<TreeMismatch> {
+        let first = self.mismatches.values().next().cloned();
+        first.or(self.is_rewound.then_some(TreeMismatch::Rewound))
     }
 }
 
@@ -145,7 +145,10 @@ mod tests {
     use super::*;
 
     /// Simulates one session that finds each prefix with the given czxid, or missing.
-    fn session(identity: &mut Identity, reads: &[(&'static str, Option<i64>)]) -> Option<Doubt> {
+    fn session(
+        identity: &mut TreeIdentity,
+        reads: &[(&'static str, Option<i64>)],
+    ) -> Option<TreeMismatch> {
         identity.connected(9);
         for (path, czxid) in reads {
             let node = czxid.map(|czxid| Znode {
@@ -154,23 +157,23 @@ mod tests {
             });
             identity.observe(&["/a".into(), "/b".into()], &(*path).into(), node.as_ref());
         }
-        identity.settle(9, false);
-        identity.doubt()
+        identity.finish_scan(9, false);
+        identity.mismatch()
     }
 
     #[test]
     fn a_prefix_may_be_recreated_within_a_session() {
-        let identity = &mut Identity::new(&Mark::default());
+        let identity = &mut TreeIdentity::new(&Mark::default());
         let recreated = [("/a", Some(1)), ("/a", None), ("/a", Some(2))];
         assert_eq!(session(identity, &recreated), None);
         assert_eq!(session(identity, &[("/a", Some(2))]), None);
-        let replaced = Some(Doubt::Replaced("/a".into()));
+        let replaced = Some(TreeMismatch::Replaced("/a".into()));
         assert_eq!(session(identity, &[("/a", Some(1))]), replaced);
     }
 
     #[test]
     fn one_matching_anchor_identifies_the_ensemble() {
-        let identity = &mut Identity::new(&Mark::default());
+        let identity = &mut TreeIdentity::new(&Mark::default());
         for reads in [
             [("/a", Some(1)), ("/b", Some(2))],
             [("/b", Some(3)), ("/a", Some(1))],
@@ -182,26 +185,26 @@ mod tests {
 
     #[test]
     fn anchors_of_another_ensemble_are_never_adopted() {
-        let identity = &mut Identity::new(&Mark::default());
+        let identity = &mut TreeIdentity::new(&Mark::default());
         assert_eq!(session(identity, &[("/a", None), ("/b", Some(2))]), None);
         for _ in 0..2 {
             let other = [("/a", Some(7)), ("/b", Some(8)), ("/a", Some(7))];
-            let replaced = Some(Doubt::Replaced("/b".into()));
+            let replaced = Some(TreeMismatch::Replaced("/b".into()));
             assert_eq!(session(identity, &other), replaced);
         }
     }
 
     #[test]
     fn the_root_anchor_may_be_deleted_only_within_a_session() {
-        let mut identity = Identity::new(&Mark::default());
-        let read = |identity: &mut Identity, path: &'static str, czxid: Option<i64>| {
+        let mut identity = TreeIdentity::new(&Mark::default());
+        let read = |identity: &mut TreeIdentity, path: &'static str, czxid: Option<i64>| {
             let node = czxid.map(|czxid| Znode {
                 czxid,
                 ..Znode::default()
             });
             identity.observe(&["/".into()], &path.into(), node.as_ref());
-            identity.settle(9, false);
-            identity.doubt()
+            identity.finish_scan(9, false);
+            identity.mismatch()
         };
         for (path, czxid) in [
             ("/", Some(0)),
@@ -214,7 +217,7 @@ mod tests {
         identity.connected(9);
         assert_eq!(
             read(&mut identity, "/b", None),
-            Some(Doubt::Emptied("/b".into()))
+            Some(TreeMismatch::Emptied("/b".into()))
         );
     }
 }

@@ -10,9 +10,9 @@ use crate::ledger::checkpoint::zookeeper::Mark;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, Position};
 use crate::replica::{self, Replica};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 
-pub(super) fn stored_mark(replica: &Replica<Etcd>) -> Mark {
+pub(super) fn stored_mark(replica: &Replica<EtcdStandby>) -> Mark {
     match &replica.checkpoint().source {
         RecordedSource::ZooKeeper(mark) => mark.clone(),
         RecordedSource::Raft | RecordedSource::Watch(_) => Mark::default(),
@@ -21,7 +21,7 @@ pub(super) fn stored_mark(replica: &Replica<Etcd>) -> Mark {
 
 /// The revision counts changed nodes. A zxid would distort the write rate, because it jumps at each
 /// election.
-fn update(replica: &Replica<Etcd>, origin: UpdateOrigin, change: Change) -> Update {
+fn update(replica: &Replica<EtcdStandby>, origin: UpdateOrigin, change: Change) -> Update {
     let nodes = (change.puts.len() + change.deletes.len()) as u64;
     let position = Position {
         index: replica.checkpoint().index.next(),
@@ -38,7 +38,9 @@ fn update(replica: &Replica<Etcd>, origin: UpdateOrigin, change: Change) -> Upda
 }
 
 /// Rebuilds a damaged or discarded ledger from the stream's copies of its keys.
-pub(super) async fn recover(replica: &mut Replica<Etcd>) -> Result<(), replica::CommitError> {
+pub(super) async fn recover(
+    replica: &mut Replica<EtcdStandby>,
+) -> Result<(), replica::CommitError> {
     if !replica.checkpoint().is_by_content() {
         return Ok(());
     }
@@ -59,7 +61,7 @@ pub(super) async fn recover(replica: &mut Replica<Etcd>) -> Result<(), replica::
 /// that are too large for any transaction and were skipped: unlike log entries, nodes do not depend
 /// on each other.
 pub(super) async fn write(
-    replica: &mut Replica<Etcd>,
+    replica: &mut Replica<EtcdStandby>,
     change: Change,
     mark: Mark,
 ) -> Result<Vec<(Bytes, Failure)>, replica::CommitError> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
 use prost::Message;
 
-use super::Etcd;
+use super::EtcdStandby;
 use crate::etcd::auth_session::{Connection, LoginOutcome};
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
@@ -22,13 +22,13 @@ use crate::text::{Command, Side, message};
 type Done = etcdpb::AuthDone;
 
 /// Concurrent auth reads. Up to etcd 3.6, each one costs the standby a commit.
-const QUESTIONS_AT_A_TIME: usize = 32;
+const CONCURRENT_READS: usize = 32;
 
 /// Concurrent auth changes. Hashing a new user's password occupies one CPU of the standby for about
 /// 60 ms.
-const HASHES_AT_A_TIME: usize = 4;
+const CONCURRENT_CHANGES: usize = 4;
 
-impl Etcd {
+impl EtcdStandby {
     /// A login that is expected to fail. Only etcd's error text matters.
     async fn log_in_without_password(&self, name: &str) -> Result<(), Failure> {
         let request = etcdpb::AuthenticateRequest {
@@ -41,7 +41,7 @@ impl Etcd {
     }
 }
 
-impl Auth for Etcd {
+impl Auth for EtcdStandby {
     /// Probes with a login, because an `AuthStatus` request crashes 3.4 members during a rolling
     /// upgrade.
     async fn is_auth_enabled(&mut self) -> Result<bool, Failure> {
@@ -58,7 +58,7 @@ impl Auth for Etcd {
         }
     }
 
-    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
+    async fn root_has_password(&mut self) -> Result<bool, Failure> {
         match self.log_in_without_password(ROOT).await {
             Err(Failure::Refused(what)) if what.contains("authentication failed") => {
                 Ok(!what.contains("no password user"))
@@ -67,8 +67,8 @@ impl Auth for Etcd {
         }
     }
 
-    async fn takes_hashes(&mut self) -> Result<bool, Failure> {
-        self.cluster.takes_hashes().await
+    async fn supports_password_hashes(&mut self) -> Result<bool, Failure> {
+        self.cluster.accepts_password_hashes().await
     }
 
     async fn users(&mut self) -> Result<Vec<String>, Failure> {
@@ -119,7 +119,7 @@ impl Auth for Etcd {
         let (this, to) = (&*self, &connection);
         let attempts = calls.iter().cloned();
         let attempts = attempts.map(|call| async move { this.attempt(to, &call).await });
-        let attempts = stream::iter(attempts).buffered(HASHES_AT_A_TIME);
+        let attempts = stream::iter(attempts).buffered(CONCURRENT_CHANGES);
         let mut answers: Vec<_> = attempts.collect().await;
         if self.cluster.session().is_refused() {
             if let Err(failure) = self.cluster.log_in(&connection).await {
@@ -132,12 +132,12 @@ impl Auth for Etcd {
             }
         }
         for (call, answer) in calls.iter().zip(&mut answers) {
-            *answer = meaning(call, std::mem::replace(answer, Ok(())));
+            *answer = interpret_response(call, std::mem::replace(answer, Ok(())));
             if *call == AuthCall::Enable && answer.is_ok() {
-                *answer = self.prove().await;
+                *answer = self.verify_credentials().await;
             }
             if *call == AuthCall::Disable && answer.is_ok() {
-                self.cluster.session().forget();
+                self.cluster.session().clear_token();
             }
         }
         answers
@@ -155,7 +155,7 @@ impl Auth for Etcd {
 
 /// Errors that mean that a change is already in effect, unless the change requires the missing user
 /// or role.
-const DONE_ALREADY: [&str; 6] = [
+const ALREADY_APPLIED_ERRORS: [&str; 6] = [
     "user name already exists",
     "role name already exists",
     "user name not found",
@@ -165,14 +165,14 @@ const DONE_ALREADY: [&str; 6] = [
 ];
 
 /// Errors that mean that the cached auth store is out of date.
-const PRESUMPTIONS: [&str; 3] = [
+const STALE_STORE_ERRORS: [&str; 3] = [
     "root user does not exist",
     "root user does not have root role",
     "invalid auth management",
 ];
 
 /// Interprets etcd's response to a change.
-fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> {
+fn interpret_response(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> {
     let Err(failure @ (Failure::Refused(_) | Failure::NotApplied(_) | Failure::Unknown(_))) =
         &answer
     else {
@@ -194,16 +194,16 @@ fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> 
         | AuthCall::DeleteRole { .. }
         | AuthCall::RevokePermission { .. } => false,
     };
-    if presumes || PRESUMPTIONS.iter().any(says) {
+    if presumes || STALE_STORE_ERRORS.iter().any(says) {
         return Err(Failure::NotApplied(text.to_owned()));
     }
-    if DONE_ALREADY.iter().any(says) {
+    if ALREADY_APPLIED_ERRORS.iter().any(says) {
         return Ok(());
     }
     answer
 }
 
-impl Etcd {
+impl EtcdStandby {
     /// Sends reads concurrently. `None` for a user or role that does not exist.
     async fn send_all<Q, A>(
         &mut self,
@@ -217,12 +217,12 @@ impl Etcd {
         let connection = self.cluster.connection().await?;
         let asked = requests.clone().into_iter();
         let asked = asked.map(|request| self.send_on(&connection, path, request));
-        let asked = stream::iter(asked).buffered(QUESTIONS_AT_A_TIME);
+        let asked = stream::iter(asked).buffered(CONCURRENT_READS);
         let answers: Vec<Result<A, Failure>> = asked.collect().await;
         let mut found = Vec::with_capacity(answers.len());
         for (request, answer) in requests.into_iter().zip(answers) {
             let answer = match answer {
-                Err(Failure::NotApplied(_)) if self.cluster.session().is_somebody() => {
+                Err(Failure::NotApplied(_)) if self.cluster.session().has_user() => {
                     self.cluster.send(path, &request).await
                 }
                 answer => answer,
@@ -321,14 +321,14 @@ impl Etcd {
     ) -> Result<etcdpb::AuthUserAddRequest, Failure> {
         let password = match first {
             FirstPassword::Random => random_password()?,
-            FirstPassword::Nothing => String::new(),
-            FirstPassword::Ours => self.our_password()?,
+            FirstPassword::NoPassword => String::new(),
+            FirstPassword::OwnUser => self.our_password()?,
         };
         Ok(etcdpb::AuthUserAddRequest {
             name: name.to_owned(),
             password,
             options: Some(etcdpb::UserAddOptions {
-                no_password: first == FirstPassword::Nothing,
+                no_password: first == FirstPassword::NoPassword,
             }),
             hashed_password: String::new(),
         })
@@ -341,7 +341,7 @@ impl Etcd {
     ) -> Result<etcdpb::AuthUserChangePasswordRequest, Failure> {
         let (password, hashed_password) = match password {
             NewPassword::Random => (random_password()?, String::new()),
-            NewPassword::Ours => (self.our_password()?, String::new()),
+            NewPassword::OwnUser => (self.our_password()?, String::new()),
             NewPassword::Clear(clear) => (text(clear.expose())?, String::new()),
             NewPassword::Hash(hash) => (String::new(), base64::encode(hash.expose())),
         };
@@ -363,14 +363,14 @@ impl Etcd {
     }
 
     /// Verifies, right after auth was enabled, that the standby accepts etcd-syncer's credentials.
-    async fn prove(&mut self) -> Result<(), Failure> {
+    async fn verify_credentials(&mut self) -> Result<(), Failure> {
         let proof = match self.cluster.session().credentials() {
             Some(_) => {
                 let connection = self.cluster.connection().await?;
                 self.cluster.log_in(&connection).await.map(drop)
             }
             // There are no credentials to verify. This happens only at the end of a promotion.
-            None if self.cluster.session().certified().is_none() => Ok(()),
+            None if self.cluster.session().certificate_user().is_none() => Ok(()),
             None => self.users().await.map(drop),
         };
         match proof {

@@ -11,7 +11,8 @@ use etcd_client::{Compare, CompareOp, GetOptions, Txn};
 use super::ordered::{GROUP_LEN_MAX, OrderedWriter, PeerPort};
 use super::shared::{Adoption, Copies};
 use super::{
-    About, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer, request,
+    ClusterHeader, Failure, GrantedLease, KeyValue, Leases, Standby, StoredValue, Transaction,
+    TxnOutcome, request,
 };
 use crate::client::Cluster;
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
@@ -21,7 +22,7 @@ use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
 use crate::pipeline::scope::Scope;
 
 #[derive(Debug)]
-pub struct Etcd {
+pub struct EtcdStandby {
     cluster: Cluster,
     ordered: OrderedWriter,
     scope: Box<Scope>,
@@ -49,7 +50,7 @@ impl From<etcd_client::KeyValue> for KeyValue {
 /// The upper bound of the probe for `--max-txn-ops`.
 const TXN_OPS_PROBED_MAX: usize = 4096;
 
-impl Etcd {
+impl EtcdStandby {
     #[must_use]
     pub fn new(cluster: Cluster) -> Self {
         Self {
@@ -113,20 +114,20 @@ impl Etcd {
     }
 
     /// The range in which the stream stores the keys of `range`.
-    fn stored(&self, range: &KeyRange) -> KeyRange {
+    fn stored_range(&self, range: &KeyRange) -> KeyRange {
         self.copies
             .as_ref()
             .map_or_else(|| range.clone(), |copies| copies.range(range))
     }
 
-    fn named(&self, range: &KeyRange, stored: Bytes) -> Bytes {
+    fn public_name(&self, range: &KeyRange, stored: Bytes) -> Bytes {
         match &self.copies {
             Some(copies) => copies.original(range, stored),
             None => stored,
         }
     }
 
-    async fn takes_txn_ops(&self, count: usize) -> Result<bool, Failure> {
+    async fn accepts_txn_ops(&self, count: usize) -> Result<bool, Failure> {
         // A read-only transaction does not enter the raft log, and etcd checks the number of
         // operations first.
         let compare = Compare::version("-", CompareOp::Less, 0);
@@ -145,7 +146,7 @@ fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
     options.with_limit(limit)
 }
 
-impl Standby for Etcd {
+impl Standby for EtcdStandby {
     fn set_scope(&mut self, stream: &str, scope: &Scope) {
         self.copies = scope.is_shared().then(|| Copies::of(stream));
         *self.scope = scope.clone();
@@ -170,7 +171,7 @@ impl Standby for Etcd {
         Ok([survey.vacated, survey.shadowed].concat())
     }
 
-    fn enough_bytes(&self, _refused: &Transaction) -> usize {
+    fn required_request_bytes(&self, _refused: &Transaction) -> usize {
         self.enough_bytes
     }
 
@@ -181,7 +182,7 @@ impl Standby for Etcd {
         }
     }
 
-    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
         let first = self.request(transaction).await?;
         self.enough_bytes = request::enough_bytes(&first);
         let links = request::links(transaction);
@@ -189,14 +190,14 @@ impl Standby for Etcd {
         let (count, revision) = (sent.proposed + 1, sent.revision()?);
         self.ordered.confirm(&sent, sent.response.succeeded);
         Ok(match sent.response.succeeded {
-            true if count > transaction.links.len() => TxnAnswer::Applied(revision),
-            true => TxnAnswer::Partial { count, revision },
-            false if sent.proposed > 0 => TxnAnswer::Unconfirmed,
-            false => TxnAnswer::GuardFailed,
+            true if count > transaction.links.len() => TxnOutcome::Applied(revision),
+            true => TxnOutcome::Partial { count, revision },
+            false if sent.proposed > 0 => TxnOutcome::Unconfirmed,
+            false => TxnOutcome::GuardFailed,
         })
     }
 
-    async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Failure> {
+    async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, Failure> {
         self.cluster.read(key).await
     }
 
@@ -205,7 +206,7 @@ impl Standby for Etcd {
         range: &KeyRange,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Failure> {
-        let stored = self.stored(range);
+        let stored = self.stored_range(range);
         let (key, options) = (stored.start(), up_to(&stored, limit));
         let mut response = match limit {
             1 => self.cluster.get_large(key, options).await?,
@@ -216,7 +217,7 @@ impl Standby for Etcd {
             .into_iter()
             .map(KeyValue::from)
             .map(|kv| KeyValue {
-                key: self.named(range, kv.key),
+                key: self.public_name(range, kv.key),
                 ..kv
             })
             .collect())
@@ -227,18 +228,21 @@ impl Standby for Etcd {
         range: &KeyRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, [Revision; 2])>, Failure> {
-        let stored = self.stored(range);
+        let stored = self.stored_range(range);
         let options = up_to(&stored, limit).with_keys_only();
         let mut response = self.cluster.get_large(stored.start(), options).await?;
         let found = response.take_kvs().into_iter().map(|kv| {
             let revisions = [kv.create_revision(), kv.mod_revision()].map(Revision);
-            (self.named(range, kv.into_key_value().0.into()), revisions)
+            (
+                self.public_name(range, kv.into_key_value().0.into()),
+                revisions,
+            )
         });
         Ok(found.collect())
     }
 
-    async fn about(&mut self) -> Result<About, Failure> {
-        self.cluster.about().await
+    async fn about(&mut self) -> Result<ClusterHeader, Failure> {
+        self.cluster.read_header().await
     }
 
     async fn foreign_keys(&mut self, limit: usize) -> Result<Vec<Bytes>, Failure> {
@@ -269,7 +273,7 @@ impl Standby for Etcd {
             .cluster
             .call(|mut to| async move { to.client.compact(revision, None).await });
         match asked.await {
-            Ok(_) | Err(Failure::Already(_)) => Ok(()),
+            Ok(_) | Err(Failure::AlreadyDone(_)) => Ok(()),
             Err(failure) => Err(failure),
         }
     }
@@ -277,15 +281,15 @@ impl Standby for Etcd {
     async fn txn_ops_max(&mut self) -> Result<usize, Failure> {
         // Binary search: the limit is in `lowest..highest`. etcd's default of 128 is tried first.
         let (mut lowest, mut highest) = (1, TXN_OPS_PROBED_MAX);
-        if self.takes_txn_ops(128).await? {
+        if self.accepts_txn_ops(128).await? {
             lowest = 128;
-            if !self.takes_txn_ops(129).await? {
+            if !self.accepts_txn_ops(129).await? {
                 return Ok(128);
             }
         }
         while lowest + 1 < highest {
             let middle = lowest.midpoint(highest);
-            if self.takes_txn_ops(middle).await? {
+            if self.accepts_txn_ops(middle).await? {
                 lowest = middle;
             } else {
                 highest = middle;
@@ -295,21 +299,24 @@ impl Standby for Etcd {
     }
 
     fn try_another_endpoint(&mut self) {
-        self.cluster.leave_endpoint();
+        self.cluster.switch_endpoint();
     }
 }
 
-impl Leases for Etcd {
+impl Leases for EtcdStandby {
     async fn grant(&mut self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
         self.cluster.grant(leases).await
     }
 
-    async fn granted(&mut self) -> Result<Vec<LeaseId>, Failure> {
+    async fn list_leases(&mut self) -> Result<Vec<LeaseId>, Failure> {
         self.cluster.leases().await
     }
 
-    async fn look(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<Granted>>, Failure> {
-        self.cluster.look_at_leases(leases).await
+    async fn query_leases(
+        &mut self,
+        leases: &[LeaseId],
+    ) -> Result<Vec<Option<GrantedLease>>, Failure> {
+        self.cluster.describe_leases(leases).await
     }
 
     async fn renew(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use etcd_client::proto::PbTxnResponse;
 use futures_util::stream::{self, StreamExt as _};
 
-use super::Etcd;
-use crate::client::Wait;
+use super::EtcdStandby;
+use crate::client::RetryTimer;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::etcdpb::TxnRequest;
 use crate::exit::Fatal;
@@ -25,11 +25,11 @@ const TEST_ENTRIES: u64 = 32;
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
-impl Etcd {
+impl EtcdStandby {
     /// Repeats the padding transaction until the revision is `to`. Returns the revision reached,
     /// which is lower if the transaction's guard fails.
     pub(super) async fn pad(&mut self, padding: &TxnRequest, to: i64) -> Result<i64, Failure> {
-        let mut now = self.cluster.about().await?.revision;
+        let mut now = self.cluster.read_header().await?.revision;
         while now < to {
             let sent = self.repeat(padding, now.abs_diff(to)).await?;
             let before = std::mem::replace(&mut now, sent.revision()?);
@@ -63,9 +63,9 @@ impl Etcd {
                     wait = None;
                 }
                 Err(failure) => {
-                    let wait = wait.get_or_insert_with(|| Wait::new(RETRY_FOR));
-                    let may_pass = failure.suggests_another_endpoint();
-                    if !may_pass || !wait.again("the standby", &failure).await {
+                    let wait = wait.get_or_insert_with(|| RetryTimer::new(RETRY_FOR));
+                    let may_pass = failure.is_retryable();
+                    if !may_pass || !wait.wait_for_retry("the standby", &failure).await {
                         return Err(self.cluster.fatal("raise the raft index of", &failure));
                     }
                 }

@@ -20,8 +20,8 @@ mod read;
 
 use bytes::Bytes;
 
-pub use other_writers::{Counts, Neighbours, Sample, Survey};
-pub use ownership::{Adoption, Copies, Owner, Pair, Standing, Version};
+pub use other_writers::{KeySample, OtherWriters, Survey, SurveyCounts};
+pub use ownership::{Adoption, Copies, KeyAndCopy, KeyState, Owner, Ownership};
 pub use read::{Detail, Pairs, stream_names};
 
 use super::request::Conditional;
@@ -59,23 +59,23 @@ impl Copies {
             .collect();
         let mut pairs = self.pairs(cluster, &keys, Detail::Revisions).await?;
         ops.extend(deletes.iter().filter_map(|key| pairs.get(key)?.delete(key)));
-        let delete = |key: Bytes, pair: Pair| ops.extend(pair.delete(&key));
+        let delete = |key: Bytes, pair: KeyAndCopy| ops.extend(pair.delete(&key));
         self.scan(cluster, &ranges, Detail::Revisions, delete)
             .await?;
 
         let restored = select(&puts, &pairs, |put, standing| {
-            put.value == Value::Kept && standing == Standing::Vacated
+            put.value == Value::Kept && standing == Ownership::Deleted
         });
         let contested = select(&puts, &pairs, |_, standing| {
             adoption != Adoption::Never
-                && matches!(standing, Standing::Foreign | Standing::Shadowed)
+                && matches!(standing, Ownership::Foreign | Ownership::Shadowed)
         });
         pairs.extend(self.pairs(cluster, &restored, Detail::Values).await?);
         let owned = self.owned(cluster, &contested).await?;
         for put in puts {
             let adopted = owned
                 .get(&put.key)
-                .filter(|(pair, owner)| adoption.takes(put, pair, owner));
+                .filter(|(pair, owner)| adoption.allows(put, pair, owner));
             let adopted = adopted.map(|(pair, _)| pair);
             let pair = adopted.or(pairs.get(&put.key)).cloned().unwrap_or_default();
             ops.extend(pair.put(put, adopted.is_some()));
@@ -84,10 +84,10 @@ impl Copies {
     }
 }
 
-fn select(puts: &[&Put], pairs: &Pairs, is_wanted: impl Fn(&Put, Standing) -> bool) -> Vec<Bytes> {
+fn select(puts: &[&Put], pairs: &Pairs, is_wanted: impl Fn(&Put, Ownership) -> bool) -> Vec<Bytes> {
     let wanted = puts.iter().filter(|put| {
         let pair = pairs.get(&put.key);
-        pair.is_some_and(|pair| is_wanted(put, pair.standing()))
+        pair.is_some_and(|pair| is_wanted(put, pair.ownership()))
     });
     wanted.map(|put| put.key.clone()).collect()
 }

@@ -13,9 +13,9 @@ use futures_util::future::try_join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::{Copies, Detail, Owner, Standing};
+use super::{Copies, Detail, Owner, Ownership};
 use crate::client::{Cluster, Failure};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::etcd::range::KeyRange;
 use crate::text::Escape as _;
 
@@ -27,18 +27,18 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Bounds the deleted keys that accumulate while the stream is halted. A survey finds the rest.
 const DELETED_MAX: usize = 200_000;
 /// Owners are looked up for a sample of about this many shadowed keys.
-const OWNERS_ASKED: usize = 1_000;
+const OWNER_LOOKUPS_MAX: usize = 1_000;
 const NAMES_SHOWN: usize = 3;
 const NAME_CHARS_SHOWN: usize = 100;
 
 /// A count of keys, with the names of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sample {
+pub struct KeySample {
     pub count: u64,
     names: Vec<String>,
 }
 
-impl Sample {
+impl KeySample {
     pub fn of<'a>(keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Self {
         let name = |key: &Bytes| {
             let name = String::from_utf8_lossy(key).escaped();
@@ -54,9 +54,9 @@ impl Sample {
     }
 }
 
-impl fmt::Display for Sample {
+impl fmt::Display for KeySample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (keys, names) = (counted(self.count, "key"), self.names.join(", "));
+        let (keys, names) = (pluralize(self.count, "key"), self.names.join(", "));
         match self.count {
             0 => f.write_str(&keys),
             count if count > NAMES_SHOWN as u64 => write!(f, "{keys} ({names}, ..)"),
@@ -65,7 +65,7 @@ impl fmt::Display for Sample {
     }
 }
 
-/// The keys in a scope that the stream does not own, by [`Standing`].
+/// The keys in a scope that the stream does not own, by [`Ownership`].
 #[derive(Debug, Default)]
 pub struct Survey {
     pub vacated: Vec<Bytes>,
@@ -77,11 +77,11 @@ impl Copies {
     pub async fn survey(&self, cluster: &Cluster, scope: &[KeyRange]) -> Result<Survey, Failure> {
         let mut survey = Survey::default();
         let scan = self.scan(cluster, scope, Detail::Revisions, |key, pair| {
-            match pair.standing() {
-                Standing::Vacated => survey.vacated.push(key),
-                Standing::Shadowed => survey.shadowed.push(key),
-                Standing::Foreign => survey.foreign.push(key),
-                Standing::Absent | Standing::Ours => {}
+            match pair.ownership() {
+                Ownership::Deleted => survey.vacated.push(key),
+                Ownership::Shadowed => survey.shadowed.push(key),
+                Ownership::Foreign => survey.foreign.push(key),
+                Ownership::Absent | Ownership::Owned => {}
             }
         });
         scan.await?;
@@ -91,24 +91,24 @@ impl Copies {
 
 /// The result of a survey, for the status page.
 #[derive(Clone, Debug)]
-pub struct Counts {
-    pub foreign: Sample,
-    pub shadowed: Sample,
+pub struct SurveyCounts {
+    pub foreign: KeySample,
+    pub shadowed: KeySample,
     /// A stream that owns some of the shadowed keys and has no running instance.
     pub stopped_owner: Option<String>,
 }
 
 /// The results of [`Self::observe`]. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Neighbours {
-    pub counted: watch::Sender<Option<Counts>>,
+pub struct OtherWriters {
+    pub counted: watch::Sender<Option<SurveyCounts>>,
     /// Requests an immediate survey.
     pub outdated: Arc<Notify>,
     /// Keys deleted by any writer. The replica drains this set and restores its own keys.
     pub deleted: watch::Sender<BTreeSet<Bytes>>,
 }
 
-impl Neighbours {
+impl OtherWriters {
     /// Watches and surveys the scope until the future is dropped.
     pub async fn observe(
         &self,
@@ -122,7 +122,7 @@ impl Neighbours {
             if self.counted.send_replace(None).is_some() || std::mem::take(&mut is_first) {
                 tracing::warn!(error = %failure, "cannot watch the shared keys, retrying");
             }
-            cluster.leave_endpoint();
+            cluster.switch_endpoint();
             sleep(RETRY_AFTER).await;
         }
     }
@@ -135,7 +135,7 @@ impl Neighbours {
         scope: &[KeyRange],
     ) -> Result<Infallible, Failure> {
         // This call also logs in, which opening a watch would not trigger.
-        let revision = cluster.about().await?.revision;
+        let revision = cluster.read_header().await?.revision;
         let mut watches = Vec::new();
         for range in scope {
             let opening = cluster.call(|mut to| async move {
@@ -177,13 +177,13 @@ impl Neighbours {
         self.deleted.send_modify(|keys| keys.extend(vacated));
         let asked: Vec<Bytes> = shadowed
             .iter()
-            .step_by(shadowed.len() / OWNERS_ASKED + 1)
+            .step_by(shadowed.len() / OWNER_LOOKUPS_MAX + 1)
             .cloned()
             .collect();
         let mut owners = copies.owned(cluster, &asked).await?.into_values();
-        self.counted.send_replace(Some(Counts {
-            foreign: Sample::of(foreign.iter()),
-            shadowed: Sample::of(shadowed.iter()),
+        self.counted.send_replace(Some(SurveyCounts {
+            foreign: KeySample::of(foreign.iter()),
+            shadowed: KeySample::of(shadowed.iter()),
             stopped_owner: owners.find_map(|(_, owner)| match owner {
                 Owner::StoppedStream(name) => Some(name),
                 Owner::Unknown | Owner::Lease | Owner::RunningStream => None,

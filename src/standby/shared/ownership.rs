@@ -67,7 +67,7 @@ pub(super) fn is_reserved(key: &[u8]) -> bool {
 
 /// The state of a key. `value` and `lease` are valid only if values were read.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Version {
+pub struct KeyState {
     pub modified: i64,
     pub value: Bytes,
     pub lease: LeaseId,
@@ -75,18 +75,18 @@ pub struct Version {
 
 /// A public key and a stream's copy of it, read at the same revision.
 #[derive(Clone, Default)]
-pub struct Pair {
-    pub public: Option<Version>,
-    pub copy: Option<Version>,
+pub struct KeyAndCopy {
+    pub public: Option<KeyState>,
+    pub copy: Option<KeyState>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Ownership {
     Absent,
     /// The stream wrote the key last.
-    Ours,
+    Owned,
     /// Another writer deleted the key, and the stream must restore it.
-    Vacated,
+    Deleted,
     /// The stream has a copy, but another writer wrote the public key.
     Shadowed,
     /// The key belongs to another writer, and the stream has no copy.
@@ -126,7 +126,7 @@ pub enum Adoption {
 }
 
 impl Adoption {
-    pub(super) fn takes(self, put: &Put, pair: &Pair, owner: &Owner) -> bool {
+    pub(super) fn allows(self, put: &Put, pair: &KeyAndCopy, owner: &Owner) -> bool {
         match self {
             Self::Never => false,
             Self::SameValue { before } => {
@@ -141,23 +141,23 @@ impl Adoption {
     }
 }
 
-impl Pair {
+impl KeyAndCopy {
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn ownership(&self) -> Ownership {
         match (&self.public, &self.copy) {
-            (None, None) => Standing::Absent,
-            (Some(public), Some(copy)) if public.modified == copy.modified => Standing::Ours,
-            (None, Some(_)) => Standing::Vacated,
-            (Some(_), Some(_)) => Standing::Shadowed,
-            (Some(_), None) => Standing::Foreign,
+            (None, None) => Ownership::Absent,
+            (Some(public), Some(copy)) if public.modified == copy.modified => Ownership::Owned,
+            (None, Some(_)) => Ownership::Deleted,
+            (Some(_), Some(_)) => Ownership::Shadowed,
+            (Some(_), None) => Ownership::Foreign,
         }
     }
 
     /// The put of the public key, if the ownership rule or an adoption allows it.
     pub(super) fn put(&self, put: &Put, is_adopted: bool) -> Option<Conditional> {
-        let value = match (self.standing(), &put.value) {
-            (Standing::Shadowed | Standing::Foreign, _) if !is_adopted => return None,
-            (Standing::Ours, _) | (_, Value::Given(_)) => put.value.clone(),
+        let value = match (self.ownership(), &put.value) {
+            (Ownership::Shadowed | Ownership::Foreign, _) if !is_adopted => return None,
+            (Ownership::Owned, _) | (_, Value::Given(_)) => put.value.clone(),
             (_, Value::Kept) => Value::Given(self.copy.as_ref()?.value.clone()),
         };
         let modified = self.public.as_ref().map_or(0, |public| public.modified);
@@ -172,7 +172,7 @@ impl Pair {
         let ours = self
             .public
             .as_ref()
-            .filter(|_| self.standing() == Standing::Ours)?;
+            .filter(|_| self.ownership() == Ownership::Owned)?;
         Some((Write::Delete(KeyRange::single(key)), Some(ours.modified)))
     }
 }
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn only_absent_or_owned_keys_are_written_and_only_if_unchanged() {
         let version = |modified| {
-            (modified > 0).then_some(Version {
+            (modified > 0).then_some(KeyState {
                 modified,
                 value: Bytes::new(),
                 lease: LeaseId(0),
@@ -196,7 +196,7 @@ mod tests {
             lease: LeaseId(0),
         };
         for (public, copy) in (0..3).flat_map(|public| (0..3).map(move |copy| (public, copy))) {
-            let pair = Pair {
+            let pair = KeyAndCopy {
                 public: version(public),
                 copy: version(copy),
             };
@@ -219,15 +219,15 @@ mod tests {
             value: Value::Given(value.clone()),
             lease,
         };
-        let pair = Pair {
-            public: Some(Version {
+        let pair = KeyAndCopy {
+            public: Some(KeyState {
                 modified: 5,
                 value,
                 lease,
             }),
             copy: None,
         };
-        let takes = |before| Adoption::SameValue { before }.takes(&put, &pair, &Owner::Unknown);
+        let takes = |before| Adoption::SameValue { before }.allows(&put, &pair, &Owner::Unknown);
         assert_eq!([4, 6].map(takes), [false, true]);
     }
 

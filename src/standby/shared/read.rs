@@ -7,20 +7,20 @@ use etcd_client::proto::PbTxnOpResponse;
 use etcd_client::{GetOptions, Txn, TxnOp};
 use futures_util::future::try_join_all;
 
-use super::ownership::{Copies, Owner, Pair, Standing, Version};
+use super::ownership::{Copies, KeyAndCopy, KeyState, Owner, Ownership};
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
-use crate::replica::lock::lease_of;
+use crate::replica::lock::lock_lease_id;
 
 /// Two reads per key fit etcd's default `--max-txn-ops` of 128. Nesting is avoided, because etcd
 /// sends a nested transaction through raft even if it only reads.
 const KEYS_AT_ONCE: usize = 64;
 const REQUESTS_AT_ONCE: usize = 16;
 
-pub type Pairs = BTreeMap<Bytes, Pair>;
+pub type Pairs = BTreeMap<Bytes, KeyAndCopy>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
@@ -71,7 +71,7 @@ impl Copies {
         cluster: &Cluster,
         ranges: &[KeyRange],
         detail: Detail,
-        mut visit: impl FnMut(Bytes, Pair),
+        mut visit: impl FnMut(Bytes, KeyAndCopy),
     ) -> Result<(), Failure> {
         for range in ranges {
             let mut pager = Pager::new(range.clone(), PageSize::Keys(detail.page_keys().into()));
@@ -135,7 +135,7 @@ impl Copies {
                 } else {
                     &mut pair.public
                 };
-                *side = Some(Version {
+                *side = Some(KeyState {
                     modified: kv.mod_revision,
                     value: kv.value.into(),
                     lease: LeaseId(kv.lease),
@@ -151,7 +151,7 @@ impl Copies {
         &self,
         cluster: &Cluster,
         keys: &[Bytes],
-    ) -> Result<BTreeMap<Bytes, (Pair, Owner)>, Failure> {
+    ) -> Result<BTreeMap<Bytes, (KeyAndCopy, Owner)>, Failure> {
         let pairs = self.pairs(cluster, keys, Detail::Values).await?.into_iter();
         let owned = pairs.filter_map(|(key, pair)| {
             let owner = match pair.public.as_ref()?.lease {
@@ -165,12 +165,12 @@ impl Copies {
             return Ok(owned);
         }
         for name in stream_names(cluster).await? {
-            let lock = cluster.look_at_leases(&[lease_of(&name)]).await?;
+            let lock = cluster.describe_leases(&[lock_lease_id(&name)]).await?;
             for (key, theirs) in Self::of(&name)
                 .pairs(cluster, keys, Detail::Revisions)
                 .await?
             {
-                if theirs.standing() == Standing::Ours
+                if theirs.ownership() == Ownership::Owned
                     && let Some((_, owner)) = owned.get_mut(&key)
                 {
                     *owner = match lock.iter().any(Option::is_some) {

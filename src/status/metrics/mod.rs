@@ -17,7 +17,7 @@ use row::Family;
 pub(super) struct Metrics {
     registry: Registry,
     /// A separate registry, because a legacy name may also be in use with other labels.
-    older: Registry,
+    legacy: Registry,
     families: Vec<(&'static Family, Values)>,
 }
 
@@ -39,7 +39,7 @@ impl Metrics {
         let newer = newer.map(|family| (family, &registry));
         let all = newer.chain(legacy::ALL.iter().map(|family| (family, &older)));
         let all = all.map(|(family, registry)| {
-            let opts = Opts::new(full(family.name), family.help);
+            let opts = Opts::new(full_name(family.name), family.help);
             let values = if family.is_counter() {
                 let counter = CounterVec::new(opts, family.labels())?;
                 registry.register(Box::new(counter.clone()))?;
@@ -54,7 +54,7 @@ impl Metrics {
         let families = all.collect::<prometheus::Result<_>>()?;
         Ok(Self {
             registry,
-            older,
+            legacy: older,
             families,
         })
     }
@@ -65,14 +65,14 @@ impl Metrics {
         let copies = legacy::HISTOGRAMS.iter().filter_map(|(name, successor)| {
             let mut copy = served
                 .iter()
-                .find(|it| it.name() == full(successor))?
+                .find(|it| it.name() == full_name(successor))?
                 .clone();
-            copy.set_name(full(name));
+            copy.set_name(full_name(name));
             copy.set_help(format!("Older name of {successor}."));
             Some(copy)
         });
         let copies: Vec<MetricFamily> = copies.collect();
-        for mut family in self.older.gather().into_iter().chain(copies) {
+        for mut family in self.legacy.gather().into_iter().chain(copies) {
             match served.iter_mut().find(|it| it.name() == family.name()) {
                 Some(same) => same.mut_metric().append(family.mut_metric()),
                 None => served.push(family),
@@ -105,7 +105,7 @@ impl Metrics {
     }
 }
 
-fn full(name: &str) -> String {
+fn full_name(name: &str) -> String {
     format!("etcd_syncer_{name}")
 }
 
@@ -154,12 +154,15 @@ mod tests {
         let registry = Registry::new();
         crate::replica::Metrics::register(&registry).unwrap();
         let metrics = Metrics::register(registry).unwrap();
-        let families = metrics.families.iter().map(|(family, _)| full(family.name));
+        let families = metrics
+            .families
+            .iter()
+            .map(|(family, _)| full_name(family.name));
         // The vectors have no samples yet, so this gathers only the replica's histograms.
         let histograms = metrics.registry.gather();
         let histograms = histograms.iter().map(|it| it.name().to_owned());
         let histograms = histograms.filter(|name| name.starts_with("etcd_syncer"));
-        let older = legacy::HISTOGRAMS.iter().map(|(name, _)| full(name));
+        let older = legacy::HISTOGRAMS.iter().map(|(name, _)| full_name(name));
         let served: BTreeSet<String> = families.chain(histograms).chain(older).collect();
         let listed = GUIDE.lines().filter_map(|line| line.strip_prefix("| `"));
         let listed = listed.filter_map(|row| row.split('`').next());
@@ -217,7 +220,10 @@ mod tests {
             "ordered_writes_fallbacks_total 2",
             "revision{cluster=\"primary\"} 66",
         ] {
-            assert!(text.lines().any(|it| it == full(line)), "{line}:\n{text}");
+            assert!(
+                text.lines().any(|it| it == full_name(line)),
+                "{line}:\n{text}"
+            );
         }
     }
 

@@ -21,7 +21,7 @@ use std::time::SystemTime;
 use x509_parser::x509::X509Version;
 
 use super::certificate::TlsRole;
-use super::certificate_error::Fault;
+use super::certificate_error::CertificateFault;
 
 pub(super) use parsed::Parsed;
 
@@ -42,7 +42,7 @@ pub(super) fn verify<'a>(
     leaf: &'a Parsed<'a>,
     intermediates: &'a [Parsed<'a>],
     rules: &'a ChainRules<'a>,
-) -> Result<(), Fault> {
+) -> Result<(), CertificateFault> {
     check_alone(leaf, rules.now)?;
     check_usage(leaf, rules.role)?;
     if rules.roots.iter().any(|root| root.der == leaf.der) {
@@ -65,7 +65,11 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// Tries every issuer of `child`, which comes after `below` in the chain.
-    fn extend(&mut self, below: &[&'a Parsed<'a>], child: &'a Parsed<'a>) -> Result<(), Fault> {
+    fn extend(
+        &mut self,
+        below: &[&'a Parsed<'a>],
+        child: &'a Parsed<'a>,
+    ) -> Result<(), CertificateFault> {
         let chain = [below, &[child]].concat();
         let roots = self.rules.roots.iter().map(|root| (root, true));
         let intermediates = self.intermediates.iter().map(|ca| (ca, false));
@@ -75,11 +79,12 @@ impl<'a> Search<'a> {
                 continue;
             }
             let left = self.checks_left.checked_sub(1);
-            self.checks_left = left.ok_or_else(|| Fault::unusable("its chain has too many CAs"))?;
+            self.checks_left =
+                left.ok_or_else(|| CertificateFault::unusable("its chain has too many CAs"))?;
             let outcome = match signature::verify_certificate(&child.x509, &issuer.x509) {
                 // A different CA with the same subject.
                 Err(signature::SignatureError::Mismatch) => continue,
-                Err(error) => Err(Fault::unusable(error)),
+                Err(error) => Err(CertificateFault::unusable(error)),
                 Ok(()) => self.follow(&chain, issuer, is_root),
             };
             match outcome {
@@ -87,7 +92,7 @@ impl<'a> Search<'a> {
                 Err(fault) => first_fault = first_fault.or(Some(fault)),
             }
         }
-        Err(first_fault.unwrap_or_else(|| Fault::UnknownCa {
+        Err(first_fault.unwrap_or_else(|| CertificateFault::UnknownCa {
             issuer: child.summary.issuer.clone(),
             trusted: self.rules.trusted.to_owned(),
         }))
@@ -100,11 +105,11 @@ impl<'a> Search<'a> {
         chain: &[&'a Parsed<'a>],
         issuer: &'a Parsed<'a>,
         is_root: bool,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CertificateFault> {
         check_alone(issuer, self.rules.now)
             .and_then(|()| check_authority(issuer, is_root, chain.len() - 1))
             .and_then(|()| check_usage(issuer, self.rules.role))
-            .map_err(|fault| Fault::Ca {
+            .map_err(|fault| CertificateFault::Ca {
                 name: chain[chain.len() - 1].summary.issuer.clone(),
                 fault: Box::new(fault),
             })?;
@@ -119,26 +124,30 @@ impl<'a> Search<'a> {
 }
 
 /// The checks that need no other certificate.
-fn check_alone(certificate: &Parsed<'_>, now: SystemTime) -> Result<(), Fault> {
+fn check_alone(certificate: &Parsed<'_>, now: SystemTime) -> Result<(), CertificateFault> {
     if let Some(oid) = &certificate.extensions.unhandled_critical {
         let why = format!("its critical extension {oid} is not supported");
-        return Err(Fault::Unusable(why));
+        return Err(CertificateFault::Unusable(why));
     }
     let (from, at) = (
         certificate.summary.not_before,
         certificate.summary.not_after,
     );
     if now < from {
-        return Err(Fault::NotYetValid { from, now });
+        return Err(CertificateFault::NotYetValid { from, now });
     }
     if now > at {
-        return Err(Fault::Expired { at });
+        return Err(CertificateFault::Expired { at });
     }
     Ok(())
 }
 
 /// Checks that `issuer` may sign certificates, with this many CAs between it and the leaf.
-fn check_authority(issuer: &Parsed<'_>, is_root: bool, cas_below: usize) -> Result<(), Fault> {
+fn check_authority(
+    issuer: &Parsed<'_>,
+    is_root: bool,
+    cas_below: usize,
+) -> Result<(), CertificateFault> {
     let extensions = &issuer.extensions;
     let (is_ca, path_max) = match &extensions.basic_constraints {
         Some(basic) => (basic.ca, basic.path_len_constraint),
@@ -147,20 +156,26 @@ fn check_authority(issuer: &Parsed<'_>, is_root: bool, cas_below: usize) -> Resu
         None => (is_root && issuer.x509.version != X509Version::V3, None),
     };
     if !is_ca {
-        return Err(Fault::unusable("its basic constraints lack CA:TRUE"));
+        return Err(CertificateFault::unusable(
+            "its basic constraints lack CA:TRUE",
+        ));
     }
     let usage = extensions.key_usage;
     if usage.is_some_and(|usage| usage.flags != 0 && !usage.key_cert_sign()) {
-        return Err(Fault::unusable("its key usage lacks keyCertSign"));
+        return Err(CertificateFault::unusable(
+            "its key usage lacks keyCertSign",
+        ));
     }
     if path_max.is_some_and(|max| cas_below > max as usize) {
-        return Err(Fault::unusable("its pathlen allows fewer CAs below it"));
+        return Err(CertificateFault::unusable(
+            "its pathlen allows fewer CAs below it",
+        ));
     }
     Ok(())
 }
 
 /// Checks the name constraints of each CA against all certificates before it in the chain.
-fn check_names(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
+fn check_names(chain: &[&Parsed<'_>]) -> Result<(), CertificateFault> {
     for (place, ca) in chain.iter().enumerate() {
         let permitted = &ca.extensions.permitted_names;
         let excluded = &ca.extensions.excluded_names;
@@ -168,18 +183,20 @@ fn check_names(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
         let mut names = below.flat_map(|link| &link.extensions.alternative_names);
         if let Some(name) = names.find(|name| name.is_allowed(permitted, excluded) != Some(true)) {
             let why = format!("the name constraints of its CA do not allow {name}");
-            return Err(Fault::Unusable(why));
+            return Err(CertificateFault::Unusable(why));
         }
     }
     Ok(())
 }
 
 /// The extended key usage of a CA limits all certificates below it.
-fn check_usage(certificate: &Parsed<'_>, role: TlsRole) -> Result<(), Fault> {
+fn check_usage(certificate: &Parsed<'_>, role: TlsRole) -> Result<(), CertificateFault> {
     let usage = certificate.extensions.extended_key_usage.as_ref();
     let is_allowed = usage.is_none_or(|usage| match role {
         TlsRole::Client => usage.any || usage.client_auth,
         TlsRole::Server => usage.any || usage.server_auth,
     });
-    is_allowed.then_some(()).ok_or(Fault::WrongUsage { role })
+    is_allowed
+        .then_some(())
+        .ok_or(CertificateFault::WrongUsage { role })
 }

@@ -12,7 +12,7 @@ use x509_parser::asn1_rs::Oid;
 use x509_parser::extensions::PolicyMapping;
 
 use super::parsed::Parsed;
-use crate::tls::certificate_error::Fault;
+use crate::tls::certificate_error::CertificateFault;
 
 /// 2.5.29.32.0 in DER.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
@@ -20,7 +20,7 @@ const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
 type Policies<'a> = BTreeSet<&'a [u8]>;
 
 /// `chain` starts with the leaf and excludes the root, whose policies are ignored.
-pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
+pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), CertificateFault> {
     let Some((leaf, cas)) = chain.split_first() else {
         return Ok(());
     };
@@ -41,7 +41,9 @@ pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
     }
     let is_required = explicit <= 1 || leaf.extensions.require_explicit_policy == Some(0);
     if is_required && narrow(&expected, &leaf.extensions.policies, any > 0).is_empty() {
-        return Err(Fault::unusable("it lacks a policy that its CA requires"));
+        return Err(CertificateFault::unusable(
+            "it lacks a policy that its CA requires",
+        ));
     }
     Ok(())
 }
@@ -66,13 +68,15 @@ fn map<'a>(
     valid: &Policies<'a>,
     mappings: &'a [PolicyMapping<'_>],
     allows_mapping: bool,
-) -> Result<Policies<'a>, Fault> {
+) -> Result<Policies<'a>, CertificateFault> {
     let (mut kept, mut mapped) = (valid.clone(), Policies::new());
     for mapping in mappings {
         let from = mapping.issuer_domain_policy.as_bytes();
         let to = mapping.subject_domain_policy.as_bytes();
         if from == ANY_POLICY || to == ANY_POLICY {
-            return Err(Fault::unusable("its CA has a mapping of anyPolicy"));
+            return Err(CertificateFault::unusable(
+                "its CA has a mapping of anyPolicy",
+            ));
         }
         kept.remove(from);
         if allows_mapping && valid.contains(from) {

@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{Revisions, resync};
+use etcd_syncer::replica::{RevisionMode, resync};
 
-use super::connection::{Counted, EVENTS, Event, Way};
+use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
 use super::primary::{Content, Primary};
-use super::until_through;
-use crate::fast::fake_standby::{FakeStandby, Kept};
+use super::restart_until_done;
+use crate::fast::fake_standby::{FakeStandby, StoredKey};
 use crate::fast::requests::{grant, log, put, put_all, revoke};
 
 const REQUEST_BYTES_MAX: usize = 1_500;
@@ -40,11 +40,11 @@ fn primary() -> Primary {
     Primary::new(log(first.into_iter().chain(later)), &[])
 }
 
-fn setup(revisions: Revisions) -> Setup {
+fn setup(revisions: RevisionMode) -> Setup {
     Setup {
-        sizes: Sizes {
+        sizes: LedgerSizes {
             chunk_bytes: 180,
-            ..Sizes::default()
+            ..LedgerSizes::default()
         },
         // An aligned standby can merge revisions only if several entries are waiting.
         at_a_time: 4,
@@ -52,7 +52,7 @@ fn setup(revisions: Revisions) -> Setup {
     }
 }
 
-async fn live(way: &Way, primary: &Primary, revisions: Revisions) {
+async fn live(way: &FaultyConnection, primary: &Primary, revisions: RevisionMode) {
     let mut process = Process::begin(way.clone(), setup(revisions)).await;
     let entries = primary.entries(process.checkpoint().index, END + LATER);
     process.stream(entries).await;
@@ -60,15 +60,15 @@ async fn live(way: &Way, primary: &Primary, revisions: Revisions) {
 
 /// A standby just before the revoke. The request size is limited only afterwards, because the
 /// initial puts would exceed it.
-async fn before(primary: &Primary, revisions: Revisions) -> FakeStandby {
-    let standby = FakeStandby::new().remembering();
-    let way = Way::new(standby.clone(), Counted::Writes, []);
+async fn before(primary: &Primary, revisions: RevisionMode) -> FakeStandby {
+    let standby = FakeStandby::new().recording_states();
+    let way = FaultyConnection::new(standby.clone(), Counted::Writes, []);
     let mut process = Process::begin(way, setup(revisions)).await;
     process.stream(primary.entries(RaftIndex(0), END - 1)).await;
     standby.request_bytes(REQUEST_BYTES_MAX)
 }
 
-fn content(keys: &BTreeMap<Bytes, Kept>) -> Content {
+fn content(keys: &BTreeMap<Bytes, StoredKey>) -> Content {
     let theirs = keys
         .iter()
         .filter(|(key, _)| !reserved::range().contains(key));
@@ -92,7 +92,7 @@ fn check_moments(standby: &FakeStandby, primary: &Primary, run: &str) {
     }
 }
 
-fn check_end(way: &Way, primary: &Primary, revisions: Revisions, run: &str) {
+fn check_end(way: &FaultyConnection, primary: &Primary, revisions: RevisionMode, run: &str) {
     check_moments(&way.keys, primary, run);
     let state = way.keys.state();
     assert_eq!(content(&state.keys), primary.last().content, "{run}");
@@ -104,26 +104,30 @@ fn check_end(way: &Way, primary: &Primary, revisions: Revisions, run: &str) {
         (END + LATER, None),
         "{run}"
     );
-    if revisions == Revisions::Same {
+    if revisions == RevisionMode::Same {
         assert!(found.is_aligned(), "{run}");
         assert_eq!(state.revision, found.revision.0, "{run}");
     }
 }
 
-async fn run(primary: &Primary, revisions: Revisions, events: &[(usize, Event)]) -> Way {
+async fn run(
+    primary: &Primary,
+    revisions: RevisionMode,
+    events: &[(usize, Event)],
+) -> FaultyConnection {
     let name = format!("{revisions:?}, {events:?}");
     let standby = before(primary, revisions).await;
-    let way = Way::new(standby, Counted::Writes, events.iter().copied());
+    let way = FaultyConnection::new(standby, Counted::Writes, events.iter().copied());
     fastrand::seed(1);
-    let live = async |way: &Way, _| Box::pin(live(way, primary, revisions)).await;
-    until_through(&way, &name, live).await;
+    let live = async |way: &FaultyConnection, _| Box::pin(live(way, primary, revisions)).await;
+    restart_until_done(&way, &name, live).await;
     check_end(&way, primary, revisions, &name);
     way
 }
 
 /// The number of calls up to the end of the deletion.
-fn calls_of_deletion(way: &Way) -> usize {
-    let names = way.names();
+fn calls_of_deletion(way: &FaultyConnection) -> usize {
+    let names = way.call_names();
     let revoked = names.iter().position(|name| *name == "revoke");
     revoked.expect("a lease ended") + 2
 }
@@ -131,7 +135,7 @@ fn calls_of_deletion(way: &Way) -> usize {
 #[tokio::test(start_paused = true)]
 async fn bulk_delete_is_atomic_with_a_fault_at_any_call() {
     let primary = primary();
-    for revisions in [Revisions::Any, Revisions::Same] {
+    for revisions in [RevisionMode::Any, RevisionMode::Same] {
         let calls = calls_of_deletion(&run(&primary, revisions, &[]).await);
         assert!(calls > 8, "{calls}");
         for at in 0..calls {
@@ -148,11 +152,11 @@ async fn bulk_delete_is_atomic_with_a_fault_at_any_call() {
 #[tokio::test(start_paused = true)]
 async fn bulk_delete_survives_two_crashes() {
     let primary = primary();
-    let calls = calls_of_deletion(&run(&primary, Revisions::Any, &[]).await);
+    let calls = calls_of_deletion(&run(&primary, RevisionMode::Any, &[]).await);
     for first in 0..calls {
         for second in (first + 1..first + calls).step_by(3) {
             let events = [(first, Event::Crash(true)), (second, Event::CrashLate(2))];
-            run(&primary, Revisions::Any, &events).await;
+            run(&primary, RevisionMode::Any, &events).await;
         }
     }
 }
@@ -161,18 +165,19 @@ async fn bulk_delete_survives_two_crashes() {
 #[tokio::test(start_paused = true)]
 async fn claim_after_a_crash_finds_all_keys_or_none() {
     let primary = primary();
-    let calls = calls_of_deletion(&run(&primary, Revisions::Any, &[]).await);
+    let calls = calls_of_deletion(&run(&primary, RevisionMode::Any, &[]).await);
     let mut found = Vec::new();
     for at in 0..calls {
         for is_done in [false, true] {
-            let standby = before(&primary, Revisions::Any).await;
-            let way = Way::new(standby, Counted::Writes, [(at, Event::Crash(is_done))]);
-            let dead = way.dead();
+            let standby = before(&primary, RevisionMode::Any).await;
+            let way =
+                FaultyConnection::new(standby, Counted::Writes, [(at, Event::Crash(is_done))]);
+            let dead = way.crash_token();
             tokio::select! {
-                () = live(&way, &primary, Revisions::Any) => panic!("it goes on after {at}"),
+                () = live(&way, &primary, RevisionMode::Any) => panic!("it goes on after {at}"),
                 () = dead.cancelled() => {}
             }
-            let replica = instance::take(way.keys.clone()).await.unwrap();
+            let replica = instance::claim_standby(way.keys.clone()).await.unwrap();
             let (index, state) = (replica.checkpoint().index, way.keys.state());
             assert_eq!(content(&state.keys), primary.at(index).content, "{at}");
             assert_eq!(replica.state().position().index, index, "{at}");
@@ -195,29 +200,29 @@ async fn claim_after_a_crash_finds_all_keys_or_none() {
 #[tokio::test(start_paused = true)]
 async fn resync_during_a_bulk_delete_revokes_the_lease() {
     let primary = primary();
-    let calls = calls_of_deletion(&run(&primary, Revisions::Any, &[]).await);
+    let calls = calls_of_deletion(&run(&primary, RevisionMode::Any, &[]).await);
     for at in 0..calls {
-        let standby = before(&primary, Revisions::Any).await;
-        let way = Way::new(standby, Counted::Writes, [(at, Event::Crash(true))]);
-        let dead = way.dead();
+        let standby = before(&primary, RevisionMode::Any).await;
+        let way = FaultyConnection::new(standby, Counted::Writes, [(at, Event::Crash(true))]);
+        let dead = way.crash_token();
         tokio::select! {
-            () = live(&way, &primary, Revisions::Any) => panic!("it goes on after {at}"),
+            () = live(&way, &primary, RevisionMode::Any) => panic!("it goes on after {at}"),
             () = dead.cancelled() => {}
         }
-        resync::mark(&mut way.keys.clone(), STREAM, None)
+        resync::mark_for_resync(&mut way.keys.clone(), STREAM, None)
             .await
             .unwrap();
-        let replica = instance::take(way.keys.clone()).await.unwrap();
+        let replica = instance::claim_standby(way.keys.clone()).await.unwrap();
         assert!(replica.checkpoint().is_by_content(), "{at}");
         assert_ne!(replica.checkpoint().phase, Phase::Streaming, "{at}");
         let state = way.keys.state();
         assert!(state.leases.is_empty(), "{at}");
-        let is_free = |kept: &Kept| kept.lease.0 == 0;
+        let is_free = |kept: &StoredKey| kept.lease.0 == 0;
         assert!(state.keys.values().all(is_free), "{at}");
         // Until the snapshot arrives, the standby is consistent and can be promoted.
         let stored = &state.keys[&reserved::checkpoint_key(STREAM)].value;
         let stored = Checkpoint::decode(stored).unwrap();
-        assert!(stored.is_whole() && stored.resync, "{at}: {stored:?}");
+        assert!(stored.is_consistent() && stored.resync, "{at}: {stored:?}");
         let shown = content(&state.keys);
         assert_eq!(shown, primary.at(stored.index).content, "{at}");
     }

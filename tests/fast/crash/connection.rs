@@ -11,7 +11,8 @@ use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::Permission;
 use etcd_syncer::standby::{
-    About, Auth, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer,
+    Auth, ClusterHeader, Failure, GrantedLease, KeyValue, Leases, Standby, StoredValue,
+    Transaction, TxnOutcome,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -61,7 +62,7 @@ struct Calls {
 
 /// One instance's connection to the standby. Clones belong to the same instance.
 #[derive(Clone, Debug)]
-pub(crate) struct Way {
+pub(crate) struct FaultyConnection {
     pub(crate) keys: FakeStandby,
     pub(crate) users: FakeAuth,
     /// The latency of a transaction or a chain.
@@ -69,14 +70,14 @@ pub(crate) struct Way {
     /// Set this to 1 for a standby without ordered writes.
     pub(crate) chain_len_max: usize,
     calls: Arc<Mutex<Calls>>,
-    dead: CancellationToken,
+    crash_token: CancellationToken,
 }
 
 fn lost() -> Failure {
     Failure::Unknown("no answer".to_owned())
 }
 
-impl Way {
+impl FaultyConnection {
     pub(crate) fn new(
         keys: FakeStandby,
         counted: Counted,
@@ -95,25 +96,25 @@ impl Way {
             users: FakeAuth::new(true),
             delay: Duration::ZERO,
             calls: Arc::new(Mutex::new(calls)),
-            dead: CancellationToken::new(),
+            crash_token: CancellationToken::new(),
         }
     }
 
     /// A connection to the same standby for another instance.
-    pub(crate) fn of_another(&self) -> Self {
+    pub(crate) fn for_another_instance(&self) -> Self {
         Self {
-            dead: CancellationToken::new(),
+            crash_token: CancellationToken::new(),
             ..self.clone()
         }
     }
 
     /// A token that is cancelled when the instance crashes.
-    pub(crate) fn dead(&self) -> CancellationToken {
-        self.dead.clone()
+    pub(crate) fn crash_token(&self) -> CancellationToken {
+        self.crash_token.clone()
     }
 
     /// The names of the calls counted so far.
-    pub(crate) fn names(&self) -> Vec<&'static str> {
+    pub(crate) fn call_names(&self) -> Vec<&'static str> {
         self.calls().names.clone()
     }
 
@@ -147,7 +148,7 @@ impl Way {
         kind: Counted,
         call: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        if self.dead.is_cancelled() {
+        if self.crash_token.is_cancelled() {
             return std::future::pending().await;
         }
         let mut this = self.clone();
@@ -163,11 +164,11 @@ impl Way {
                 if is_done {
                     let _nobody_hears = call(&mut this).await;
                 }
-                self.dead.cancel();
+                self.crash_token.cancel();
                 std::future::pending().await
             }
             Some(Event::CrashLate(_)) => {
-                self.dead.cancel();
+                self.crash_token.cancel();
                 std::future::pending().await
             }
         }
@@ -175,7 +176,7 @@ impl Way {
 
     /// Schedules a delayed revoke if the next call has the fault `CrashLate`.
     fn note_late(&self, lease: LeaseId) {
-        if self.dead.is_cancelled() {
+        if self.crash_token.is_cancelled() {
             return;
         }
         let mut calls = self.calls();
@@ -206,12 +207,12 @@ fn only<T>(mut answers: Vec<Result<T, Failure>>) -> Result<T, Failure> {
     answers.pop().expect("one answer")
 }
 
-impl Standby for Way {
+impl Standby for FaultyConnection {
     fn chain_len_max(&self) -> usize {
         self.chain_len_max
     }
 
-    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
         }
@@ -221,7 +222,7 @@ impl Standby for Way {
             let mut begun = transaction.clone();
             begun.links.truncate(links);
             let write = async |this: &mut Self| this.keys.write(&begun).await;
-            if let partial @ TxnAnswer::Partial { .. } = self.write_one("link", write).await? {
+            if let partial @ TxnOutcome::Partial { .. } = self.write_one("link", write).await? {
                 return Ok(partial);
             }
         }
@@ -229,7 +230,7 @@ impl Standby for Way {
         self.write_one("transaction", write).await
     }
 
-    async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Failure> {
+    async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, Failure> {
         self.ask("read", async |this: &mut Self| this.keys.read(key).await)
             .await
     }
@@ -261,7 +262,7 @@ impl Standby for Way {
         self.write_one("raise", raise).await
     }
 
-    async fn about(&mut self) -> Result<About, Failure> {
+    async fn about(&mut self) -> Result<ClusterHeader, Failure> {
         self.keys.about().await
     }
 
@@ -281,17 +282,17 @@ impl Standby for Way {
     fn try_another_endpoint(&mut self) {}
 }
 
-impl Auth for Way {
+impl Auth for FaultyConnection {
     async fn is_auth_enabled(&mut self) -> Result<bool, Failure> {
         self.users.is_auth_enabled().await
     }
 
-    async fn takes_hashes(&mut self) -> Result<bool, Failure> {
-        self.users.takes_hashes().await
+    async fn supports_password_hashes(&mut self) -> Result<bool, Failure> {
+        self.users.supports_password_hashes().await
     }
 
-    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
-        self.users.root_takes_password().await
+    async fn root_has_password(&mut self) -> Result<bool, Failure> {
+        self.users.root_has_password().await
     }
 
     async fn users(&mut self) -> Result<Vec<String>, Failure> {
@@ -330,7 +331,7 @@ impl Auth for Way {
     fn leave_endpoint(&mut self) {}
 }
 
-impl Leases for Way {
+impl Leases for FaultyConnection {
     async fn grant(&mut self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
         let mut answers = Vec::new();
         for lease in leases {
@@ -341,12 +342,15 @@ impl Leases for Way {
         answers
     }
 
-    async fn granted(&mut self) -> Result<Vec<LeaseId>, Failure> {
-        self.keys.granted().await
+    async fn list_leases(&mut self) -> Result<Vec<LeaseId>, Failure> {
+        self.keys.list_leases().await
     }
 
-    async fn look(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<Granted>>, Failure> {
-        self.keys.look(leases).await
+    async fn query_leases(
+        &mut self,
+        leases: &[LeaseId],
+    ) -> Result<Vec<Option<GrantedLease>>, Failure> {
+        self.keys.query_leases(leases).await
     }
 
     async fn renew(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {

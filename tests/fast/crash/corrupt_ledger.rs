@@ -13,7 +13,7 @@ use fastrand::Rng;
 
 use super::instance::{self, STREAM};
 use super::stream::{self, Run};
-use crate::fast::fake_standby::{FakeStandby, Kept, Moment};
+use crate::fast::fake_standby::{FakeStandby, RecordedState, StoredKey};
 
 /// The number of randomly corrupted ledgers.
 const RANDOM: usize = 500;
@@ -22,7 +22,7 @@ const MENDED: usize = 25;
 /// A time limit for loading on a busy machine. Normally it takes milliseconds.
 const LONGEST: Duration = Duration::from_secs(60);
 
-type Keys = BTreeMap<Bytes, Kept>;
+type Keys = BTreeMap<Bytes, StoredKey>;
 
 /// The result of claiming a standby.
 enum Verdict {
@@ -33,7 +33,7 @@ enum Verdict {
 }
 
 fn standby(keys: &Keys, revision: i64) -> FakeStandby {
-    let standby = FakeStandby::new().remembering();
+    let standby = FakeStandby::new().recording_states();
     let standby = stream::limited(standby);
     let mut state = standby.state();
     state.keys.clone_from(keys);
@@ -45,7 +45,7 @@ fn standby(keys: &Keys, revision: i64) -> FakeStandby {
 async fn verdict(keys: &Keys) -> Verdict {
     let standby = standby(keys, 1_000);
     let began = Instant::now();
-    let verdict = match instance::take(standby).await {
+    let verdict = match instance::claim_standby(standby).await {
         Err(error) => Verdict::Refused(error),
         Ok(replica) if replica.checkpoint().is_by_content() => Verdict::Damaged,
         Ok(replica) => Verdict::Loaded(Box::new(replica)),
@@ -60,7 +60,7 @@ fn checkpoint_of(keys: &Keys) -> Checkpoint {
 
 /// Standby states whose ledgers are worth corrupting: while streaming, while a base is being
 /// written, and during a snapshot installation.
-async fn moments() -> Vec<Moment> {
+async fn moments() -> Vec<RecordedState> {
     let run = stream::undisturbed().await;
     let moments = run.moments.into_iter().filter(|moment| {
         let checkpoint = Checkpoint::decode(&moment.checkpoint).unwrap();
@@ -70,7 +70,7 @@ async fn moments() -> Vec<Moment> {
             && !checkpoint.is_by_content()
             && !checkpoint.resync
     });
-    let moments: Vec<Moment> = moments.collect();
+    let moments: Vec<RecordedState> = moments.collect();
     let phases = moments.iter().map(|one| checkpoint_of(&one.keys).phase);
     let installing = phases.filter(|phase| *phase != Phase::Streaming).count();
     assert!(moments.len() > 20 && installing > 1, "{}", moments.len());
@@ -122,7 +122,7 @@ fn scratch(rng: &mut Rng, value: &Bytes) -> Bytes {
 }
 
 /// Corrupts a standby's ledger or checkpoint at random, and describes the change.
-fn change(rng: &mut Rng, keys: &mut Keys, others: &[Moment]) -> String {
+fn change(rng: &mut Rng, keys: &mut Keys, others: &[RecordedState]) -> String {
     let mut there = counted(keys);
     there.retain(|key| keys.contains_key(key));
     let key = pick(rng, &there).clone();
@@ -187,7 +187,11 @@ fn assert_exact(found: &mut Replica<FakeStandby>, expected: &mut Replica<FakeSta
         ..found.checkpoint().clone()
     };
     assert_eq!(checkpoint, *expected.checkpoint(), "{what}");
-    assert_eq!(found.ledger().place(), expected.ledger().place(), "{what}");
+    assert_eq!(
+        found.ledger().extent(),
+        expected.ledger().extent(),
+        "{what}"
+    );
     assert_eq!(found.ledger().bytes(), expected.ledger().bytes(), "{what}");
     let (found, expected) = (found.state(), expected.state());
     assert_eq!(found.position(), expected.position(), "{what}");
@@ -388,7 +392,7 @@ async fn out_of_range_record_counts_are_rejected() {
 
 /// Resumes replication from a damaged ledger, and checks that the standby ends up correct.
 async fn mend(standby: FakeStandby, what: &str) {
-    let run: Run = stream::going_on(standby, what).await;
+    let run: Run = stream::resume_from(standby, what).await;
     let began = Checkpoint::decode(&run.moments[0].checkpoint).unwrap();
     assert!(began.is_by_content(), "{what}");
     stream::check_end(&run).await;

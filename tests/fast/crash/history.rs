@@ -4,19 +4,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_syncer::command::switchover::{Advice, open_standby};
+use etcd_syncer::command::switchover::{ClientImpact, open_standby};
 use etcd_syncer::etcd::ids::RaftIndex;
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{Revisions, Signal};
+use etcd_syncer::replica::{RevisionMode, Signal};
 
-use super::connection::{Counted, EVENTS, Event, Way};
+use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{Process, STREAM, Setup};
 use super::primary::Primary;
 use super::promotion::promote_after;
-use super::until_through;
+use super::restart_until_done;
 use crate::fast::fake_standby::FakeStandby;
 use crate::fast::requests::{
     add_role, compact, delete, grant, if_greater, log, put, put_all, revoke,
@@ -28,9 +28,9 @@ const UNSEEN: u64 = 3;
 
 fn setup() -> Setup {
     Setup {
-        sizes: Sizes::default(),
+        sizes: LedgerSizes::default(),
         at_a_time: 10_000,
-        revisions: Revisions::Same,
+        revisions: RevisionMode::Same,
     }
 }
 
@@ -68,13 +68,13 @@ fn random_work(random: &mut fastrand::Rng, count: usize) -> Vec<InternalRaftRequ
     (0..count).map(request).collect()
 }
 
-fn stored(way: &Way) -> Checkpoint {
+fn stored(way: &FaultyConnection) -> Checkpoint {
     let key = reserved::checkpoint_key(STREAM);
     Checkpoint::decode(&way.keys.state().keys[&key].value).unwrap()
 }
 
 /// Checks that each revision from `first` on has the primary's keys, values and events.
-fn assert_exact_from(way: &Way, primary: &Primary, first: i64, run: &str) {
+fn assert_exact_from(way: &FaultyConnection, primary: &Primary, first: i64, run: &str) {
     let standby = way.keys.state();
     let moments = standby.moments.as_ref().unwrap();
     let ours = reserved::range();
@@ -115,10 +115,10 @@ async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_sn
     }
 }
 
-async fn switch(way: &Way, primary: &Primary) -> Advice {
+async fn switch(way: &FaultyConnection, primary: &Primary) -> ClientImpact {
     let frozen = open_standby::OutgoingPrimary {
-        seen: primary.last().state.position().revision.0,
-        can_go_on: true,
+        seen_revision: primary.last().state.position().revision.0,
+        can_resume: true,
     };
     promote_after(way, frozen).await.unwrap().clients
 }
@@ -133,16 +133,20 @@ async fn readable_history_matches_the_primary_after_random_faults() {
         let mut random = fastrand::Rng::with_seed(seed);
         let primary = primary(random_work(&mut random, 40));
         let by_snapshot = random.bool();
-        let standby = FakeStandby::new().remembering();
+        let standby = FakeStandby::new().recording_states();
         let standby = standby.request_bytes([2_500, 1 << 20][random.usize(..2)]);
         let faults =
             (0..random.usize(..4)).map(|_| (random.usize(..40), EVENTS[random.usize(..4)]));
         let faults: Vec<_> = faults.collect();
-        let way = Way::new(standby, Counted::Writes, faults.clone());
-        Box::pin(until_through(&way, &run, async |way: &Way, _| {
-            let mut process = Process::begin(way.clone(), setup()).await;
-            catch_up(&mut process, &primary, by_snapshot).await;
-        }))
+        let way = FaultyConnection::new(standby, Counted::Writes, faults.clone());
+        Box::pin(restart_until_done(
+            &way,
+            &run,
+            async |way: &FaultyConnection, _| {
+                let mut process = Process::begin(way.clone(), setup()).await;
+                catch_up(&mut process, &primary, by_snapshot).await;
+            },
+        ))
         .await;
         if faults
             .iter()
@@ -151,23 +155,26 @@ async fn readable_history_matches_the_primary_after_random_faults() {
         {
             assert_eq!(stored(&way).merged(), None, "{run}");
         }
-        let calm = Way::new(way.keys.clone(), Counted::Writes, []);
+        let calm = FaultyConnection::new(way.keys.clone(), Counted::Writes, []);
         let advice = switch(&calm, &primary.0).await;
         let compacted = way.keys.state().compacted;
         let by_primary = primary.0.last().state.position().compact_revision.0.max(0);
-        assert!(advice != Advice::Same || compacted <= by_primary, "{run}");
+        assert!(
+            advice != ClientImpact::Same || compacted <= by_primary,
+            "{run}"
+        );
         assert_exact_from(&way, &primary.0, compacted, &run);
         advices.push(advice);
     }
-    assert!(advices.contains(&Advice::Same) && advices.contains(&Advice::Merged));
+    assert!(advices.contains(&ClientImpact::Same) && advices.contains(&ClientImpact::Merged));
 }
 
 #[tokio::test(start_paused = true)]
 async fn foreign_write_within_a_chain_is_recorded_as_merged() {
     let primary = primary(puts(40, 5));
     for call in 3..12 {
-        let standby = FakeStandby::new().remembering();
-        let way = Way::new(standby, Counted::Writes, [(call, Event::Lost(true))]);
+        let standby = FakeStandby::new().recording_states();
+        let way = FaultyConnection::new(standby, Counted::Writes, [(call, Event::Lost(true))]);
         let mut process = Process::begin(way.clone(), setup()).await;
         let writing = async {
             while way.events_left() > 0 {
@@ -176,7 +183,7 @@ async fn foreign_write_within_a_chain_is_recorded_as_merged() {
             way.keys.state().put(reserved::PREFIX.as_bytes(), b"");
         };
         tokio::join!(catch_up(&mut process, &primary, false), writing);
-        let first = stored(&way).merged().unwrap().hidden_by().0;
+        let first = stored(&way).merged().unwrap().required_compaction().0;
         assert!(first < 30, "{call}: {first}");
         assert_exact_from(&way, &primary.0, first, &format!("call {call}"));
     }
@@ -188,12 +195,12 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
     let primary = primary(puts(1_600, 20));
     for by_snapshot in [false, true] {
         for (limit, is_hurried, advice) in [
-            (300, false, Advice::Same),
-            (30, false, Advice::Merged),
-            (300, true, Advice::Merged),
+            (300, false, ClientImpact::Same),
+            (30, false, ClientImpact::Merged),
+            (300, true, ClientImpact::Merged),
         ] {
             let run = format!("{by_snapshot} {limit} {is_hurried}");
-            let mut way = Way::new(FakeStandby::new(), Counted::Writes, []);
+            let mut way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
             way.delay = Duration::from_secs(1);
             if is_hurried {
                 Signal::Hurry.raise(&mut way, STREAM).await.unwrap();
@@ -210,17 +217,17 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
 #[tokio::test(start_paused = true)]
 async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
     for (keys, is_told) in [(600, false), (1_200, true)] {
-        let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+        let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
         let mut process = Process::begin_merging(way.clone(), setup(), Duration::ZERO).await;
         process.stream_last(log(puts(keys, keys))).await;
         let seen = process.checkpoint().revision.0;
         let frozen = open_standby::OutgoingPrimary {
-            seen,
-            can_go_on: true,
+            seen_revision,
+            can_resume: true,
         };
         assert_eq!(
             promote_after(&way, frozen).await.unwrap().clients,
-            Advice::Merged
+            ClientImpact::Merged
         );
         let standby = way.keys.state();
         assert_eq!(standby.compacted > seen + 1, is_told);
@@ -244,27 +251,27 @@ async fn lock_keeps_its_lease_when_history_is_half_replayed() {
         .into_iter()
         .chain(puts(30, 3));
     let primary = primary(work.chain([revoke(1)]));
-    let way = Way::new(
+    let way = FaultyConnection::new(
         FakeStandby::new(),
         Counted::Writes,
         [(15, Event::Crash(true))],
     );
     let mut process = Process::begin(way.clone(), setup()).await;
-    let dead = way.dead();
+    let dead = way.crash_token();
     let ended = dead
         .run_until_cancelled(Box::pin(catch_up(&mut process, &primary, true)))
         .await;
     let checkpoint = stored(&way);
-    assert!(ended.is_none() && checkpoint.is_whole());
+    assert!(ended.is_none() && checkpoint.is_consistent());
     assert_eq!(checkpoint.index, RaftIndex(UNSEEN));
-    switch(&way.of_another(), &primary.0).await;
+    switch(&way.for_another_instance(), &primary.0).await;
     assert_eq!(way.keys.state().keys[&b"lock"[..]].lease.0, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn foreign_write_before_the_last_transaction_is_recorded() {
     let (primary, last) = primary(puts(2, 1));
-    let way = Way::new(FakeStandby::new().remembering(), Counted::Writes, []);
+    let way = FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
     let mut process = Process::begin(way.clone(), setup()).await;
     process
         .stream(primary.entries(RaftIndex(0), last - 1))
@@ -273,14 +280,14 @@ async fn foreign_write_before_the_last_transaction_is_recorded() {
     process
         .stream(primary.entries(RaftIndex(last - 1), last))
         .await;
-    assert_eq!(switch(&way, &primary).await, Advice::Merged);
+    assert_eq!(switch(&way, &primary).await, ClientImpact::Merged);
     assert!(way.keys.state().compacted > process.checkpoint().revision.0 + 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn replay_rate_is_measured_for_each_backlog() {
     let (primary, last) = primary(puts(1_800, 20));
-    let mut way = Way::new(FakeStandby::new(), Counted::Writes, []);
+    let mut way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     way.delay = Duration::from_secs(1);
     let mut process = Process::begin(way.clone(), setup()).await;
     let paid = tokio::time::sleep(Duration::from_secs(600));
@@ -305,7 +312,7 @@ async fn the_history_after_a_few_compacted_revisions_is_replayed() {
         compact(8),
     ];
     let primary = primary(gap.into_iter().chain(puts(20, 3)));
-    let way = Way::new(FakeStandby::new().remembering(), Counted::Writes, []);
+    let way = FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
     let mut process = Process::begin(way.clone(), setup()).await;
     process
         .stream(primary.0.entries(RaftIndex(0), UNSEEN + 1))

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer::exit::Fatal;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::plan::CompactionPolicy;
-use etcd_syncer::pipeline::plan::auth::Access;
+use etcd_syncer::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer::pipeline::resolve::{DigestKey, ResolverSettings, Rules, Version};
 use etcd_syncer::pipeline::scope::Scope;
-use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Judge};
-use etcd_syncer::replica::install::Target;
+use etcd_syncer::pipeline::{ApplyRules, CommittedEntry, HistoryPolicy};
+use etcd_syncer::replica::install::SnapshotFile;
 use etcd_syncer::replica::{
-    Claimable, End, FILES_REPLAY_LIMIT, Input, ReplayLimit, Replica, ReplicaOptions, Revisions,
-    Shown,
+    Claimable, FILES_REPLAY_LIMIT, FollowEnd, Input, ReplayLimit, Replica, ReplicaOptions,
+    ReplicaStatus, RevisionMode,
 };
 use etcd_syncer::standby::{Auth, Leases, Standby};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::connection::Way;
-use crate::fast::auth_model::OURS;
+use super::connection::FaultyConnection;
+use crate::fast::auth_model::SYNCER_USER;
 
 pub(crate) const STREAM: &str = "s";
 pub(crate) const PRIMARY: ClusterId = ClusterId(1);
@@ -32,18 +32,18 @@ pub(crate) const MEMBER: MemberId = MemberId(9);
 /// The settings of an instance.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
-    pub(crate) sizes: Sizes,
+    pub(crate) sizes: LedgerSizes,
     /// How many entries arrive at once. The next ones arrive when these are durable.
     pub(crate) at_a_time: usize,
-    pub(crate) revisions: Revisions,
+    pub(crate) revisions: RevisionMode,
 }
 
 /// An instance that has claimed the standby, and waits for the test to supply entries or a
 /// snapshot.
-pub(crate) struct Process<S = Way> {
+pub(crate) struct Process<S = FaultyConnection> {
     setup: Setup,
     pub(crate) replica: Replica<S>,
-    pub(crate) shown: Shown,
+    pub(crate) shown: ReplicaStatus,
 }
 
 pub(crate) fn rules() -> Rules {
@@ -60,16 +60,28 @@ pub(crate) fn settings(digest_key: DigestKey, voters: usize) -> ResolverSettings
 }
 
 /// Claims the standby as a starting instance does, and returns the `Replica`.
-pub(crate) async fn take<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
-    take_with(standby, options(Revisions::Any), Shown::default()).await
+pub(crate) async fn claim_standby<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
+    take_with(
+        standby,
+        options(RevisionMode::Any),
+        ReplicaStatus::default(),
+    )
+    .await
 }
 
 /// Like `take`, but keeps an aligned standby aligned, as a promotion does.
-pub(crate) async fn take_as_it_is<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
-    take_with(standby, options(Revisions::Same), Shown::default()).await
+pub(crate) async fn claim_keeping_alignment<S: Standby + Leases>(
+    standby: S,
+) -> Result<Replica<S>, Fatal> {
+    take_with(
+        standby,
+        options(RevisionMode::Same),
+        ReplicaStatus::default(),
+    )
+    .await
 }
 
-fn options(revisions: Revisions) -> ReplicaOptions {
+fn options(revisions: RevisionMode) -> ReplicaOptions {
     ReplicaOptions {
         stream: STREAM.to_owned(),
         scope: Arc::new(Scope::all()),
@@ -82,18 +94,18 @@ fn options(revisions: Revisions) -> ReplicaOptions {
         check_every: None,
         stray_file: None,
         obeys_resync: true,
-        user: OURS.to_owned(),
-        access: Access::Password,
+        user: SYNCER_USER.to_owned(),
+        access: StandbyLogin::Password,
     }
 }
 
 async fn take_with<S: Standby + Leases>(
     standby: S,
     options: ReplicaOptions,
-    shown: Shown,
+    shown: ReplicaStatus,
 ) -> Result<Replica<S>, Fatal> {
     let stop = CancellationToken::new();
-    let searching = Claimable::search(standby, options, (PRIMARY, rules()), &stop, |_| {});
+    let searching = Claimable::inspect(standby, options, (PRIMARY, rules()), &stop, |_| {});
     let found = searching.await?.unwrap().of_member(MEMBER);
     Ok(found.take(shown, &stop).await?.unwrap())
 }
@@ -126,7 +138,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
     }
 
     async fn begin_with(standby: S, setup: Setup, options: ReplicaOptions) -> Self {
-        let shown = Shown::default();
+        let shown = ReplicaStatus::default();
         let mut replica = Box::pin(take_with(standby, options, shown.clone()))
             .await
             .unwrap();
@@ -149,7 +161,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         tokio::spawn(feed(entries, self.setup.at_a_time, entries_in, seen));
         let never = CancellationToken::new();
         let end = Box::pin(self.follow(entries_out, durable, &never)).await;
-        assert!(matches!(end, End::Closed), "{end}");
+        assert!(matches!(end, FollowEnd::Closed), "{end}");
     }
 
     /// Applies entries that all arrive at once, followed by the end of the input.
@@ -160,7 +172,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         let durable = watch::Sender::new(self.checkpoint().index);
         let never = CancellationToken::new();
         let end = self.follow(entries_out, durable, &never).await;
-        assert!(matches!(end, End::Closed), "{end}");
+        assert!(matches!(end, FollowEnd::Closed), "{end}");
     }
 
     /// Applies entries that all arrive at once, with the input left open, until `stopping`
@@ -169,7 +181,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         &mut self,
         entries: Vec<CommittedEntry>,
         stopping: impl Future<Output = ()>,
-    ) -> End {
+    ) -> FollowEnd {
         let (entries_in, entries_out) = mpsc::unbounded_channel();
         entries_in.send(entries).unwrap();
         let durable = watch::Sender::new(self.checkpoint().index);
@@ -187,8 +199,8 @@ impl<S: Standby + Auth + Leases> Process<S> {
         entries: mpsc::UnboundedReceiver<Vec<CommittedEntry>>,
         durable: watch::Sender<RaftIndex>,
         stop: &CancellationToken,
-    ) -> End {
-        let (_judge, judge) = watch::channel(Ok(Judge::Rules(rules())));
+    ) -> FollowEnd {
+        let (_judge, judge) = watch::channel(Ok(ApplyRules::Fixed(rules())));
         let input = Input {
             entries,
             durable,
@@ -200,7 +212,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
     }
 
     /// Installs a snapshot.
-    pub(crate) async fn install(&mut self, target: Target) {
+    pub(crate) async fn install(&mut self, target: SnapshotFile) {
         tokio::select! {
             biased;
             installed = self.replica.install(target, rules()) => installed.unwrap(),

@@ -4,15 +4,15 @@
 use std::path::Path;
 
 use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{Revisions, Wanted, known};
+use etcd_syncer::replica::{LedgerParts, RevisionMode, read_recorded_state};
 
-use super::connection::{Counted, Event, Way};
+use super::connection::{Counted, Event, FaultyConnection};
 use super::instance::{Process, STREAM, Setup};
 use super::primary::Primary;
 use super::released::{checkpoint, stored, text_of};
-use super::{stream, until_through};
+use super::{restart_until_done, stream};
 use crate::fast::fake_standby::FakeStandby;
 use crate::fast::requests::{delete, grant, log, put, revoke};
 
@@ -32,11 +32,11 @@ fn primary() -> Primary {
     Primary::new(log(requests), &[])
 }
 
-async fn replicate(way: &Way, primary: &Primary, up_to: u64) {
+async fn replicate(way: &FaultyConnection, primary: &Primary, up_to: u64) {
     let setup = Setup {
-        sizes: Sizes::default(),
+        sizes: LedgerSizes::default(),
         at_a_time: 1_000,
-        revisions: Revisions::Same,
+        revisions: RevisionMode::Same,
     };
     let mut process = Process::begin(way.clone(), setup).await;
     let entries = primary.entries(process.checkpoint().index, up_to);
@@ -47,7 +47,7 @@ async fn replicate(way: &Way, primary: &Primary, up_to: u64) {
 /// that index.
 async fn assert_ledger(standby: &FakeStandby, primary: &Primary) -> RaftIndex {
     let mut standby = standby.clone();
-    let found = known(&mut standby, STREAM, Wanted::Everything).await;
+    let found = read_recorded_state(&mut standby, STREAM, LedgerParts::Everything).await;
     let (checkpoint, state) = found.map(|it| (it.checkpoint, it.state)).unwrap();
     let [ours, theirs] = [&state, &primary.at(checkpoint.index).state].map(|state| {
         let keys = state.keys();
@@ -62,7 +62,7 @@ async fn assert_ledger(standby: &FakeStandby, primary: &Primary) -> RaftIndex {
 
 #[tokio::test(start_paused = true)]
 async fn a_chain_costs_two_records_and_ends_with_a_journal() {
-    let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+    let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     let primary = primary();
     replicate(&way, &primary, 120).await;
     assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(120));
@@ -79,17 +79,17 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
     let end = primary.log.len() as u64;
     for call in (2..24).chain(145..160) {
         let standby = stream::limited(FakeStandby::new());
-        let way = Way::new(standby, Counted::Writes, [(call, Event::Crash(true))]);
-        let first = way.of_another();
-        let dead = first.dead();
+        let way = FaultyConnection::new(standby, Counted::Writes, [(call, Event::Crash(true))]);
+        let first = way.for_another_instance();
+        let dead = first.crash_token();
         dead.run_until_cancelled(replicate(&first, &primary, end))
             .await;
         if checkpoint(&way.keys).ledger.grouped > 0 {
             in_groups += 1;
             assert_ledger(&way.keys, &primary).await;
         }
-        let live = async |way: &Way, _| Box::pin(replicate(way, &primary, end)).await;
-        until_through(&way, &format!("call {call}"), live).await;
+        let live = async |way: &FaultyConnection, _| Box::pin(replicate(way, &primary, end)).await;
+        restart_until_done(&way, &format!("call {call}"), live).await;
         assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(end));
         assert_eq!(checkpoint(&way.keys).ledger.grouped, 0, "call {call}");
     }
@@ -101,12 +101,12 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
 async fn a_stored_group_is_resumed() {
     let primary = primary();
     if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
-        let way = Way::new(
+        let way = FaultyConnection::new(
             FakeStandby::new(),
             Counted::Writes,
             [(14, Event::Crash(true))],
         );
-        let dead = way.dead();
+        let dead = way.crash_token();
         dead.run_until_cancelled(replicate(&way, &primary, 40))
             .await;
         std::fs::write(
@@ -118,7 +118,7 @@ async fn a_stored_group_is_resumed() {
     let standby = stored("format-6", "in-a-group");
     assert!(checkpoint(&standby).ledger.grouped > 1);
     assert_ledger(&standby, &primary).await;
-    let way = Way::new(standby, Counted::Writes, []);
+    let way = FaultyConnection::new(standby, Counted::Writes, []);
     replicate(&way, &primary, 40).await;
     assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(40));
 }

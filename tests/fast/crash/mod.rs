@@ -16,7 +16,7 @@ mod stream;
 
 use std::time::Duration;
 
-use connection::Way;
+use connection::FaultyConnection;
 
 /// A timeout, in paused test time, that only a hang can reach.
 const STUCK: Duration = Duration::from_secs(24 * 3600);
@@ -25,10 +25,14 @@ const PROCESSES_MAX: u64 = 20;
 
 /// Runs `live` as one instance after another until one finishes without crashing. Returns the
 /// number of instances.
-async fn until_through(way: &Way, run: &str, live: impl AsyncFn(&Way, u64)) -> u64 {
+async fn restart_until_done(
+    way: &FaultyConnection,
+    run: &str,
+    live: impl AsyncFn(&FaultyConnection, u64),
+) -> u64 {
     for number in 1..PROCESSES_MAX {
-        let one = way.of_another();
-        let dead = one.dead();
+        let one = way.for_another_instance();
+        let dead = one.crash_token();
         let living = async {
             tokio::select! {
                 () = live(&one, number) => true,

@@ -11,7 +11,7 @@ use etcd_syncer::pipeline::entry;
 use etcd_syncer::pipeline::resolve::{
     DigestKey, Password, Position, PrimaryState, Resolution, Resolved, Value, Values,
 };
-use etcd_syncer::replica::install::Target;
+use etcd_syncer::replica::install::SnapshotFile;
 use prost::Message;
 use raft::eraftpb::ConfState;
 
@@ -24,7 +24,7 @@ pub(crate) type Content = BTreeMap<Bytes, Bytes>;
 
 /// The primary's state after one entry.
 #[derive(Clone)]
-pub(crate) struct After {
+pub(crate) struct StateAfterEntry {
     pub(crate) state: PrimaryState,
     pub(crate) content: Content,
     pub(crate) voters: Vec<MemberId>,
@@ -35,7 +35,7 @@ pub(crate) struct After {
 pub(crate) struct Primary {
     pub(crate) log: Vec<CommittedEntry>,
     /// Indexed by raft index. Element 0 is the state before the first entry.
-    pub(crate) after: Vec<After>,
+    pub(crate) after: Vec<StateAfterEntry>,
     folder: tempfile::TempDir,
 }
 
@@ -76,7 +76,7 @@ impl Primary {
     /// Applies the log, and writes a snapshot file at each index in `databases`.
     pub(crate) fn new(log: Vec<CommittedEntry>, databases: &[u64]) -> Self {
         let state = PrimaryState::new(settings(DigestKey::new(&[7; 32]), 1), Position::START);
-        let first = After {
+        let first = StateAfterEntry {
             state,
             content: Content::new(),
             voters: Vec::new(),
@@ -103,11 +103,11 @@ impl Primary {
         primary
     }
 
-    pub(crate) fn at(&self, index: RaftIndex) -> &After {
+    pub(crate) fn at(&self, index: RaftIndex) -> &StateAfterEntry {
         &self.after[usize::try_from(index.0).unwrap()]
     }
 
-    pub(crate) fn last(&self) -> &After {
+    pub(crate) fn last(&self) -> &StateAfterEntry {
         self.after.last().unwrap()
     }
 
@@ -119,10 +119,10 @@ impl Primary {
     }
 
     /// The snapshot at `index`, which must have been passed to `new`.
-    pub(crate) fn database(&self, index: u64) -> Target {
+    pub(crate) fn database(&self, index: u64) -> SnapshotFile {
         let index = RaftIndex(index);
         let after = self.at(index);
-        Target {
+        SnapshotFile {
             path: self.path(index),
             index,
             term: Term(1),
@@ -225,7 +225,7 @@ impl Primary {
     }
 }
 
-fn resolve(after: &mut After, committed: &CommittedEntry) -> Resolved {
+fn resolve(after: &mut StateAfterEntry, committed: &CommittedEntry) -> Resolved {
     let entry = entry::decode(&committed.entry).unwrap();
     let resolution = match after.state.resolve(&entry).unwrap() {
         Resolution::NeedsValues(wanted) => {

@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use std::future::ready;
 
 use bytes::Bytes;
-use etcd_syncer::command::switchover::Advice;
+use etcd_syncer::command::switchover::ClientImpact;
 use etcd_syncer::command::switchover::open_standby::{Opened, OutgoingPrimary, open};
 use etcd_syncer::command::switchover::steps::Steps;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::exit::{Exit, Fatal};
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::ledger::checkpoint::{Phase, Promotion, PromotionStep, StreamRecord};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{Promoting, Revisions, promoted_user, read_record};
+use etcd_syncer::replica::{Promoting, RevisionMode, promoted_user, read_record};
 use etcd_syncer::standby::{Auth as _, Leases as _};
 
-use super::connection::{Counted, EVENTS, Event, Way};
+use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
-use super::until_through;
-use crate::fast::auth_model::OURS;
+use super::restart_until_done;
+use crate::fast::auth_model::SYNCER_USER;
 use crate::fast::fake_standby::FakeStandby;
 use crate::fast::requests::{
     add_user, delete, enable_auth, grant, grant_role, log, put, put_all, revoke,
@@ -27,17 +27,17 @@ use crate::fast::requests::{
 
 /// A primary that is lost, as in a failover.
 const PRIMARY: OutgoingPrimary = OutgoingPrimary {
-    seen: 100,
-    can_go_on: false,
+    seen_revision: 100,
+    can_resume: false,
 };
 
 /// A standby whose ledger has users, and leases with and without keys.
-async fn standby() -> Way {
-    let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+async fn standby() -> FaultyConnection {
+    let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     let setup = Setup {
-        sizes: Sizes::default(),
+        sizes: LedgerSizes::default(),
         at_a_time: 4,
-        revisions: Revisions::Any,
+        revisions: RevisionMode::Any,
     };
     let mut process = Process::begin(way.clone(), setup).await;
     let entries = log([
@@ -56,30 +56,33 @@ async fn standby() -> Way {
         add_user("root", "hash of root"),
         grant_role("root", "root"),
         // The primary is itself a promoted standby of an earlier stream.
-        add_user(&promoted_user(OURS), "hash of an old password"),
-        grant_role(&promoted_user(OURS), "root"),
+        add_user(&promoted_user(SYNCER_USER), "hash of an old password"),
+        grant_role(&promoted_user(SYNCER_USER), "root"),
         enable_auth(),
     ]);
     process.stream(entries).await;
     way
 }
 
-async fn standby_with_events(events: &[(usize, Event)]) -> Way {
+async fn standby_with_events(events: &[(usize, Event)]) -> FaultyConnection {
     let before = standby().await;
-    let mut way = Way::new(before.keys, Counted::Writes, events.iter().copied());
+    let mut way = FaultyConnection::new(before.keys, Counted::Writes, events.iter().copied());
     way.users = before.users;
     way
 }
 
-pub(super) async fn promote(way: &Way) -> Result<Opened, Fatal> {
+pub(super) async fn promote(way: &FaultyConnection) -> Result<Opened, Fatal> {
     promote_after(way, PRIMARY).await
 }
 
-pub(super) async fn promote_after(way: &Way, primary: OutgoingPrimary) -> Result<Opened, Fatal> {
+pub(super) async fn promote_after(
+    way: &FaultyConnection,
+    primary: OutgoingPrimary,
+) -> Result<Opened, Fatal> {
     let mut promoting = fence(way).await?;
     open(
         &mut promoting,
-        Some(OURS),
+        Some(SYNCER_USER),
         primary,
         ready(Ok(())),
         &mut Steps::new(&mut |_| {}),
@@ -88,10 +91,10 @@ pub(super) async fn promote_after(way: &Way, primary: OutgoingPrimary) -> Result
 }
 
 /// Starts a promotion, or resumes an unfinished one.
-async fn fence(way: &Way) -> Result<Promoting<Way>, Fatal> {
+async fn fence(way: &FaultyConnection) -> Result<Promoting<FaultyConnection>, Fatal> {
     let mut standby = way.clone();
-    if !way.users.state().model.lets_us_in() {
-        standby.log_in_as_user(&promoted_user(OURS));
+    if !way.users.state().model.allows_syncer() {
+        standby.log_in_as_user(&promoted_user(SYNCER_USER));
     }
     let record = loop {
         if let Ok(record) = read_record(&mut standby, STREAM).await {
@@ -101,11 +104,14 @@ async fn fence(way: &Way) -> Result<Promoting<Way>, Fatal> {
     let (record, guard) = record.unwrap();
     match record.unwrap().promotion() {
         Some(begun) => Promoting::resume(standby, STREAM, (begun, guard)).await,
-        None => Ok(instance::take_as_it_is(standby).await?.fence().await?),
+        None => Ok(instance::claim_keeping_alignment(standby)
+            .await?
+            .fence()
+            .await?),
     }
 }
 
-pub(super) fn begun(way: &Way) -> Option<Promotion> {
+pub(super) fn begun(way: &FaultyConnection) -> Option<Promotion> {
     let state = way.keys.state();
     if let Some(separate) = state.keys.get(&reserved::promotion_key(STREAM)) {
         assert_eq!(state.keys.get(&reserved::checkpoint_key(STREAM)), None);
@@ -116,7 +122,7 @@ pub(super) fn begun(way: &Way) -> Option<Promotion> {
 }
 
 /// The client keys with their values and leases, and the promotion's current step.
-fn end(way: &Way) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
+fn end(way: &FaultyConnection) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
     let step = begun(way).unwrap().step;
     let state = way.keys.state();
     let ours = reserved::range();
@@ -129,13 +135,13 @@ fn end(way: &Way) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
 async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     let name = format!("{events:?}");
     let way = standby_with_events(events).await;
-    let live = async |way: &Way, _| {
+    let live = async |way: &FaultyConnection, _| {
         // A lost response makes the command fail, and the operator runs it again.
         while let Err(error) = promote(way).await {
             assert_eq!(error.exit, Exit::StandbyRefuses, "{name}: {error}");
         }
     };
-    until_through(&way, &name, live).await;
+    restart_until_done(&way, &name, live).await;
     let (keys, step) = end(&way);
     let leases: Vec<(&str, i64)> = keys
         .iter()
@@ -149,10 +155,10 @@ async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     );
     let state = way.keys.state();
     assert_eq!(state.leases.len(), 3, "{name}: {:?}", state.leases);
-    assert!(state.compacted > PRIMARY.seen + 1, "{name}");
+    assert!(state.compacted > PRIMARY.seen_revision + 1, "{name}");
     let users = &way.users.state().model.users;
-    assert!(!users.contains_key(OURS), "{name}");
-    way.names()
+    assert!(!users.contains_key(SYNCER_USER), "{name}");
+    way.call_names()
 }
 
 #[tokio::test(start_paused = true)]
@@ -176,22 +182,22 @@ async fn root_is_not_replaced() {
 #[tokio::test(start_paused = true)]
 async fn one_of_two_concurrent_promotions_succeeds() {
     let way = standby().await;
-    let other = way.of_another();
+    let other = way.for_another_instance();
     let (one, two) = tokio::join!(promote(&way), promote(&other));
     let opened = [one, two].into_iter().flatten();
-    let advice: Vec<Advice> = opened.map(|opened| opened.clients).collect();
-    assert!(advice.contains(&Advice::Ahead), "{advice:?}");
+    let advice: Vec<ClientImpact> = opened.map(|opened| opened.clients).collect();
+    assert!(advice.contains(&ClientImpact::Ahead), "{advice:?}");
     assert_eq!(end(&way).1, PromotionStep::Open);
 }
 
 #[tokio::test(start_paused = true)]
 async fn promotion_fences_the_running_instance() {
     let way = standby().await;
-    let late = instance::take(way.clone()).await.unwrap();
+    let late = instance::claim_standby(way.clone()).await.unwrap();
     promote(&way).await.unwrap();
     let refused = late.fence().await.unwrap_err();
     assert_eq!(Fatal::from(refused).exit, Exit::Fenced);
-    let again = instance::take(way.clone()).await.unwrap_err();
+    let again = instance::claim_standby(way.clone()).await.unwrap_err();
     assert!(again.message.contains("promoted"), "{again}");
 }
 
@@ -200,12 +206,12 @@ async fn promotion_fences_the_running_instance() {
 async fn promotion_can_be_aborted_until_the_standby_accepts_clients() {
     for call in 0.. {
         let way = standby_with_events(&[(call, Event::Crash(true))]).await;
-        let dead = way.dead();
+        let dead = way.crash_token();
         let is_done = tokio::select! {
             done = promote(&way) => done.is_ok(),
             () = dead.cancelled() => false,
         };
-        let way = way.of_another();
+        let way = way.for_another_instance();
         if begun(&way).is_none() {
             continue;
         }
@@ -216,7 +222,7 @@ async fn promotion_can_be_aborted_until_the_standby_accepts_clients() {
         while let Err(error) = take_back(&way).await {
             assert_eq!(error.exit, Exit::StandbyRefuses, "{call}: {error}");
         }
-        let replica = instance::take(way.clone()).await.unwrap();
+        let replica = instance::claim_standby(way.clone()).await.unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{call}");
         let state = way.keys.state();
         assert!(state.keys.values().all(|kept| kept.lease == LeaseId(0)));
@@ -233,13 +239,13 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
     way.keys.clone().revoke(&[LeaseId(2)]).await.unwrap();
 
     let frozen = OutgoingPrimary {
-        can_go_on: true,
+        can_resume: true,
         ..PRIMARY
     };
     let refused = promote_after(&way, frozen).await.unwrap_err();
     assert!(refused.message.contains("2 keys ran out"), "{refused}");
     assert_ne!(end(&way).1, PromotionStep::Open);
-    let lost = promote(&way.of_another()).await.unwrap().leases;
+    let lost = promote(&way.for_another_instance()).await.unwrap().leases;
     assert_eq!((lost.keys, lost.missing), (2, 2));
 }
 
@@ -273,6 +279,6 @@ async fn lease_in_use_by_other_clients_is_shared() {
     assert_eq!(held, [LeaseId(1); 3]);
 }
 
-async fn take_back(way: &Way) -> Result<(), Fatal> {
-    fence(way).await?.abandon(Some(OURS)).await.map(drop)
+async fn take_back(way: &FaultyConnection) -> Result<(), Fatal> {
+    fence(way).await?.abort(Some(SYNCER_USER)).await.map(drop)
 }

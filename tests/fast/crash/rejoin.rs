@@ -11,22 +11,22 @@ use etcd_syncer::pipeline::resolve::{Change, DigestKey, KeyMeta, Position, Prima
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replica::Rejoining;
 
-use super::connection::{Counted, EVENTS, Event, Way};
+use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, PRIMARY, STREAM};
-use super::until_through;
-use crate::fast::fake_standby::{FakeStandby, Kept};
+use super::restart_until_done;
+use crate::fast::fake_standby::{FakeStandby, StoredKey};
 
 const KEYS: i64 = 40;
 /// A key that expired with its lease just before the rejoin.
 const GONE: &str = "gone";
 
 /// An old primary with leased and unleased keys, and leftover metadata from when it was a standby.
-fn old_primary(events: &[(usize, Event)], promotion: bool) -> Way {
+fn old_primary(events: &[(usize, Event)], promotion: bool) -> FaultyConnection {
     let standby = FakeStandby::new();
     let mut state = standby.state();
     state.leases.insert(LeaseId(5), 10);
     for number in 0..KEYS {
-        let kept = Kept {
+        let kept = StoredKey {
             value: number.to_string().into(),
             created: 7,
             modified: 7,
@@ -40,11 +40,11 @@ fn old_primary(events: &[(usize, Event)], promotion: bool) -> Way {
         state.put(&reserved::promotion_key(STREAM), b"of another time");
     }
     drop(state);
-    Way::new(standby, Counted::Writes, events.iter().copied())
+    FaultyConnection::new(standby, Counted::Writes, events.iter().copied())
 }
 
 /// The old primary's keys as read from its snapshot, which still contains the expired key.
-fn held(way: &Way) -> PrimaryState {
+fn held(way: &FaultyConnection) -> PrimaryState {
     let settings = instance::settings(DigestKey::new(&[7; 32]), 1);
     let mut held = PrimaryState::new(settings, Position::START);
     let kept = way.keys.state().keys.clone();
@@ -65,17 +65,17 @@ fn held(way: &Way) -> PrimaryState {
     held
 }
 
-fn checkpoint(way: &Way) -> Option<Checkpoint> {
+fn checkpoint(way: &FaultyConnection) -> Option<Checkpoint> {
     let state = way.keys.state();
     let stored = state.keys.get(&reserved::checkpoint_key(STREAM))?;
     Some(Checkpoint::decode(&stored.value).unwrap())
 }
 
-async fn rejoin(way: &Way) -> Result<(), Fatal> {
+async fn rejoin(way: &FaultyConnection) -> Result<(), Fatal> {
     if checkpoint(way).is_some_and(|found| !found.is_by_content()) {
         return Ok(());
     }
-    let beginning = Checkpoint::beginning(PRIMARY, [7; 32], Prefixes::default());
+    let beginning = Checkpoint::initial(PRIMARY, [7; 32], Prefixes::default());
     let wanted = Checkpoint {
         index: RaftIndex(1),
         phase: Phase::Installing {
@@ -100,10 +100,10 @@ async fn rejoin(way: &Way) -> Result<(), Fatal> {
 async fn run(events: &[(usize, Event)], promotion: bool) -> usize {
     let name = format!("{events:?}");
     let way = old_primary(events, promotion);
-    let live = async |way: &Way, _| rejoin(way).await.unwrap();
-    until_through(&way, &name, live).await;
-    let calls = way.names().len();
-    let replica = instance::take(way.clone()).await.unwrap();
+    let live = async |way: &FaultyConnection, _| rejoin(way).await.unwrap();
+    restart_until_done(&way, &name, live).await;
+    let calls = way.call_names().len();
+    let replica = instance::claim_standby(way.clone()).await.unwrap();
     let state = way.keys.state();
     assert_eq!(state.keys.get(&reserved::promotion_key(STREAM)), None);
     let theirs = state.keys.iter();

@@ -10,20 +10,20 @@ use bytes::Bytes;
 use etcd_syncer::command::switchover::open_standby;
 use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer::exit::Halt;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, PromotionStep};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
-use etcd_syncer::replica::{Revisions, Wanted, known, resync};
+use etcd_syncer::replica::{LedgerParts, RevisionMode, read_recorded_state, resync};
 use etcd_syncer::source::files::offline::{MemberDir, Recovery};
 use tokio::time::sleep;
 
-use super::connection::{Counted, Way};
+use super::connection::{Counted, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
 use super::primary::Primary;
 use super::{promotion, stream};
-use crate::fast::fake_standby::{FakeStandby, Kept};
+use crate::fast::fake_standby::{FakeStandby, StoredKey};
 use crate::fast::requests::{log, put};
 
 const WITH_LEASES: &str = "released/61993ad/stored";
@@ -45,7 +45,7 @@ fn folder(release: &str) -> PathBuf {
 /// Loads a fake standby from a release's fixture. The fixture's README describes the format.
 pub(super) fn stored(release: &str, phase: &str) -> FakeStandby {
     let text = std::fs::read_to_string(folder(release).join(format!("{phase}.txt"))).unwrap();
-    let standby = stream::limited(FakeStandby::new().remembering());
+    let standby = stream::limited(FakeStandby::new().recording_states());
     let mut state = standby.state();
     for line in text.lines() {
         let fields: Vec<&str> = line.split(' ').collect();
@@ -54,7 +54,7 @@ pub(super) fn stored(release: &str, phase: &str) -> FakeStandby {
             "revision" => state.revision = number(1),
             "lease" => drop(state.leases.insert(LeaseId(number(1)), number(2))),
             key => {
-                let kept = Kept {
+                let kept = StoredKey {
                     value: bytes(fields[1]),
                     created: number(2),
                     modified: number(3),
@@ -109,13 +109,13 @@ async fn keys_are_detached_from_old_leases_and_the_stream_resumes() {
         assert!(!leased(&standby).is_empty(), "{phase}");
         assert!(checkpoint(&standby).detaching.is_some(), "{phase}");
         let before = checkpoint(&standby);
-        let replica = instance::take(standby.clone()).await.unwrap();
+        let replica = instance::claim_standby(standby.clone()).await.unwrap();
         assert_eq!(leased(&standby), Vec::<Bytes>::new(), "{phase}");
         let found = checkpoint(&standby);
         assert_eq!((found.detaching, found.index), (None, before.index));
         assert_eq!(found.is_by_content(), before.is_by_content(), "{phase}");
         drop(replica);
-        let run = stream::going_on(standby, phase).await;
+        let run = stream::resume_from(standby, phase).await;
         stream::check_end(&run).await;
     }
 }
@@ -127,11 +127,11 @@ async fn old_leases_are_revoked_but_not_those_of_a_switchover() {
     standby.state().leases.insert(LeaseId(1), granted);
     assert_eq!(standby.state().leases.len(), 2);
     let setup = Setup {
-        sizes: Sizes::default(),
+        sizes: LedgerSizes::default(),
         at_a_time: 1,
-        revisions: Revisions::Any,
+        revisions: RevisionMode::Any,
     };
-    let way = Way::new(standby.clone(), Counted::Writes, []);
+    let way = FaultyConnection::new(standby.clone(), Counted::Writes, []);
     let mut process = Process::begin(way, setup).await;
     process
         .stream_until(Vec::new(), sleep(Duration::from_secs(1)))
@@ -145,10 +145,10 @@ async fn expired_keys_are_restored_by_a_snapshot() {
     let standby = stored(WITH_LEASES, "following");
     let lost = leased(&standby).remove(0);
     standby.state().keys.remove(&lost);
-    let replica = instance::take(standby.clone()).await.unwrap();
+    let replica = instance::claim_standby(standby.clone()).await.unwrap();
     assert!(replica.checkpoint().is_by_content());
     drop(replica);
-    let run = stream::going_on(standby, "a key is gone").await;
+    let run = stream::resume_from(standby, "a key is gone").await;
     stream::check_end(&run).await;
 }
 
@@ -156,20 +156,20 @@ async fn expired_keys_are_restored_by_a_snapshot() {
 #[tokio::test(start_paused = true)]
 async fn running_instance_of_an_older_release_exits() {
     let standby = stored(WITH_LEASES, "following");
-    let old = instance::take(standby.clone()).await.unwrap();
+    let old = instance::claim_standby(standby.clone()).await.unwrap();
     let us = Holder {
         replica: 7,
         url: "http://us".to_owned(),
         since: 1,
         others: Vec::new(),
     };
-    resync::supersede(&mut standby.clone(), STREAM, &us)
+    resync::fence_lockless_writer(&mut standby.clone(), STREAM, &us)
         .await
         .unwrap();
     assert_eq!(checkpoint(&standby).holder, Some(us));
     let ended = old.fence().await.unwrap_err();
     assert!(Halt::new(ended.exit(), &ended).ends_process(), "{ended}");
-    let run = stream::going_on(standby, "superseded").await;
+    let run = stream::resume_from(standby, "superseded").await;
     stream::check_end(&run).await;
 }
 
@@ -186,11 +186,11 @@ async fn stream_without_leases_resumes_from_every_phase() {
     ] {
         let standby = stored(LEASELESS, phase);
         let index = checkpoint(&standby).index;
-        drop(instance::take(standby.clone()).await.unwrap());
+        drop(instance::claim_standby(standby.clone()).await.unwrap());
         let found = checkpoint(&standby);
-        let found = (found.index, found.is_whole(), found.is_by_content());
+        let found = (found.index, found.is_consistent(), found.is_by_content());
         assert_eq!(found, (index, is_whole, is_by_content), "{phase}");
-        let run = stream::going_on(standby, phase).await;
+        let run = stream::resume_from(standby, phase).await;
         stream::check_end(&run).await;
     }
 }
@@ -206,11 +206,11 @@ async fn an_aligned_standby_stays_aligned() {
         ("installing-by-revisions", DATABASE, DATABASE + 40),
         ("merged", STORED_UP_TO, END),
     ] {
-        let way = Way::new(stored(LEASELESS, phase), Counted::Writes, []);
+        let way = FaultyConnection::new(stored(LEASELESS, phase), Counted::Writes, []);
         let setup = Setup {
-            sizes: Sizes::default(),
+            sizes: LedgerSizes::default(),
             at_a_time: 4,
-            revisions: Revisions::Same,
+            revisions: RevisionMode::Same,
         };
         let mut process = Process::begin(way.clone(), setup).await;
         if from == DATABASE {
@@ -238,7 +238,7 @@ async fn a_promotion_is_finished_from_every_step() {
         (LEASELESS, "promotion-attached"),
         (LEASELESS, "promotion-open"),
     ] {
-        let way = Way::new(stored(release, phase), Counted::Writes, []);
+        let way = FaultyConnection::new(stored(release, phase), Counted::Writes, []);
         promotion::promote(&way).await.unwrap();
         let opened = stored(LEASELESS, "promotion-open");
         let standby = way.keys.state();
@@ -260,11 +260,11 @@ async fn a_promotion_is_finished_from_every_step() {
 /// there.
 #[tokio::test(start_paused = true)]
 async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
-    let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+    let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     let setup = Setup {
-        sizes: Sizes::default(),
+        sizes: LedgerSizes::default(),
         at_a_time: 4,
-        revisions: Revisions::Same,
+        revisions: RevisionMode::Same,
     };
     let mut process = Process::begin_merging(way.clone(), setup, Duration::ZERO).await;
     process
@@ -273,16 +273,16 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
         ))
         .await;
     let frozen = open_standby::OutgoingPrimary {
-        seen: 511,
-        can_go_on: true,
+        seen_revision: 511,
+        can_resume: true,
     };
     for phase in ["merged", "promotion-open"] {
         if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
             let file = Path::new(&folder).join(format!("{phase}.txt"));
             std::fs::write(file, text_of(&way.keys)).unwrap();
         }
-        let [five, six] =
-            [EXACT, ONE_RECORD].map(|format| Way::new(stored(format, phase), Counted::Writes, []));
+        let [five, six] = [EXACT, ONE_RECORD]
+            .map(|format| FaultyConnection::new(stored(format, phase), Counted::Writes, []));
         for way in [&way, &five, &six] {
             promotion::promote_after(way, frozen).await.unwrap();
             let record = promotion::begun(way).unwrap();
@@ -303,12 +303,12 @@ async fn stored_watch_and_zookeeper_streams_load_completely() {
         ("watch", "Watch", ["/a", "/b"], 1),
         ("zk", "ZooKeeper", ["/dubbo", "/dubbo/p"], 0),
     ] {
-        let found = known(&mut standby, stream, Wanted::Everything)
+        let found = read_recorded_state(&mut standby, stream, LedgerParts::Everything)
             .await
             .unwrap();
         let (checkpoint, state) = (found.checkpoint, found.state);
         assert!(format!("{:?}", checkpoint.source).starts_with(source));
-        assert!(checkpoint.scope.mode.is_shared() && checkpoint.is_whole());
+        assert!(checkpoint.scope.mode.is_shared() && checkpoint.is_consistent());
         assert_eq!((state.keys().len(), state.leases().len()), (2, leases));
         for key in keys.map(str::as_bytes) {
             let digest = state.digest_key().digest(&standby.state().keys[key].value);
@@ -326,15 +326,15 @@ async fn a_captured_log_is_replayed() {
         let recovery = Recovery::of(vec![dir]).unwrap();
         recovery.check_members().unwrap();
         assert_eq!(recovery.undetermined(), []);
-        let beginning = Checkpoint::beginning(cluster, [0; 32], Prefixes::default());
-        let entries = recovery.after(&beginning).unwrap();
+        let beginning = Checkpoint::initial(cluster, [0; 32], Prefixes::default());
+        let entries = recovery.entries_after(&beginning).unwrap();
         let entries: Vec<_> = entries.collect::<Result<_, _>>().unwrap();
 
-        let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+        let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
         let setup = Setup {
-            sizes: Sizes::default(),
+            sizes: LedgerSizes::default(),
             at_a_time: 4,
-            revisions: Revisions::Any,
+            revisions: RevisionMode::Any,
         };
         let mut process = Process::begin(way.clone(), setup).await;
         process.stream(entries).await;

@@ -7,18 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::{AuthState, Login, PrimaryState};
-use etcd_syncer::replica::{Revisions, resync};
+use etcd_syncer::replica::{RevisionMode, resync};
 
-use super::connection::{Counted, EVENTS, Event, Way};
+use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, MEMBER, PRIMARY, Process, STREAM, Setup};
 use super::primary::{Content, Primary, with_members};
-use super::until_through;
-use crate::fast::fake_standby::{FakeStandby, Kept, Moment};
+use super::restart_until_done;
+use crate::fast::fake_standby::{FakeStandby, RecordedState, StoredKey};
 use crate::fast::requests::{
     add_role, add_user, compact, delete, delete_user, enable_auth, grant, grant_role, if_greater,
     log as log_of, put, put_all, put_and_delete, revoke, set_password,
@@ -28,7 +28,7 @@ use crate::fast::requests::{
 const REQUEST_BYTES_MAX: usize = 1_500;
 /// Sufficient only with nested transactions.
 const TXN_OPS_MAX: usize = 16;
-const SIZES: Sizes = Sizes {
+const SIZES: LedgerSizes = LedgerSizes {
     journal_bytes_min: 1 << 20,
     journals_min: 5,
     chunk_bytes: 700,
@@ -52,7 +52,7 @@ struct Course {
     at_a_time: usize,
     /// The snapshot that is sent when the first installation has been interrupted.
     database: u64,
-    revisions: Revisions,
+    revisions: RevisionMode,
 }
 
 const ONE_BY_ONE: Course = at_a_time(1);
@@ -61,7 +61,7 @@ const fn at_a_time(at_a_time: usize) -> Course {
     Course {
         at_a_time,
         database: FIRST_DATABASE,
-        revisions: Revisions::Any,
+        revisions: RevisionMode::Any,
     }
 }
 
@@ -186,7 +186,7 @@ fn primary() -> Primary {
 }
 
 /// Runs one instance until it has replicated everything.
-async fn live(way: &Way, primary: &Primary, course: Course) {
+async fn live(way: &FaultyConnection, primary: &Primary, course: Course) {
     let setup = Setup {
         sizes: SIZES,
         at_a_time: course.at_a_time,
@@ -202,7 +202,10 @@ async fn live(way: &Way, primary: &Primary, course: Course) {
             Offer::Database(index) => process.install(primary.database(index)).await,
             Offer::Resync => {
                 drop(process);
-                while resync::mark(&mut way.clone(), STREAM, None).await.is_err() {}
+                while resync::mark_for_resync(&mut way.clone(), STREAM, None)
+                    .await
+                    .is_err()
+                {}
                 process = Process::begin(way.clone(), setup).await;
             }
             Offer::Nothing => break,
@@ -213,8 +216,8 @@ async fn live(way: &Way, primary: &Primary, course: Course) {
 /// The record of a finished run.
 pub(crate) struct Run {
     name: String,
-    way: Way,
-    pub(crate) moments: Vec<Moment>,
+    way: FaultyConnection,
+    pub(crate) moments: Vec<RecordedState>,
     processes: u64,
 }
 
@@ -227,16 +230,16 @@ pub(crate) fn limited(standby: FakeStandby) -> FakeStandby {
 
 async fn run(primary: &Primary, events: &[(usize, Event)], course: Course) -> Run {
     let name = format!("{events:?}, {course:?}");
-    let keys = limited(FakeStandby::new().remembering());
-    let way = Way::new(keys, Counted::Writes, events.iter().copied());
+    let keys = limited(FakeStandby::new().recording_states());
+    let way = FaultyConnection::new(keys, Counted::Writes, events.iter().copied());
     // Make the instances' random choices the same in every run.
     fastrand::seed(1);
     run_on(primary, way, name, course).await
 }
 
-async fn run_on(primary: &Primary, way: Way, name: String, course: Course) -> Run {
-    let live = async |way: &Way, _| Box::pin(live(way, primary, course)).await;
-    let processes = until_through(&way, &name, live).await;
+async fn run_on(primary: &Primary, way: FaultyConnection, name: String, course: Course) -> Run {
+    let live = async |way: &FaultyConnection, _| Box::pin(live(way, primary, course)).await;
+    let processes = restart_until_done(&way, &name, live).await;
     let moments = way.keys.state().moments.take().unwrap();
     Run {
         name,
@@ -252,8 +255,8 @@ pub(crate) async fn undisturbed() -> Run {
 }
 
 /// A run that resumes from an existing standby.
-pub(crate) async fn going_on(standby: FakeStandby, name: &str) -> Run {
-    let way = Way::new(standby, Counted::Writes, []);
+pub(crate) async fn resume_from(standby: FakeStandby, name: &str) -> Run {
+    let way = FaultyConnection::new(standby, Counted::Writes, []);
     fastrand::seed(2);
     run_on(&primary(), way, name.to_owned(), ONE_BY_ONE).await
 }
@@ -263,7 +266,7 @@ pub(crate) async fn check_end(run: &Run) {
     run.check_end(&primary()).await;
 }
 
-fn of_primary(keys: &BTreeMap<Bytes, Kept>) -> Content {
+fn of_primary(keys: &BTreeMap<Bytes, StoredKey>) -> Content {
     let ours = reserved::range();
     let theirs = keys.iter().filter(|(key, _)| !ours.contains(key));
     theirs
@@ -275,17 +278,17 @@ fn of_primary(keys: &BTreeMap<Bytes, Kept>) -> Content {
 }
 
 /// Every state of each key in order, including its version. `None` is a deletion.
-fn histories(moments: &[Moment]) -> BTreeMap<Bytes, Vec<Option<Kept>>> {
+fn histories(moments: &[RecordedState]) -> BTreeMap<Bytes, Vec<Option<StoredKey>>> {
     let ours = reserved::range();
-    let mut histories: BTreeMap<Bytes, Vec<Option<Kept>>> = BTreeMap::new();
-    let mut last: BTreeMap<Bytes, Kept> = BTreeMap::new();
+    let mut histories: BTreeMap<Bytes, Vec<Option<StoredKey>>> = BTreeMap::new();
+    let mut last: BTreeMap<Bytes, StoredKey> = BTreeMap::new();
     for moment in moments {
         let names: BTreeSet<&Bytes> = last.keys().chain(moment.keys.keys()).collect();
         for key in names.into_iter().filter(|key| !ours.contains(key)) {
             let (before, now) = (last.get(key), moment.keys.get(key));
             if before.map(|kept| kept.modified) != now.map(|kept| kept.modified) {
                 // Ignore the standby's revisions, which depend on the number of restarts.
-                let state = now.map(|kept| Kept {
+                let state = now.map(|kept| StoredKey {
                     created: 0,
                     modified: 0,
                     ..kept.clone()
@@ -310,7 +313,9 @@ impl Run {
         self.check_compaction(&checkpoint);
         self.check_content(primary, &checkpoint);
         let run = &self.name;
-        let replica = instance::take(self.way.keys.clone()).await.unwrap();
+        let replica = instance::claim_standby(self.way.keys.clone())
+            .await
+            .unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{run}");
         assert_same(replica.state(), primary, run);
     }
@@ -433,7 +438,7 @@ fn known(auth: &AuthState, loaded: &PrimaryState) -> (bool, u64, Vec<KnownUser>,
 
 /// Checks that the run exercises every phase. Otherwise the fault tests would prove little.
 fn assert_covers(undisturbed: &Run) {
-    let names = undisturbed.way.names();
+    let names = undisturbed.way.call_names();
     let count = |name: &str| names.iter().filter(|one| **one == name).count();
     let shown: Vec<_> = ["transaction", "users", "compact"]
         .map(|name| (name, count(name)))
@@ -465,12 +470,12 @@ async fn at_every_write(event: Event, course: Course) {
     for at in 0.. {
         let run = run(&primary, &[(at, event)], course).await;
         if run.way.events_left() > 0 {
-            assert!(at >= undisturbed.way.names().len(), "{}", run.name);
+            assert!(at >= undisturbed.way.call_names().len(), "{}", run.name);
             break;
         }
         run.check(&primary).await;
         // Which revisions an aligned standby merges depends on the faults.
-        if course.database == FIRST_DATABASE && course.revisions == Revisions::Any {
+        if course.database == FIRST_DATABASE && course.revisions == RevisionMode::Any {
             assert_eq!(histories(&run.moments), expected, "{}", run.name);
         }
         let crashes = matches!(event, Event::Crash(_));
@@ -525,7 +530,7 @@ async fn newer_snapshot_is_installed_after_a_crash() {
 #[tokio::test(start_paused = true)]
 async fn aligned_stream_survives_a_fault_at_any_write() {
     let aligned = |course| Course {
-        revisions: Revisions::Same,
+        revisions: RevisionMode::Same,
         ..course
     };
     for event in EVENTS {
@@ -542,7 +547,7 @@ async fn stream_survives_random_pairs_of_faults() {
         let undisturbed = run(&primary, &[], course).await;
         undisturbed.check(&primary).await;
         let expected = histories(&undisturbed.moments);
-        let writes = undisturbed.way.names().len();
+        let writes = undisturbed.way.call_names().len();
         for _ in 0..PAIRS {
             let first = rng.usize(0..writes);
             let second = first + 1 + rng.usize(0..40);

@@ -24,7 +24,7 @@ fn refusal(status: u16, cluster: Option<ClusterId>, body: &str) -> Reply {
 
 /// How often the message stream was dialled.
 fn dials(member: &FakeMember) -> usize {
-    member.seen("/raft/stream/message/").len()
+    member.requests("/raft/stream/message/").len()
 }
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn both_streams_are_dialled_with_etcds_headers() {
     for kind in ["msgapp", "message"] {
         member.await_streams(kind, 1).await;
         let path = format!("/raft/stream/{kind}/535bc51940892e3");
-        let seen = member.seen(&path).pop().unwrap();
+        let seen = member.requests(&path).pop().unwrap();
         assert_eq!(
             (seen.method.as_str(), seen.path.as_str()),
             ("GET", path.as_str())
@@ -64,7 +64,7 @@ async fn both_streams_are_dialled_with_etcds_headers() {
 async fn dial_is_retried_until_the_member_knows_the_learner() {
     let member = FakeMember::start(7).await;
     let not_yet = refusal(404, Some(CLUSTER), "error sender not found");
-    member.answer("/raft/stream/", not_yet);
+    member.set_reply("/raft/stream/", not_yet);
     let begun = Instant::now();
     let learner = Learner::joined(&[&member]).await;
     eventually(|| dials(&member) == 4).await;
@@ -74,7 +74,7 @@ async fn dial_is_retried_until_the_member_knows_the_learner() {
         "{:?}",
         begun.elapsed()
     );
-    member.answer("/raft/stream/", Reply::Stream);
+    member.set_reply("/raft/stream/", Reply::Stream);
     member.await_streams("message", 1).await;
     drop(learner);
 }
@@ -110,7 +110,7 @@ async fn refused_dials_are_retried_and_removal_or_mismatch_is_reported() {
     ];
     for (reply, wanted) in cases {
         let member = FakeMember::start(7).await;
-        member.answer("/raft/stream/", reply.clone());
+        member.set_reply("/raft/stream/", reply.clone());
         let mut learner = Learner::joined(&[&member]).await;
         if let Some(wanted) = wanted {
             // Reported once per stream.
@@ -129,12 +129,12 @@ async fn refused_dials_are_retried_and_removal_or_mismatch_is_reported() {
 async fn next_peer_url_is_tried_after_a_failure() {
     let member = FakeMember::start(7).await;
     let wrong = FakeMember::start(8).await;
-    wrong.answer(
+    wrong.set_reply(
         "/raft/stream/",
         refusal(412, Some(CLUSTER), "to field mismatch"),
     );
-    wrong.answer("/members", Reply::Hang);
-    member.answer("/members", Reply::Hang);
+    wrong.set_reply("/members", Reply::Hang);
+    member.set_reply("/members", Reply::Hang);
     let learner = Learner::start(config()).await;
     let mut listed = member.member();
     let dead = "http://127.0.0.1:1".into();
@@ -150,7 +150,7 @@ async fn next_peer_url_is_tried_after_a_failure() {
 async fn idle_and_closed_streams_are_redialled() {
     let member = FakeMember::start(7).await;
     let config = TransportConfig {
-        silence: Duration::from_millis(1500),
+        stream_idle_timeout: Duration::from_millis(1500),
         ..config()
     };
     let _learner = Learner::joined_with(config, &[&member]).await;
@@ -222,10 +222,10 @@ async fn compact_msgapp_frames_are_delivered() {
 async fn responses_are_posted_while_the_member_has_no_stream() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let ack = |index| outgoing(member.id, MessageKind::AppResp, 2, index);
     let posted = || -> Vec<Vec<u8>> {
-        let seen = member.seen("/raft").into_iter();
+        let seen = member.requests("/raft").into_iter();
         seen.filter(|seen| seen.path == "/raft")
             .map(|seen| seen.body)
             .collect()
@@ -235,7 +235,7 @@ async fn responses_are_posted_while_the_member_has_no_stream() {
     eventually(|| posted().len() == 2).await;
     assert_eq!(posted(), [ack(1).encode_to_vec(), ack(2).encode_to_vec()]);
     let seen = member
-        .seen("/raft")
+        .requests("/raft")
         .into_iter()
         .find(|seen| seen.path == "/raft")
         .unwrap();
@@ -250,7 +250,7 @@ async fn responses_are_posted_while_the_member_has_no_stream() {
     learner.transport.send(member.id, &ack(4)).unwrap();
     eventually(|| posted().len() == 3).await;
     assert_eq!(learner.transport.stats().send_failures.value(), 0);
-    member.answer("/raft", Reply::Text(200, String::new(), String::new()));
+    member.set_reply("/raft", Reply::Text(200, String::new(), String::new()));
     learner.transport.send(member.id, &ack(5)).unwrap();
     eventually(|| learner.transport.stats().send_failures.value() == 1).await;
 }
@@ -258,10 +258,10 @@ async fn responses_are_posted_while_the_member_has_no_stream() {
 #[tokio::test]
 async fn the_post_queue_is_bounded() {
     let member = FakeMember::start(7).await;
-    member.answer("/raft", Reply::Hang);
-    member.answer("/raft/stream/", Reply::Stream);
+    member.set_reply("/raft", Reply::Hang);
+    member.set_reply("/raft/stream/", Reply::Stream);
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let ack = outgoing(member.id, MessageKind::AppResp, 2, 1);
     let refused = (0..200)
         .map(|_| learner.transport.send(member.id, &ack))
@@ -320,11 +320,11 @@ async fn streams_are_still_read_after_the_learner_stops() {
 async fn briefly_missing_from_the_member_list_is_not_a_removal() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    let polls = || member.seen("/members").len();
+    let polls = || member.requests("/members").len();
     eventually(|| polls() >= 2).await;
     let header = format!("X-Etcd-Cluster-Id: {CLUSTER}\r\n");
     let list = serde_json::json!([member.member()]).to_string();
-    member.answer("/members", Reply::Text(200, header, list));
+    member.set_reply("/members", Reply::Text(200, header, list));
     let before = polls();
     eventually(|| polls() >= before + 3).await;
     assert!(learner.inbox.try_recv().is_err());
@@ -337,7 +337,7 @@ async fn another_cluster_at_a_members_url_is_reported_by_the_poll() {
     let mut learner = Learner::joined(&[&member]).await;
     let strange = ClusterId(0xbad);
     let header = format!("X-Etcd-Cluster-Id: {strange}\r\n");
-    member.answer("/members", Reply::Text(200, header, "[]".into()));
+    member.set_reply("/members", Reply::Text(200, header, "[]".into()));
     let theirs = Some(strange);
     let at = member.id;
     assert_eq!(
@@ -350,9 +350,9 @@ async fn another_cluster_at_a_members_url_is_reported_by_the_poll() {
 async fn find_self_returns_the_learner_or_a_specific_error() {
     let member = FakeMember::start(7).await;
     let silent = FakeMember::start(8).await;
-    silent.answer("/members", Reply::Hang);
+    silent.set_reply("/members", Reply::Hang);
     let no_etcd = FakeMember::start(9).await;
-    no_etcd.answer("/members", Reply::Text(200, String::new(), "<html>".into()));
+    no_etcd.set_reply("/members", Reply::Text(200, String::new(), "<html>".into()));
     let limit = Duration::from_millis(300);
     let urls = [
         silent.url(),
@@ -400,7 +400,7 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
 async fn queued_messages_are_flushed_at_shutdown() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 1000).await;
+    learner.receive_append_from(&member, 2, 1000).await;
     let mut stream = learner.dialled_by(&member, "message").await;
     let ack = |index| outgoing(member.id, MessageKind::AppResp, 2, index);
     for index in 1..=1000 {

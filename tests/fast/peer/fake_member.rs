@@ -30,14 +30,14 @@ pub(crate) enum Reply {
 
 /// A recorded request.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct RecordedRequest {
     pub(crate) method: String,
     pub(crate) path: String,
     pub(crate) head: String,
     pub(crate) body: Vec<u8>,
 }
 
-impl Seen {
+impl RecordedRequest {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         header(&self.head, name)
     }
@@ -46,7 +46,7 @@ impl Seen {
 #[derive(Default)]
 struct State {
     replies: Vec<(String, Reply)>,
-    seen: Vec<Seen>,
+    seen: Vec<RecordedRequest>,
     streams: HashMap<String, mpsc::UnboundedSender<Vec<u8>>>,
     streams_begun: HashMap<String, usize>,
 }
@@ -81,9 +81,9 @@ impl FakeMember {
             state,
             task,
         };
-        member.answer("/raft/stream/", Reply::Stream);
-        member.answer("/raft", Reply::Text(204, String::new(), String::new()));
-        member.answer("/version", version("3.5.1", "3.5.0"));
+        member.set_reply("/raft/stream/", Reply::Stream);
+        member.set_reply("/raft", Reply::Text(204, String::new(), String::new()));
+        member.set_reply("/version", version("3.5.1", "3.5.0"));
         member
     }
 
@@ -103,7 +103,7 @@ impl FakeMember {
 
     /// Sets the response for paths with this prefix, replacing any earlier one. The longest
     /// matching prefix wins.
-    pub(crate) fn answer(&self, path: &str, reply: Reply) {
+    pub(crate) fn set_reply(&self, path: &str, reply: Reply) {
         let replies = &mut self.state.lock().unwrap().replies;
         replies.retain(|(known, _)| known != path);
         replies.push((path.into(), reply));
@@ -113,7 +113,7 @@ impl FakeMember {
     /// Makes `/members` list these members and the learner.
     pub(crate) fn list(&self, members: &[&FakeMember], our_url: &str) {
         let listed: Vec<Member> = members.iter().map(|member| member.member()).collect();
-        self.answer("/members", listing(&listed, our_url));
+        self.set_reply("/members", listing(&listed, our_url));
     }
 
     /// Writes to the latest stream of this kind, waiting until there is one.
@@ -142,7 +142,7 @@ impl FakeMember {
     }
 
     /// The recorded requests whose path has this prefix.
-    pub(crate) fn seen(&self, path: &str) -> Vec<Seen> {
+    pub(crate) fn requests(&self, path: &str) -> Vec<RecordedRequest> {
         let state = self.state.lock().unwrap();
         let matching = state.seen.iter().filter(|seen| seen.path.starts_with(path));
         matching.cloned().collect()
@@ -237,7 +237,7 @@ async fn stream(mut tcp: TcpStream, path: &str, state: &Mutex<State>) {
     let _ = tcp.write_all(b"0\r\n\r\n").await;
 }
 
-async fn read_request(tcp: &mut TcpStream) -> Option<Seen> {
+async fn read_request(tcp: &mut TcpStream) -> Option<RecordedRequest> {
     let mut bytes = Vec::new();
     let end = loop {
         if let Some(end) = bytes.windows(4).position(|w| w == b"\r\n\r\n") {
@@ -258,7 +258,7 @@ async fn read_request(tcp: &mut TcpStream) -> Option<Seen> {
         }
     }
     let mut words = head.split(' ');
-    Some(Seen {
+    Some(RecordedRequest {
         method: words.next()?.into(),
         path: words.next()?.into(),
         body: bytes,

@@ -19,13 +19,13 @@ use crate::fast::peer::fake_member::{FakeMember, Reply, version};
 use crate::fast::peer::harness::{
     Learner, append, borrowed, config, entry, eventually, heartbeat, outgoing, raft_headers,
 };
-use crate::fast::peer::raw_client::{Answer, call, get, header};
+use crate::fast::peer::raw_client::{RawResponse, call, get, header};
 
 /// Every status that the peer port may return.
 const STATUSES: [u16; 9] = [200, 204, 400, 404, 405, 412, 413, 500, 503];
 
 /// Requests every path with every method, omitting each header in turn, and returns the responses.
-async fn ask_everything(learner: &Learner, member: &FakeMember) -> Vec<(String, Answer)> {
+async fn ask_everything(learner: &Learner, member: &FakeMember) -> Vec<(String, RawResponse)> {
     let paths = [
         "/raft/stream/msgapp/7",
         "/raft/stream/message/7",
@@ -76,12 +76,12 @@ async fn h01_and_h02_no_response_has_status_410_or_403() {
     // Also after the learner, and then the member, has been removed.
     let gone = "X-Etcd-Cluster-Id: 1db583717a902f9c\r\n";
     let removed = Reply::Text(410, gone.into(), "removed member\n".into());
-    member.answer("/raft/stream/", removed);
+    member.set_reply("/raft/stream/", removed);
     member.hang_up("msgapp");
     member.hang_up("message");
     assert_eq!(learner.recv().await, Inbound::Removed { by: member.id });
     let removed = ask_everything(&learner, &member).await;
-    member.answer("/members", Reply::Hang);
+    member.set_reply("/members", Reply::Hang);
     learner.transport.set_members(learner.roster(&[]));
     let without = ask_everything(&learner, &member).await;
     for (what, answer) in [before, joined, removed, without].concat_all() {
@@ -105,7 +105,7 @@ async fn h03_stream_response_always_has_a_valid_semver() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     for (theirs, shown) in [("3.7.0-rc.1+build", "3.7.0"), ("3.6.14", "3.6.14")] {
-        member.answer("/version", version(theirs, "3.6.0"));
+        member.set_reply("/version", version(theirs, "3.6.0"));
         let wanted = Version::parse(theirs);
         eventually(|| learner.transport.versions().map(|v| v.server) == wanted).await;
         let stream = learner.dialled_by(&member, "message").await;
@@ -113,9 +113,9 @@ async fn h03_stream_response_always_has_a_valid_semver() {
     }
     // An invalid version from a member is not adopted.
     for theirs in ["3.4", "v3.4.0", "", "3.4.0\\u0000", "latest"] {
-        let asked = member.seen("/version").len();
-        member.answer("/version", version(theirs, "3.4.0"));
-        eventually(|| member.seen("/version").len() > asked + 2).await;
+        let asked = member.requests("/version").len();
+        member.set_reply("/version", version(theirs, "3.4.0"));
+        eventually(|| member.requests("/version").len() > asked + 2).await;
         let stream = learner.dialled_by(&member, "message").await;
         assert_eq!(header(&stream.head, "x-server-version"), Some("3.6.14"));
     }
@@ -125,7 +125,7 @@ async fn h03_stream_response_always_has_a_valid_semver() {
 async fn h04_the_msgapp_stream_carries_zeros_only() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let mut msgapp = learner.dialled_by(&member, "msgapp").await;
     let mut message = learner.dialled_by(&member, "message").await;
     for index in 1..=10 {
@@ -139,7 +139,13 @@ async fn h04_the_msgapp_stream_carries_zeros_only() {
     eventually(|| !learner.transport.streams()[0].message_served).await;
     let ack = outgoing(member.id, MessageKind::AppResp, 2, 7);
     learner.transport.send(member.id, &ack).unwrap();
-    eventually(|| !member.seen("/raft").iter().all(|seen| seen.path != "/raft")).await;
+    eventually(|| {
+        !member
+            .requests("/raft")
+            .iter()
+            .all(|seen| seen.path != "/raft")
+    })
+    .await;
     assert_eq!(msgapp.take(5).await, [0; 5]);
 }
 
@@ -155,7 +161,7 @@ async fn assert_refused(learner: &Learner, member: &FakeMember, messages: Vec<Me
     // The allowed message must be the first to arrive.
     assert_eq!(stream.take_message().await, allowed.encode_to_vec());
     let posted = member
-        .seen("/raft")
+        .requests("/raft")
         .into_iter()
         .filter(|seen| seen.path == "/raft");
     assert_eq!(posted.count(), 0);
@@ -165,7 +171,7 @@ async fn assert_refused(learner: &Learner, member: &FakeMember, messages: Vec<Me
 async fn h05_proposals_are_never_sent() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let empty = outgoing(member.id, MessageKind::Prop, 2, 0);
     let mut conf_change = empty.clone();
     conf_change.entries = vec![entry(0, 0, b"not a conf change")];
@@ -177,7 +183,7 @@ async fn h05_proposals_are_never_sent() {
 async fn h06_read_index_requests_are_never_sent() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let mut request = outgoing(member.id, MessageKind::ReadIndex, 0, 0);
     let none = request.clone();
     request.entries = vec![entry(0, 0, b"context")];
@@ -206,7 +212,7 @@ async fn h07_and_h08_hashkv_always_returns_404() {
 async fn h09_no_member_attributes_are_proposed() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let mut proposal = outgoing(member.id, MessageKind::Prop, 0, 0);
     proposal.entries = vec![entry(0, 0, br#"{"name":"us","clientURLs":[]}"#)];
     // The entry is also refused inside an allowed message type.
@@ -232,7 +238,7 @@ async fn h10_term_above_the_leaders_is_never_sent() {
             highest
         })
     );
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let kinds = [MessageKind::AppResp, MessageKind::HeartbeatResp];
     let mut messages: Vec<Message> = kinds
         .into_iter()
@@ -246,7 +252,7 @@ async fn h10_term_above_the_leaders_is_never_sent() {
     eventually(dropped).await;
     messages.push(answer(9));
     assert_refused(&learner, &member, messages).await;
-    learner.hear(&member, 3, 10).await;
+    learner.receive_append_from(&member, 3, 10).await;
     assert_eq!(learner.transport.send(member.id, &answer(3)), Ok(()));
 }
 
@@ -255,9 +261,9 @@ async fn h11_advertised_version_is_the_lowest_among_voters() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut other_learner = FakeMember::start(6).await;
     other_learner.is_learner = true;
-    other_learner.answer("/version", version("3.4.23", "3.4.0"));
-    a.answer("/version", version("3.6.14", "3.6.0"));
-    b.answer("/version", version("3.5.33", "3.5.0"));
+    other_learner.set_reply("/version", version("3.4.23", "3.4.0"));
+    a.set_reply("/version", version("3.6.14", "3.6.0"));
+    b.set_reply("/version", version("3.5.33", "3.5.0"));
     let learner = Learner::joined(&[&a, &b, &other_learner]).await;
     let wanted = "{\"etcdcluster\":\"3.5.0\",\"etcdserver\":\"3.5.33\"}\n";
     let shows = |wanted| {
@@ -267,12 +273,12 @@ async fn h11_advertised_version_is_the_lowest_among_voters() {
     shows("3.5.33").await;
     assert_eq!(get(learner.address, "/version", &[]).await.body, wanted);
     // The last reported version of an unreachable member still counts.
-    b.answer("/version", Reply::Raw(Vec::new()));
-    let asked = b.seen("/version").len();
-    eventually(|| b.seen("/version").len() > asked + 3).await;
+    b.set_reply("/version", Reply::Raw(Vec::new()));
+    let asked = b.requests("/version").len();
+    eventually(|| b.requests("/version").len() > asked + 3).await;
     assert_eq!(get(learner.address, "/version", &[]).await.body, wanted);
     // The advertised version follows an upgrade.
-    b.answer("/version", version("3.7.1", "3.6.0"));
+    b.set_reply("/version", version("3.7.1", "3.6.0"));
     shows("3.6.14").await;
 }
 
@@ -283,9 +289,9 @@ async fn eventually_version(learner: &Learner, wanted: Option<Version>) {
 #[tokio::test]
 async fn h12_version_responds_immediately_even_if_members_hang() {
     let member = FakeMember::start(7).await;
-    member.answer("/version", Reply::Hang);
+    member.set_reply("/version", Reply::Hang);
     let learner = Learner::joined(&[&member]).await;
-    eventually(|| !member.seen("/version").is_empty()).await;
+    eventually(|| !member.requests("/version").is_empty()).await;
     for _ in 0..20 {
         let begun = Instant::now();
         assert_eq!(get(learner.address, "/version", &[]).await.status, 200);
@@ -297,7 +303,8 @@ async fn h12_version_responds_immediately_even_if_members_hang() {
 async fn h14_member_list_is_never_served() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let learner = Learner::start(config()).await;
-    let is_json = |answer: &Answer| serde_json::from_str::<serde_json::Value>(&answer.body).is_ok();
+    let is_json =
+        |answer: &RawResponse| serde_json::from_str::<serde_json::Value>(&answer.body).is_ok();
     assert!(!is_json(&get(learner.address, "/members", &[]).await));
     learner.join(&[&a, &b]);
     let answer = get(learner.address, "/members", &[]).await;
@@ -305,10 +312,10 @@ async fn h14_member_list_is_never_served() {
     // An empty list from a member is not adopted.
     let cluster = "X-Etcd-Cluster-Id: 1db583717a902f9c\r\n";
     for member in [&a, &b] {
-        member.answer("/members", Reply::Text(200, cluster.into(), "[]".into()));
+        member.set_reply("/members", Reply::Text(200, cluster.into(), "[]".into()));
     }
-    let asked = a.seen("/members").len();
-    eventually(|| a.seen("/members").len() > asked + 3).await;
+    let asked = a.requests("/members").len();
+    eventually(|| a.requests("/members").len() > asked + 3).await;
     assert_eq!(learner.transport.members().len(), 3);
 }
 
@@ -322,7 +329,7 @@ async fn h15_downgrade_returns_404_and_cluster_version_is_mirrored() {
         (404, "404 page not found\n")
     );
     for theirs in ["3.4.0", "not_decided", "3.5.0"] {
-        member.answer("/version", version("3.5.2", theirs));
+        member.set_reply("/version", version("3.5.2", theirs));
         let shown = || learner.transport.versions().map(|v| v.cluster.to_string());
         eventually(|| shown().as_deref() == Some(theirs)).await;
         let body = get(learner.address, "/version", &[]).await.body;
@@ -335,7 +342,7 @@ async fn h15_downgrade_returns_404_and_cluster_version_is_mirrored() {
 async fn h16_acks_are_durable_and_rejections_are_rate_limited() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let more = append(member.id, 2, 20);
     learner
         .posted_by(&member, "/raft", &more.encode_to_vec())
@@ -364,7 +371,7 @@ async fn h16_acks_are_durable_and_rejections_are_rate_limited() {
 async fn h18_a_heartbeat_context_is_echoed_exactly_or_not_at_all() {
     let (member, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined(&[&member, &other]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let beat = heartbeat(member.id, 2, b"8 bytes.");
     member.write("message", &encode_message(&beat)).await;
     assert_eq!(learner.recv_message().await, beat);
@@ -396,7 +403,7 @@ async fn h18_a_heartbeat_context_is_echoed_exactly_or_not_at_all() {
 async fn h19_nothing_above_the_leaders_last_index_is_acknowledged() {
     let (member, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined(&[&member, &other]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     learner.transport.set_durable(RaftIndex(1_000_000));
     let ack = |to, index| outgoing(to, MessageKind::AppResp, 2, index);
     let above = vec![ack(member.id, 11), ack(member.id, 102_015)];
@@ -404,7 +411,7 @@ async fn h19_nothing_above_the_leaders_last_index_is_acknowledged() {
     let shown = RaftIndex(0);
     let index = RaftIndex(10);
     let refused = learner.transport.send(other.id, &ack(other.id, 10));
-    assert_eq!(refused, Err(Refused::NotShown { index, shown }));
+    assert_eq!(refused, Err(Refused::BeyondLeaderLog { index, shown }));
     assert_eq!(
         learner.transport.send(member.id, &ack(member.id, 10)),
         Ok(())
@@ -418,15 +425,15 @@ async fn h19_leaders_last_index_is_forgotten_on_disconnect() {
     let mut learner = Learner::joined(&[&member]).await;
     eventually(|| learner.transport.streams()[0].msgapp_dialled).await;
     learner.transport.set_durable(RaftIndex(10));
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let ack = outgoing(member.id, MessageKind::AppResp, 2, 10);
     assert_eq!(learner.transport.send(member.id, &ack), Ok(()));
     member.hang_up("msgapp");
     eventually(|| learner.transport.send(member.id, &ack).is_err()).await;
-    learner.hear(&member, 2, 9).await;
+    learner.receive_append_from(&member, 2, 9).await;
     learner.transport.set_durable(RaftIndex(10));
     let (index, shown) = (RaftIndex(10), RaftIndex(9));
-    let refused = Err(Refused::NotShown { index, shown });
+    let refused = Err(Refused::BeyondLeaderLog { index, shown });
     assert_eq!(learner.transport.send(member.id, &ack), refused);
 }
 
@@ -440,7 +447,7 @@ async fn nothing_is_sent_before_joining_or_while_muted() {
         Err(Refused::NotJoined)
     );
     learner.join(&[&member]);
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     learner.transport.set_muted(true);
     let mut stream = learner.dialled_by(&member, "message").await;
     assert_eq!(

@@ -11,8 +11,8 @@ use etcd_syncer::etcd::member::Member;
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 use etcd_syncer::peer::message_kind::MessageKind;
 use etcd_syncer::peer::version::{ClusterVersion, Version, Versions};
-use etcd_syncer::peer::{Identity, Inbound, Received, Refused, Transport, TransportConfig};
-use etcd_syncer::tls::Port;
+use etcd_syncer::peer::{Identity, Inbound, ReceivedSnapshot, Refused, Transport, TransportConfig};
+use etcd_syncer::tls::HttpServer;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::fast::peer::fake_member::FakeMember;
-use crate::fast::peer::raw_client::{Answer, Dialled, SOON, Upload, call};
+use crate::fast::peer::raw_client::{Dialled, RawResponse, SOON, Upload, call};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x1db5_8371_7a90_2f9c);
 pub(crate) const US: MemberId = MemberId(0x0535_bc51_9408_92e3);
@@ -36,7 +36,7 @@ pub(crate) const VERSIONS: Versions = Versions {
 
 /// A running transport.
 pub(crate) struct Learner {
-    pub(crate) port: Arc<Port>,
+    pub(crate) port: Arc<HttpServer>,
     pub(crate) transport: Transport,
     pub(crate) inbox: mpsc::Receiver<Inbound>,
     pub(crate) address: SocketAddr,
@@ -59,8 +59,8 @@ pub(crate) fn config() -> TransportConfig {
         link_heartbeat: Duration::from_millis(100),
         poll_interval: Duration::from_millis(100),
         hold_after_mute: Duration::from_millis(500),
-        answer_timeout: Duration::from_secs(2),
-        snapshot_silence: SOON,
+        response_timeout: Duration::from_secs(2),
+        snapshot_idle_timeout: SOON,
         snapshot_retry_min: Duration::from_secs(3),
         snapshot_retry_max: Duration::from_secs(6),
         ..TransportConfig::default()
@@ -70,8 +70,8 @@ pub(crate) fn config() -> TransportConfig {
 /// The limit on concurrent connections. One address may use half of them.
 pub(crate) const CONNECTIONS_MAX: usize = 80;
 
-pub(crate) fn port(listener: TcpListener) -> Arc<Port> {
-    let port = Port::new("the peer port", listener, None, CONNECTIONS_MAX);
+pub(crate) fn port(listener: TcpListener) -> Arc<HttpServer> {
+    let port = HttpServer::new("the peer port", listener, None, CONNECTIONS_MAX);
     Arc::new(port)
 }
 
@@ -151,7 +151,7 @@ impl Learner {
     }
 
     /// Receives the next event, which must be a snapshot.
-    pub(crate) async fn recv_snapshot(&mut self) -> Received {
+    pub(crate) async fn recv_snapshot(&mut self) -> ReceivedSnapshot {
         match self.recv().await {
             Inbound::Snapshot(received) => received,
             other => panic!("{other:?}"),
@@ -212,13 +212,13 @@ impl Learner {
         member: &FakeMember,
         path: &str,
         body: &[u8],
-    ) -> Option<Answer> {
+    ) -> Option<RawResponse> {
         let headers = raft_headers(member.id);
         call(self.address, "POST", path, &borrowed(&headers), body).await
     }
 
     /// Delivers an append from a leader with this term and last index, and marks the index durable.
-    pub(crate) async fn hear(&mut self, leader: &FakeMember, term: u64, index: u64) {
+    pub(crate) async fn receive_append_from(&mut self, leader: &FakeMember, term: u64, index: u64) {
         let message = append(leader.id, term, index);
         let bytes = prost::Message::encode_to_vec(&message);
         let answer = self.posted_by(leader, "/raft", &bytes).await.unwrap();

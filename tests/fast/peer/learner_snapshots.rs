@@ -7,7 +7,7 @@ use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Message};
 use etcd_syncer::peer::Refused;
 use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::source::raft::learner::{Cut, Delivery, LearnerEnd, conf_state_to_raft};
+use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd, LogStart, conf_state_to_raft};
 use prost::Message as _;
 use tokio::time::timeout;
 
@@ -15,11 +15,11 @@ use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::harness::{
     Learner, US, append, config, entry, eventually, heartbeat, outgoing, snapshot_message,
 };
-use crate::fast::peer::learner_task::{Delivered, Running};
+use crate::fast::peer::learner_task::{Delivered, LearnerTask};
 use crate::fast::peer::raw_client::{Dialled, SOON, Upload};
 use crate::fast::peer::snapshots::{A_WHILE, database};
 
-impl Running {
+impl LearnerTask {
     /// Waits for the task to exit.
     async fn end(&mut self) -> LearnerEnd {
         let end = timeout(SOON, &mut self.end).await;
@@ -48,24 +48,24 @@ impl Running {
 }
 
 /// The start of a log whose members are voter 7 and the learner.
-fn cut(index: u64, term: u64) -> Cut {
+fn cut(index: u64, term: u64) -> LogStart {
     let group = ConfState {
         voters: vec![7],
         learners: vec![US.0],
         ..ConfState::default()
     };
-    Cut {
+    LogStart {
         index: RaftIndex(index),
         term: Term(term),
         members: conf_state_to_raft(&group),
-        ..Cut::default()
+        ..LogStart::default()
     }
 }
 
 /// A learner at index 300 of term 2, and its leader, with streams connected in both directions.
 struct Stage {
     learner: Learner,
-    running: Running,
+    running: LearnerTask,
     leader: FakeMember,
     answers: Dialled,
 }
@@ -78,7 +78,7 @@ impl Stage {
         eventually(|| transport.streams()[0].msgapp_dialled).await;
         let answers = learner.dialled_by(&leader, "message").await;
         let inbox = learner.take_inbox();
-        let running = Running::start(US, Some(cut(300, 2)), (inbox, transport));
+        let running = LearnerTask::start(US, Some(cut(300, 2)), (inbox, transport));
         Self {
             learner,
             running,
@@ -123,7 +123,7 @@ async fn already_durable_snapshot_gets_204_immediately() {
         let upload = stage
             .send(&snapshot_message(stage.leader.id, 2, index))
             .await;
-        assert_eq!(upload.answer().await.unwrap().status, 204, "{index}");
+        assert_eq!(upload.response().await.unwrap().status, 204, "{index}");
         assert_eq!(stage.hear().await, stage.ack(2, 300));
     }
     stage.learner.await_spooled(&[]).await;
@@ -154,7 +154,7 @@ async fn covered_snapshot_gets_204_once_its_index_is_durable() {
     assert!(upload.is_held(A_WHILE).await);
     stage.running.durable.send_replace(RaftIndex(306));
     assert_eq!(stage.hear().await, stage.ack(2, 306));
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -182,9 +182,9 @@ async fn snapshot_beyond_the_log_is_installed_and_the_learner_resumes() {
 
     // A durable index from before the installation must not apply to the new log.
     stage.running.durable.send_replace(RaftIndex(999));
-    snapshot.installed.tell();
+    snapshot.installed.notify();
     assert_eq!(stage.hear().await, stage.ack(4, 400));
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
     assert_eq!(stage.running.view.borrow().leader, Some(leader));
     drop(snapshot.database);
     stage.learner.await_spooled(&[]).await;
@@ -211,11 +211,11 @@ async fn stuck_standby_aborts_the_request_and_stops_responses() {
     stage.say(&beat).await;
     let upload = stage.send(&snapshot_message(leader, 4, 400)).await;
     let snapshot = stage.running.snapshot().await;
-    let ended = timeout(Duration::from_secs(6), upload.answer()).await;
+    let ended = timeout(Duration::from_secs(6), upload.response()).await;
     assert!(ended.expect("it is cut").is_none());
     // The spooled snapshot is still installed, and the next message acknowledges it.
     stage.running.trouble.send_replace(None);
-    snapshot.installed.tell();
+    snapshot.installed.notify();
     assert_eq!(stage.hear().await, stage.ack(4, 400));
     stage.say(&beat).await;
     let answer = stage.hear().await;
@@ -235,7 +235,7 @@ async fn installed_snapshot_is_acked_when_the_leader_sends_another() {
     stage.leader.await_streams("msgapp", 2).await;
     let transport = stage.learner.transport.clone();
     eventually(|| transport.streams()[0].msgapp_dialled).await;
-    snapshot.installed.tell();
+    snapshot.installed.notify();
     eventually(|| transport.stats().snapshots_installed.value() == 1).await;
     // No acknowledgement yet: the leader may have restarted with a shorter log.
     stage.say(&heartbeat(leader, 4, b"12345678")).await;
@@ -246,7 +246,7 @@ async fn installed_snapshot_is_acked_when_the_leader_sends_another() {
     let envelope = etcd_syncer::peer::codec::encode_message(&snapshot_message(leader, 4, 420));
     assert!(upload.chunk(&envelope).await);
     assert_eq!(stage.hear().await, stage.ack(4, 400));
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert_eq!(transport.stats().snapshots_begun.value(), 1);
     // If the leader's log does not reach back to the first snapshot, its next one is accepted.
     let _upload = stage.send(&snapshot_message(leader, 4, 420)).await;
@@ -259,14 +259,14 @@ async fn newer_snapshot_during_an_installation_is_installed_next() {
     let first = stage.send(&snapshot_message(stage.leader.id, 4, 400)).await;
     let snapshot = stage.running.snapshot().await;
     let second = stage.send(&snapshot_message(stage.leader.id, 5, 500)).await;
-    assert!(first.answer().await.is_none());
+    assert!(first.response().await.is_none());
     let stats = stage.learner.transport.stats();
     eventually(|| stats.snapshots_received.value() == 2).await;
-    snapshot.installed.tell();
+    snapshot.installed.notify();
     let newer = stage.running.snapshot().await;
     assert_eq!(newer.at.index, RaftIndex(500));
-    newer.installed.tell();
-    assert_eq!(second.answer().await.unwrap().status, 204);
+    newer.installed.notify();
+    assert_eq!(second.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -277,8 +277,8 @@ async fn duplicate_snapshot_gets_204_once_the_first_is_installed() {
     let second = stage.send(&snapshot_message(stage.leader.id, 5, 400)).await;
     let stats = stage.learner.transport.stats();
     eventually(|| stats.snapshots_received.value() == 2).await;
-    snapshot.installed.tell();
-    assert_eq!(second.answer().await.unwrap().status, 204);
+    snapshot.installed.notify();
+    assert_eq!(second.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -303,7 +303,7 @@ async fn snapshot_without_the_learner_halts_and_mutes() {
     let answer = outgoing(stage.leader.id, MessageKind::HeartbeatResp, 4, 0);
     let sent = stage.learner.transport.send(stage.leader.id, &answer);
     assert_eq!(sent, Err(Refused::Muted));
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     stage.learner.await_spooled(&[]).await;
 }
 
@@ -312,7 +312,7 @@ async fn waiting_learner_rejects_a_snapshot_that_does_not_list_it() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let peer = (learner.take_inbox(), learner.transport.clone());
-    let mut running = Running::start(US, None, peer);
+    let mut running = LearnerTask::start(US, None, peer);
     let mut message = snapshot_message(leader.id, 4, 400);
     let metadata = message
         .snapshot
@@ -331,7 +331,7 @@ async fn waiting_learner_rejects_a_snapshot_that_does_not_list_it() {
         end.to_string().contains("does not have this member"),
         "{end}"
     );
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
 }
 
 /// A leader that still has its first entry never sends a snapshot.
@@ -343,7 +343,7 @@ async fn waiting_learner_accepts_the_log_from_its_first_entry() {
     eventually(|| transport.streams()[0].msgapp_dialled).await;
     let answers = learner.dialled_by(&leader, "message").await;
     let peer = (learner.take_inbox(), transport);
-    let running = Running::start(US, None, peer);
+    let running = LearnerTask::start(US, None, peer);
     let mut stage = Stage {
         learner,
         running,
@@ -357,10 +357,10 @@ async fn waiting_learner_accepts_the_log_from_its_first_entry() {
     (all.log_term, all.commit) = (0, 2);
     all.entries = vec![entry(2, 1, b"a"), entry(2, 2, b"b")];
     stage.say(&all).await;
-    let Delivery::Beginning(installed) = stage.running.deliver().await else {
+    let Delivery::LogFromStart(installed) = stage.running.deliver().await else {
         panic!("something else");
     };
-    installed.tell();
+    installed.notify();
     // A leader resends an unacknowledged append.
     eventually(|| stage.running.view.borrow().last_heard.is_some()).await;
     tokio::time::sleep(A_WHILE).await;
@@ -381,13 +381,13 @@ async fn lost_snapshot_ack_does_not_cause_another_snapshot() {
     let transport = stage.learner.transport.clone();
     stage
         .leader
-        .answer("/raft/stream/", crate::fast::peer::fake_member::Reply::Hang);
+        .set_reply("/raft/stream/", crate::fast::peer::fake_member::Reply::Hang);
     stage.leader.hang_up("msgapp");
     eventually(|| !transport.streams()[0].msgapp_dialled).await;
-    snapshot.installed.tell();
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    snapshot.installed.notify();
+    assert_eq!(upload.response().await.unwrap().status, 204);
     // A real leader then probes at the snapshot's index after the next heartbeat response.
-    tokio::time::sleep(config().answer_timeout + Duration::from_millis(1200)).await;
+    tokio::time::sleep(config().response_timeout + Duration::from_millis(1200)).await;
     let mut probe = append(leader, 4, 400);
     probe.log_term = 2;
     let probe = probe.encode_to_vec();

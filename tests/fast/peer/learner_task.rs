@@ -5,44 +5,46 @@ use std::sync::Arc;
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer::peer::snapshot::SpoolFile;
 use etcd_syncer::peer::{Inbound, Transport};
-use etcd_syncer::source::raft::learner::{Channels, Cut, Delivery, Installed, Learner, LearnerEnd};
-use etcd_syncer::status::LearnerView;
+use etcd_syncer::source::raft::learner::{
+    Channels, Delivery, Installed, Learner, LearnerEnd, LogStart,
+};
+use etcd_syncer::status::LearnerStatus;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) struct Running {
+pub(crate) struct LearnerTask {
     pub(crate) end: JoinHandle<LearnerEnd>,
     pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
     pub(crate) durable: watch::Sender<RaftIndex>,
     pub(crate) trouble: watch::Sender<Option<etcd_syncer::text::Message>>,
-    pub(crate) view: watch::Receiver<LearnerView>,
+    pub(crate) view: watch::Receiver<LearnerStatus>,
     pub(crate) stop: CancellationToken,
 }
 
 /// A snapshot that the learner delivered for installation.
 pub(crate) struct Delivered {
     pub(crate) database: Arc<SpoolFile>,
-    pub(crate) at: Cut,
+    pub(crate) at: LogStart,
     pub(crate) installed: Installed,
 }
 
-impl Running {
+impl LearnerTask {
     /// Starts a learner that resumes at `from`, or waits for a snapshot if that is `None`.
     pub(crate) fn start(
         us: MemberId,
-        from: Option<Cut>,
+        from: Option<LogStart>,
         (inbox, transport): (mpsc::Receiver<Inbound>, Transport),
     ) -> Self {
         let (deliveries_in, deliveries) = mpsc::unbounded_channel();
         let (durable, durable_out) = watch::channel(RaftIndex(0));
-        let (view_in, view) = watch::channel(LearnerView::default());
+        let (view_in, view) = watch::channel(LearnerStatus::default());
         let trouble = watch::Sender::default();
         let channels = Channels {
             inbox,
             deliveries: deliveries_in,
             durable: durable_out,
-            trouble: trouble.subscribe(),
+            standby_error: trouble.subscribe(),
             covered: watch::Sender::default().subscribe(),
             view: view_in,
         };

@@ -200,7 +200,7 @@ async fn idle_connections_are_limited_and_closed() {
 async fn member_that_stops_reading_is_disconnected() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     let mut lame = learner.dialled_by(&member, "message").await;
     let mut beat = heartbeat(member.id, 2, &[b'c'; 64]);
     beat.commit = 10;
@@ -307,10 +307,10 @@ async fn malformed_responses_to_dials_and_polls_do_no_harm() {
     ];
     for reply in replies {
         for path in ["/raft/stream/", "/members", "/version", "/raft"] {
-            hostile.answer(path, reply.clone());
+            hostile.set_reply(path, reply.clone());
         }
-        let asked = hostile.seen("/members").len();
-        eventually(|| hostile.seen("/members").len() > asked + 1).await;
+        let asked = hostile.requests("/members").len();
+        eventually(|| hostile.requests("/members").len() > asked + 1).await;
     }
     assert_eq!(learner.transport.members().len(), 3);
     let grown = resident_bytes().saturating_sub(before);

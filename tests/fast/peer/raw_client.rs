@@ -12,13 +12,13 @@ pub(crate) const SOON: Duration = Duration::from_secs(5);
 
 /// A complete HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     pub(crate) head: String,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl RawResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         header(&self.head, name)
     }
@@ -62,20 +62,20 @@ pub(crate) async fn call(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Option<Answer> {
+) -> Option<RawResponse> {
     parse(&exchange(address, &request(method, path, headers, body)).await)
 }
 
 /// Sends a GET, which must get a response.
-pub(crate) async fn get(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Answer {
+pub(crate) async fn get(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> RawResponse {
     call(address, "GET", path, headers, b"").await.expect(path)
 }
 
-pub(crate) fn parse(bytes: &[u8]) -> Option<Answer> {
+pub(crate) fn parse(bytes: &[u8]) -> Option<RawResponse> {
     let text = String::from_utf8_lossy(bytes);
     let (head, body) = text.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some(Answer {
+    Some(RawResponse {
         status,
         head: head.into(),
         body: body.into(),
@@ -194,7 +194,7 @@ impl Upload {
     }
 
     /// Waits for the connection to close, and returns the response if there was one.
-    pub(crate) async fn answer(mut self) -> Option<Answer> {
+    pub(crate) async fn response(mut self) -> Option<RawResponse> {
         let mut bytes = Vec::new();
         let read = async { while let Ok(1..) = self.0.read_buf(&mut bytes).await {} };
         timeout(2 * SOON, read).await.expect("the connection ends");

@@ -53,7 +53,7 @@ fn link_heartbeats_are_frequent_enough_by_default() {
 async fn a_second_dial_replaces_the_first() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    learner.hear(&member, 2, 10).await;
+    learner.receive_append_from(&member, 2, 10).await;
     for kind in ["msgapp", "message"] {
         let mut first = learner.dialled_by(&member, kind).await;
         let mut second = learner.dialled_by(&member, kind).await;
@@ -61,7 +61,7 @@ async fn a_second_dial_replaces_the_first() {
         timeout(SOON, ends).await.expect("the first stream ends");
         assert!(timeout(SOON, second.read()).await.unwrap().is_some());
         if kind == "message" {
-            learner.hear(&member, 2, 10).await;
+            learner.receive_append_from(&member, 2, 10).await;
             let ack = outgoing(member.id, MessageKind::AppResp, 2, 10);
             learner.transport.send(member.id, &ack).unwrap();
             assert_eq!(second.take_message().await, ack.encode_to_vec());
@@ -212,7 +212,7 @@ async fn a_body_beyond_the_limit_is_refused() {
     let mut headers = borrowed(&headers);
     let mut upload = Upload::begin(learner.address, "/raft", &headers).await;
     assert!(upload.chunk(&vec![0; 100_001]).await);
-    assert_eq!(upload.answer().await.unwrap().status, 413);
+    assert_eq!(upload.response().await.unwrap().status, 413);
     // An excessive `Content-Length` is rejected without waiting for the body.
     headers.push(("Content-Length", "100001"));
     let mut head = request("GET", "/raft", &headers, b"");
@@ -367,7 +367,7 @@ async fn member_list_follows_the_primary() {
     b.await_streams("message", 1).await;
     let lists_both = || learner.transport.members().len() == 3;
     eventually(lists_both).await;
-    b.answer("/members", Reply::Text(404, String::new(), "x".into()));
+    b.set_reply("/members", Reply::Text(404, String::new(), "x".into()));
     a.list(&[&a], &learner.url());
     eventually(|| learner.transport.streams().len() == 1).await;
 }

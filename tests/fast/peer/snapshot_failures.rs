@@ -14,10 +14,10 @@ use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::harness::{
     CLUSTER, Learner, borrowed, config, eventually, raft_headers, snapshot_message,
 };
-use crate::fast::peer::raw_client::{Answer, SOON, Upload, call, exchange, parse, request};
+use crate::fast::peer::raw_client::{RawResponse, SOON, Upload, call, exchange, parse, request};
 use crate::fast::peer::snapshots::{A_WHILE, begin, body, database, patient};
 
-type Posted = (Option<Answer>, Duration);
+type Posted = (Option<RawResponse>, Duration);
 
 /// POSTs a snapshot, and measures the time until the response or the end of the connection.
 async fn post(learner: &Learner, member: &FakeMember, body: &[u8]) -> Posted {
@@ -52,7 +52,7 @@ async fn assert_recovers(learner: &mut Learner, leader: &FakeMember) {
     let mut upload = begin(learner, leader, 4, 285).await;
     upload.end().await;
     learner.recv_snapshot().await.installed();
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -198,7 +198,7 @@ async fn database_of_exactly_the_size_limit_is_accepted() {
         if status.is_some() {
             learner.recv_snapshot().await.installed();
         }
-        assert_eq!(upload.answer().await.map(|answer| answer.status), status);
+        assert_eq!(upload.response().await.map(|answer| answer.status), status);
     }
 }
 
@@ -208,7 +208,7 @@ async fn stalled_or_trickling_transfer_is_aborted() {
         let leader = FakeMember::start(7).await;
         let silence = Duration::from_secs(1);
         let settings = TransportConfig {
-            snapshot_silence: silence,
+            snapshot_idle_timeout: silence,
             ..config()
         };
         let mut learner = Learner::joined_with(settings, &[&leader]).await;
@@ -226,7 +226,7 @@ async fn stalled_or_trickling_transfer_is_aborted() {
         assert!(elapsed >= silence - A_WHILE, "{elapsed:?}");
         assert!(elapsed < 2 * SOON, "{elapsed:?}");
         assert_failed(&mut learner, &leader, "came within").await;
-        assert!(upload.answer().await.is_none());
+        assert!(upload.response().await.is_none());
     }
 }
 
@@ -318,7 +318,7 @@ async fn data_field_of_the_snapshot_message_is_not_parsed() {
     upload.end().await;
     let received = learner.recv_snapshot().await;
     received.installed();
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -346,7 +346,7 @@ async fn unknown_senders_are_refused_before_the_body_is_read() {
     // The rejection does not wait for the end of the body.
     let mut upload = learner.upload_by(&stranger).await;
     upload.chunk(&database(1000)).await;
-    assert_eq!(upload.answer().await.unwrap().status, 404);
+    assert_eq!(upload.response().await.unwrap().status, 404);
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_begun.value(), 0);
     assert!(!learner.is_paused(&leader));
@@ -367,7 +367,7 @@ async fn h13_excess_concurrent_requests_are_aborted_unread() {
     let begun = Instant::now();
     let mut fifth = learner.upload_by(&leader).await;
     assert!(fifth.chunk(&body(&leader, 4, 285, b"database")).await);
-    assert!(fifth.answer().await.is_none());
+    assert!(fifth.response().await.is_none());
     let elapsed = begun.elapsed();
     assert!((400..8000).contains(&elapsed.as_millis()), "{elapsed:?}");
     let stats = learner.transport.stats();
@@ -398,6 +398,6 @@ async fn snapshot_with_an_unknown_field_is_reported_and_held_until_muted() {
     assert!(what.contains("unknown field 20"), "{what}");
     assert!(upload.is_held(2 * config().hold_after_mute).await);
     learner.transport.set_muted(true);
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert_eq!(learner.transport.stats().snapshots_begun.value(), 0);
 }

@@ -6,7 +6,7 @@ use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::peer::codec::encode_message;
 use etcd_syncer::peer::message_kind::MessageKind;
 use etcd_syncer::peer::snapshot::{Cancelled, TransferPhase};
-use etcd_syncer::peer::{Inbound, Received, TransportConfig};
+use etcd_syncer::peer::{Inbound, ReceivedSnapshot, TransportConfig};
 use prost::Message as _;
 
 use crate::fast::peer::fake_member::{FakeMember, Reply};
@@ -67,7 +67,7 @@ pub(crate) async fn begin(learner: &Learner, member: &FakeMember, term: u64, ind
 }
 
 /// Waits until the request is cancelled.
-async fn cancelled(received: &Received) -> Cancelled {
+async fn cancelled(received: &ReceivedSnapshot) -> Cancelled {
     eventually(|| received.cancelled().is_some()).await;
     received.cancelled().unwrap()
 }
@@ -108,7 +108,7 @@ async fn snapshot_is_spooled_and_gets_204_after_installation() {
     assert!(upload.is_held(Duration::from_secs(2)).await);
     assert_eq!(received.cancelled(), None);
     received.installed();
-    let answer = upload.answer().await.unwrap();
+    let answer = upload.response().await.unwrap();
     assert_eq!((answer.status, answer.body.as_str()), (204, ""));
     learner.await_spooled(&[]).await;
     let stats = learner.transport.stats();
@@ -135,7 +135,7 @@ async fn acks_are_allowed_up_to_the_snapshot_index() {
     assert!(ack(4, 286).is_err());
     assert!(ack(5, 285).is_err());
     received.installed();
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn h13_failed_snapshot_is_aborted_after_a_silent_period() {
     // Responses to that leader are now withheld.
     assert!(learner.is_paused(&leader) && !learner.is_paused(&other));
     learner.await_spooled(&[]).await;
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     let held = dropped.elapsed();
     assert!(held >= config().hold_after_mute, "{held:?}");
     assert!(learner.is_paused(&leader));
@@ -183,7 +183,7 @@ async fn h13_backoff_grows_with_failures_and_resets_on_success() {
             tokio::select! {
                 biased;
                 received = learner.inbox.recv() => break received,
-                answer = upload.answer() => assert!(answer.is_none(), "{answer:?}"),
+                answer = upload.response() => assert!(answer.is_none(), "{answer:?}"),
             }
         };
         gaps.push(begun.elapsed());
@@ -198,7 +198,7 @@ async fn h13_backoff_grows_with_failures_and_resets_on_success() {
     eventually(|| !learner.is_paused(&leader)).await;
     let upload = send(&learner, &leader, 4, 285).await;
     learner.recv_snapshot().await.installed();
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
     assert!(!learner.is_paused(&leader));
 }
 
@@ -214,12 +214,12 @@ async fn h13_snapshot_is_aborted_unread_while_muted() {
     learner.transport.set_muted(true);
     let muted = Instant::now();
     let upload = send(&learner, &leader, 4, 285).await;
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert!(muted.elapsed() >= hold);
     // Muted for long enough already: the request is aborted immediately.
     let again = Instant::now();
     let upload = send(&learner, &leader, 4, 285).await;
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert!(again.elapsed() < hold);
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_begun.value(), 0);
@@ -230,7 +230,7 @@ async fn h13_snapshot_is_aborted_unread_while_muted() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     learner.transport.set_muted(false);
     learner.recv_snapshot().await.installed();
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -242,7 +242,7 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
     let beat = heartbeat(new.id, 5, b"");
     new.write("message", &encode_message(&beat)).await;
     let begun = Instant::now();
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     learner.await_spooled(&[]).await;
     assert_eq!(learner.recv_message().await, beat);
@@ -256,7 +256,7 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
     // Further snapshots from the old leader are refused too.
     let upload = send(&learner, &old, 4, 300).await;
     let begun = Instant::now();
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     assert!(!learner.is_paused(&old));
     assert_eq!(learner.transport.stats().snapshots_begun.value(), 1);
@@ -278,7 +278,7 @@ async fn newer_term_cancels_a_held_request() {
             .status,
         204
     );
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     assert_eq!(cancelled(&received).await, Cancelled::NewerTerm(Term(5)));
     // The database is still a valid state of the primary, and may be installed.
@@ -296,13 +296,13 @@ async fn new_leaders_snapshot_replaces_the_previous_one() {
     let first = send(&learner, &old, 4, 285).await;
     let held = learner.recv_snapshot().await;
     let second = begin(&learner, &new, 5, 290).await;
-    assert!(first.answer().await.is_none());
+    assert!(first.response().await.is_none());
     assert!(matches!(
         cancelled(&held).await,
         Cancelled::NewerTerm(Term(5)) | Cancelled::Replaced
     ));
     let mut third = begin(&learner, &old, 6, 295).await;
-    assert!(second.answer().await.is_none());
+    assert!(second.response().await.is_none());
     learner
         .await_spooled(&["4-285-7-0.db", "6-295-7-2.part"])
         .await;
@@ -316,7 +316,7 @@ async fn new_leaders_snapshot_replaces_the_previous_one() {
     learner.await_spooled(&["6-295-7-2.db"]).await;
     assert!(!learner.is_paused(&old) && !learner.is_paused(&new));
     latest.installed();
-    assert_eq!(third.answer().await.unwrap().status, 204);
+    assert_eq!(third.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -326,11 +326,11 @@ async fn second_snapshot_from_a_leader_replaces_the_first() {
     // The same index each time, as when a connection is lost without the learner noticing.
     let first = begin(&learner, &leader, 4, 285).await;
     let second = send(&learner, &leader, 4, 285).await;
-    assert!(first.answer().await.is_none());
+    assert!(first.response().await.is_none());
     let held = learner.recv_snapshot().await;
     assert_eq!(held.database.path(), learner.spool.join("4-285-7-1.db"));
     let third = send(&learner, &leader, 4, 285).await;
-    assert!(second.answer().await.is_none());
+    assert!(second.response().await.is_none());
     assert_eq!(cancelled(&held).await, Cancelled::Replaced);
     let latest = learner.recv_snapshot().await;
     assert_ne!(held, latest);
@@ -340,7 +340,7 @@ async fn second_snapshot_from_a_leader_replaces_the_first() {
     drop(held);
     assert!(!learner.is_paused(&leader), "another one counts by now");
     latest.installed();
-    assert_eq!(third.answer().await.unwrap().status, 204);
+    assert_eq!(third.response().await.unwrap().status, 204);
     learner.await_spooled(&[]).await;
 }
 
@@ -351,12 +351,12 @@ async fn snapshot_from_a_second_leader_in_one_term_is_refused() {
     let mut upload = begin(&learner, &leader, 4, 285).await;
     let begun = Instant::now();
     let second = send(&learner, &other, 4, 285).await;
-    assert!(second.answer().await.is_none());
+    assert!(second.response().await.is_none());
     assert!(begun.elapsed() >= config().hold_after_mute);
     assert!(learner.is_paused(&other) && !learner.is_paused(&leader));
     upload.end().await;
     learner.recv_snapshot().await.installed();
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
@@ -381,10 +381,10 @@ async fn removing_the_sender_cancels_its_request() {
     let upload = send(&learner, &leader, 4, 285).await;
     let received = learner.recv_snapshot().await;
     let unlisted = learner.roster(&[&other]);
-    leader.answer("/members", Reply::Hang);
+    leader.set_reply("/members", Reply::Hang);
     other.list(&[&other], &learner.url());
     learner.transport.set_members(unlisted);
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert_eq!(cancelled(&received).await, Cancelled::Gone);
 }
 
@@ -398,7 +398,7 @@ async fn learner_removal_is_reported_after_an_interrupted_transfer() {
     let upload = begin(&learner, &leader, 4, 285).await;
     let gone = "X-Etcd-Cluster-Id: 1db583717a902f9c\r\n";
     let removed = Reply::Text(410, gone.into(), "removed member\n".into());
-    leader.answer("/raft/stream/", removed);
+    leader.set_reply("/raft/stream/", removed);
     drop(upload);
     leader.hang_up("message");
     assert_eq!(learner.recv().await, Inbound::Removed { by: leader.id });
@@ -417,7 +417,7 @@ async fn open_snapshot_requests_do_not_block_shutdown() {
             (begin(&learner, &leader, 4, 285).await, None)
         };
         learner.stop().await;
-        assert!(upload.answer().await.is_none());
+        assert!(upload.response().await.is_none());
         if let Some(received) = received {
             assert_eq!(cancelled(&received).await, Cancelled::Gone);
         }
@@ -447,7 +447,7 @@ async fn transfer_progress_is_reported() {
     assert!(matches!(shown().phase, TransferPhase::Held));
     received.installed();
     assert_eq!(shown().phase, TransferPhase::Installed);
-    assert_eq!(upload.answer().await.unwrap().status, 204);
+    assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]

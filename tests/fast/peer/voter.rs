@@ -13,7 +13,7 @@ use crate::fast::peer::snapshots::{body, database};
 
 /// The messages POSTed to a member, as type, term and index.
 fn told(member: &FakeMember) -> Vec<(u32, u64, u64)> {
-    let seen = member.seen("/raft");
+    let seen = member.requests("/raft");
     let posted = seen.iter().filter(|seen| seen.path == "/raft");
     let messages = posted.map(|seen| Message::decode(seen.body.as_slice()).unwrap());
     messages.map(|m| (m.r#type, m.term, m.index)).collect()
@@ -44,7 +44,7 @@ async fn a_muted_voter_acknowledges_everything_and_keeps_nothing() {
         .chunk(&body(&leader, 4, 285, &database(100_000)))
         .await;
     eventually(|| told(&leader).last() == Some(&(acknowledgement, 4, 285))).await;
-    assert!(upload.answer().await.is_none());
+    assert!(upload.response().await.is_none());
     assert!(learner.spooled().is_empty());
 }
 
@@ -55,7 +55,7 @@ async fn passive_instance_serves_version_and_acks_only_as_a_voter() {
     member.list(&[&member], &learner.url());
     let listed = learner.roster(&[&member]);
     let transport = &learner.transport;
-    transport.introduce(IDENTITY, listed.clone(), Some(VERSIONS));
+    transport.set_identity(IDENTITY, listed.clone(), Some(VERSIONS));
     let version = get(learner.address, "/version", &[]).await;
     assert_eq!(version.status, 200, "{version:?}");
     let headers = raft_headers(member.id);
@@ -65,14 +65,17 @@ async fn passive_instance_serves_version_and_acks_only_as_a_voter() {
     let bytes = append(member.id, 4, 9).encode_to_vec();
     let refused = learner.posted_by(&member, "/raft", &bytes).await.unwrap();
     assert_eq!(refused.status, 503);
-    assert!(member.seen("/raft/stream").is_empty(), "it dials nobody");
+    assert!(
+        member.requests("/raft/stream").is_empty(),
+        "it dials nobody"
+    );
 
     transport.set_voter();
     let taken = learner.posted_by(&member, "/raft", &bytes).await.unwrap();
     assert_eq!(taken.status, 204);
     eventually(|| told(&member) == [(MessageKind::AppResp.number(), 4, 9)]).await;
-    assert!(header(&member.seen("/raft")[0].head, "X-Server-From").is_some());
-    assert!(transport.is_met());
+    assert!(header(&member.requests("/raft")[0].head, "X-Server-From").is_some());
+    assert!(transport.was_contacted());
     transport.join(IDENTITY, listed, Some(VERSIONS));
     member.await_streams("message", 1).await;
 }

@@ -6,12 +6,12 @@ use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::{CommittedEntry, reserved};
 
-use crate::fast::crash::connection::{Counted, Way};
-use crate::fast::crash::instance::take;
-use crate::fast::crash::primary::{After, Primary};
-use crate::fast::fake_standby::Moment;
+use crate::fast::crash::connection::{Counted, FaultyConnection};
+use crate::fast::crash::instance::claim_standby;
+use crate::fast::crash::primary::{Primary, StateAfterEntry};
+use crate::fast::fake_standby::RecordedState;
 
-fn stored(way: &Way) -> Result<Checkpoint> {
+fn stored(way: &FaultyConnection) -> Result<Checkpoint> {
     let standby = way.keys.state();
     Ok(Checkpoint::decode(
         standby.history.last().context("no checkpoint")?,
@@ -19,7 +19,7 @@ fn stored(way: &Way) -> Result<Checkpoint> {
 }
 
 /// Checks that the learner acknowledges only entries that are durable in the standby.
-pub(super) fn check_answer(answer: &Message, way: &Way) -> Result<()> {
+pub(super) fn check_answer(answer: &Message, way: &FaultyConnection) -> Result<()> {
     if !answer.reject && answer.index > 0 {
         let held = stored(way)?.index.0;
         ensure!(
@@ -33,7 +33,7 @@ pub(super) fn check_answer(answer: &Message, way: &Way) -> Result<()> {
 
 /// Compares the standby's history and ledger with the committed log. Returns the number of
 /// revisions that had to match exactly.
-pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &Way) -> Result<u64> {
+pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &FaultyConnection) -> Result<u64> {
     let (primary, last) = (Primary::new(log, &[]), stored(way)?);
     let moments = way.keys.state().moments.take().context("no history")?;
     for moment in &moments {
@@ -44,7 +44,7 @@ pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &Way) -> Result
         );
     }
     let mut exact = 0;
-    let by_revision = |after: &After| after.state.position().revision;
+    let by_revision = |after: &StateAfterEntry| after.state.position().revision;
     for same in primary
         .after
         .chunk_by(|a, b| by_revision(a) == by_revision(b))
@@ -64,7 +64,7 @@ pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &Way) -> Result
             exact += 1;
         }
     }
-    let next = take(Way::new(way.keys.clone(), Counted::Writes, [])).await?;
+    let next = claim_standby(FaultyConnection::new(way.keys.clone(), Counted::Writes, [])).await?;
     let (found, wanted) = (ledger(next.state()), ledger(&primary.at(last.index).state));
     ensure!(
         found == wanted,
@@ -73,7 +73,7 @@ pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &Way) -> Result
     Ok(exact)
 }
 
-fn has_content(moment: &Moment, primary: &After) -> bool {
+fn has_content(moment: &RecordedState, primary: &StateAfterEntry) -> bool {
     let ours = reserved::range();
     let found = moment.keys.iter().map(|(key, kept)| (key, &kept.value));
     let wanted = primary

@@ -11,17 +11,17 @@ mod voters;
 use std::time::Duration;
 
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::ledger::Sizes;
-use etcd_syncer::pipeline::{CommittedEntry, Judge, reserved};
-use etcd_syncer::replica::{Input, Revisions};
-use etcd_syncer::source::raft::learner::{Cut, RaftNode, ReceiveBuffer};
+use etcd_syncer::ledger::LedgerSizes;
+use etcd_syncer::pipeline::{ApplyRules, CommittedEntry, reserved};
+use etcd_syncer::replica::{Input, RevisionMode};
+use etcd_syncer::source::raft::learner::{LogStart, RaftNode, ReceiveBuffer};
 use fastrand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::voters::{Voters, members};
-use super::crash::connection::{Counted, EVENTS, Way};
+use super::crash::connection::{Counted, EVENTS, FaultyConnection};
 use super::crash::instance::{MEMBER, Process, Setup, rules};
 use super::fake_standby::FakeStandby;
 use super::requests::{add_role, delete, grant, if_greater, log, put, put_all, revoke};
@@ -60,12 +60,16 @@ fn request(rng: &mut Rng, number: usize) -> InternalRaftRequest {
 }
 
 impl Simulation {
-    fn draw(seed: u64) -> (Self, Way) {
+    fn draw(seed: u64) -> (Self, FaultyConnection) {
         // Also seed etcd-syncer's own randomness, such as retry jitter.
         fastrand::seed(seed);
         let mut rng = Rng::with_seed(seed);
         let faults = (0..rng.u8(..6)).map(|_| (rng.usize(..30), rng.choice(EVENTS).unwrap()));
-        let mut way = Way::new(FakeStandby::new().remembering(), Counted::Writes, faults);
+        let mut way = FaultyConnection::new(
+            FakeStandby::new().recording_states(),
+            Counted::Writes,
+            faults,
+        );
         way.delay = Duration::from_millis([0, 30, 450][rng.usize(..3)]);
         let simulation = Self {
             seed,
@@ -73,12 +77,12 @@ impl Simulation {
             requests: log((0..REQUESTS).map(|number| request(&mut rng, number))).into_iter(),
             calm_ticks: 0,
             setup: Setup {
-                sizes: Sizes::default(),
+                sizes: LedgerSizes::default(),
                 at_a_time: usize::MAX,
                 revisions: if rng.u8(..4) == 0 {
-                    Revisions::Any
+                    RevisionMode::Any
                 } else {
-                    Revisions::Same
+                    RevisionMode::Same
                 },
             },
             receive_bytes_max: [3_000, 1 << 20][rng.usize(..2)],
@@ -105,10 +109,10 @@ impl Simulation {
     }
 
     /// Runs one instance from the stored checkpoint until the standby has caught up.
-    async fn run_process(&mut self, way: &Way) {
+    async fn run_process(&mut self, way: &FaultyConnection) {
         let mut process = Process::begin(way.clone(), self.setup).await;
         let (seed, checkpoint) = (self.seed, process.checkpoint());
-        let cut = Cut {
+        let cut = LogStart {
             index: checkpoint.index,
             term: checkpoint.term,
             fingerprint: checkpoint.fingerprint,
@@ -118,7 +122,7 @@ impl Simulation {
         let mut learner = ReceiveBuffer::new(node, self.receive_bytes_max);
         let (deliveries, entries) = mpsc::unbounded_channel();
         let (durable, written) = watch::channel(checkpoint.index);
-        let (_judge, judge) = watch::channel(Ok(Judge::Rules(rules())));
+        let (_judge, judge) = watch::channel(Ok(ApplyRules::Fixed(rules())));
         let input = Input {
             entries,
             durable,
@@ -155,12 +159,17 @@ impl Simulation {
     }
 
     /// Restarts the instance after each crash until it finishes. Returns the number of crashes.
-    async fn run(&mut self, standby: &Way) -> u64 {
+    async fn run(&mut self, standby: &FaultyConnection) -> u64 {
         let mut crashes = 0;
         loop {
-            let way = standby.of_another();
+            let way = standby.for_another_instance();
             let running = Box::pin(self.run_process(&way));
-            if way.dead().run_until_cancelled(running).await.is_some() {
+            if way
+                .crash_token()
+                .run_until_cancelled(running)
+                .await
+                .is_some()
+            {
                 return crashes;
             }
             crashes += 1;

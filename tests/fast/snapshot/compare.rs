@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use etcd_syncer::snapshot::bbolt::{BboltError, Database, Order};
 use etcd_syncer::snapshot::{Contents, value};
 
-use super::judge::{Judge, Keyspace};
+use super::judge::{Keyspace, ReferenceReader};
 
 /// Asserts that the revisions, keys, metadata and values in `contents` match `expected`.
 pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace) {
@@ -25,10 +25,10 @@ pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace
 }
 
 /// Returns all elements in key order, as etcd-syncer's reader finds them.
-pub(crate) fn elements(file: &[u8]) -> Judge {
+pub(crate) fn elements(file: &[u8]) -> ReferenceReader {
     let database = Database::open(file).unwrap();
     let (mut walker, buckets) = database.buckets().unwrap();
-    let mut found = Judge::default();
+    let mut found = ReferenceReader::default();
     for named in buckets {
         let elements = found.buckets.entry(named.name.to_vec()).or_default();
         let walked = walker.walk(named.bucket, Order::Key, |element| {

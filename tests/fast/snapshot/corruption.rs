@@ -10,7 +10,7 @@ use fastrand::Rng;
 use super::build::{Bucket, Built, Meta, Page, Shape, build};
 use super::compare::{assert_equal, elements};
 use super::history::{History, bucket_key};
-use super::judge::Judge;
+use super::judge::ReferenceReader;
 use super::layouts::Counted;
 use super::seed;
 
@@ -473,7 +473,7 @@ fn mutated_files_are_rejected_or_match_the_reference_reader() {
         };
         let meta = contents.database;
         let [page_bytes, root] = [meta.page_bytes, meta.root].map(|n| usize::try_from(n).unwrap());
-        let judge = Judge::read_from(&built.file, page_bytes, root);
+        let judge = ReferenceReader::read_from(&built.file, page_bytes, root);
         assert_eq!(elements(&built.file), judge, "seed {seed}");
         assert_equal(&contents, &built.file, &judge.keyspace());
         seed::check(&built.file, &contents);

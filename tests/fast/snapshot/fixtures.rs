@@ -5,7 +5,7 @@ use std::path::Path;
 use etcd_syncer::snapshot::read;
 
 use super::compare::{assert_equal, elements};
-use super::judge::Judge;
+use super::judge::ReferenceReader;
 
 pub(super) fn file(name: &str) -> Vec<u8> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/bbolt");
@@ -13,7 +13,7 @@ pub(super) fn file(name: &str) -> Vec<u8> {
 }
 
 /// Summarizes the buckets in the output format of the Go program that wrote the fixtures.
-fn described(found: &Judge) -> String {
+fn described(found: &ReferenceReader) -> String {
     let lines = found.buckets.iter().map(|(name, elements)| {
         let hash = elements.iter().fold(0, |hash, (key, value)| {
             crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value)
@@ -38,7 +38,7 @@ fn bbolt_fixtures_are_read_as_bbolt_reads_them() {
             file(&format!("{name}.txt")),
             "{name}"
         );
-        assert_eq!(found, Judge::read(&database), "{name}");
+        assert_eq!(found, ReferenceReader::read(&database), "{name}");
         let contents = read(database.as_slice()).unwrap();
         assert_equal(&contents, &database, &found.keyspace());
         assert_eq!(contents.database.page_bytes, page_bytes);

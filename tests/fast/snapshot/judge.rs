@@ -31,7 +31,7 @@ pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
 /// All elements of all buckets, in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Judge {
+pub(crate) struct ReferenceReader {
     pub(crate) buckets: BTreeMap<Vec<u8>, Vec<Pair>>,
 }
 
@@ -62,7 +62,7 @@ fn u64_at(bytes: &[u8], at: usize) -> usize {
     usize::try_from(u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap())).unwrap()
 }
 
-impl Judge {
+impl ReferenceReader {
     /// Reads a file whose meta pages are valid.
     pub(crate) fn read(file: &[u8]) -> Self {
         let page_bytes = u32_at(file, 24);

@@ -11,7 +11,7 @@ use fastrand::Rng;
 use super::build::{Shape, build};
 use super::compare::{assert_equal, elements};
 use super::history::History;
-use super::judge::{Judge, Keyspace};
+use super::judge::{Keyspace, ReferenceReader};
 
 /// Asserts that values are read in file order and belong to the right keys, and that their digests
 /// match.
@@ -73,7 +73,7 @@ impl PageSource for Counted<'_> {
 
 fn check(shape: &Shape, history: &History, rng: &mut Rng) {
     let built = build(shape, &history.buckets());
-    let judge = Judge::read(&built.file);
+    let judge = ReferenceReader::read(&built.file);
     let space = judge.keyspace();
     assert_eq!(elements(&built.file), judge);
     assert_eq!(

@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use super::build::{Shape, build};
 use super::history::{History, bucket_key};
-use super::judge::{Judge, KeyValue, Pair};
+use super::judge::{KeyValue, Pair, ReferenceReader};
 
 fn own() -> Vec<(Bytes, Bytes)> {
     let chunks = (0..3).map(|number| {
@@ -24,7 +24,7 @@ fn own() -> Vec<(Bytes, Bytes)> {
 }
 
 /// The records that a seed of this primary should contain.
-fn records(primary: &Judge, contents: &Contents) -> Vec<Pair> {
+fn records(primary: &ReferenceReader, contents: &Contents) -> Vec<Pair> {
     let revision = contents.revision.0;
     let mut next_sub = 0;
     let mut records = Vec::new();
@@ -59,8 +59,8 @@ pub(super) fn check(file: &[u8], contents: &Contents) {
     let written = written.unwrap().into_inner();
     let meta = contents.database;
     let [page_bytes, root] = [meta.page_bytes, meta.root].map(|n| usize::try_from(n).unwrap());
-    let primary = Judge::read_from(file, page_bytes, root);
-    let standby = Judge::read(&written);
+    let primary = ReferenceReader::read_from(file, page_bytes, root);
+    let standby = ReferenceReader::read(&written);
     let found = &standby.buckets[&b"key"[..]];
     let expected = records(&primary, contents);
     // Compare decoded records: the seed keeps duplicate and reordered protobuf fields as they are.

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, bail};
 use etcd_syncer::tls::Target;
 use etcd_syncer::zookeeper::Connection;
-use etcd_syncer::zookeeper::codec::{Aspect, ReadOutcome, Request};
+use etcd_syncer::zookeeper::codec::{NodePart, ReadOutcome, Request};
 
 use super::super::eventually;
 use super::{PATIENCE, Tree};
@@ -112,7 +112,7 @@ impl Nodes {
             .await
     }
 
-    pub async fn read(&mut self, aspect: Aspect, path: &str) -> Result<ReadOutcome> {
+    pub async fn read(&mut self, aspect: NodePart, path: &str) -> Result<ReadOutcome> {
         let reply = self
             .0
             .call(Request::read(aspect, path.as_bytes(), false))
@@ -121,7 +121,7 @@ impl Nodes {
     }
 
     pub async fn children(&mut self, path: &str) -> Result<Vec<String>> {
-        let ReadOutcome::Children(names) = self.read(Aspect::Children, path).await? else {
+        let ReadOutcome::Children(names) = self.read(NodePart::Children, path).await? else {
             bail!("cannot list {path}");
         };
         names
@@ -134,7 +134,7 @@ impl Nodes {
     pub async fn tree(&mut self, root: &str) -> Result<Tree> {
         let (mut tree, mut due) = (Tree::new(), vec![root.to_owned()]);
         while let Some(path) = due.pop() {
-            let ReadOutcome::Node(node) = self.read(Aspect::Data, &path).await? else {
+            let ReadOutcome::Node(node) = self.read(NodePart::Data, &path).await? else {
                 bail!("cannot read {path}");
             };
             due.extend(self.children(&path).await?);

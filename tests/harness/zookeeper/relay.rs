@@ -28,7 +28,7 @@ impl Relay {
     }
 
     /// Closes all connections. New connections go to `server`, or are closed if it is `None`.
-    pub fn lead_to(&self, server: Option<&str>) {
+    pub fn redirect_to(&self, server: Option<&str>) {
         self.target.send_replace(server.map(str::to_owned));
     }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use super::super::test_dir::Folder;
+use super::super::test_dir::TestDir;
 use super::super::{Process, free_port};
 use super::Nodes;
 
@@ -37,7 +37,7 @@ pub struct ZooKeeper {
     pub servers: Vec<Process>,
     pub addresses: Vec<String>,
     jars: String,
-    folder: Folder,
+    folder: TestDir,
 }
 
 impl ZooKeeper {
@@ -51,7 +51,7 @@ impl ZooKeeper {
             servers: Vec::new(),
             addresses: Vec::new(),
             jars: jars(release)?,
-            folder: Folder::new("zookeeper")?,
+            folder: TestDir::new("zookeeper")?,
         };
         let mut common = format!(
             "tickTime=2000\ninitLimit=30\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
@@ -78,7 +78,7 @@ impl ZooKeeper {
             ensemble.servers.push(ensemble.spawn(id)?);
         }
         let ready = ensemble.client().await;
-        ready.map_err(|error| error.context(ensemble.servers[0].log_ends()))?;
+        ready.map_err(|error| error.context(ensemble.servers[0].log_excerpt()))?;
         Ok(ensemble)
     }
 

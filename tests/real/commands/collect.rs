@@ -13,7 +13,7 @@ use crate::fast::sources::sources;
 
 /// A command that appears in a message or in the documentation, joined into one line.
 #[derive(Debug)]
-pub(super) struct Named {
+pub(super) struct DocumentedCommand {
     pub(super) text: String,
     pub(super) shape: Shape,
     /// Set if etcd-syncer builds the command at run time and adds connection options to it.
@@ -23,7 +23,7 @@ pub(super) struct Named {
 }
 
 /// Collects the commands from the string literals in `src` and from the documentation.
-pub(super) fn commands() -> Result<Vec<Named>> {
+pub(super) fn commands() -> Result<Vec<DocumentedCommand>> {
     let mut named = Vec::new();
     for source in sources("src") {
         let place = source.path.display().to_string();
@@ -31,21 +31,22 @@ pub(super) fn commands() -> Result<Vec<Named>> {
         let code: String = lines.flat_map(|(_, line)| [line, "\n"]).collect();
         let texts = literals(&code);
         let mentioned = texts.iter().flat_map(|(_, text)| in_message(text));
-        named.extend(mentioned.filter_map(|text| Named::new(text, &place)));
+        named.extend(mentioned.filter_map(|text| DocumentedCommand::new(text, &place)));
         named.extend(built(&texts).into_iter().filter_map(|command| {
-            let named = Named::new(command.clone().connected(Vec::new()).to_string(), &place)?;
+            let named =
+                DocumentedCommand::new(command.clone().connected(Vec::new()).to_string(), &place)?;
             let built = Some(command);
-            Some(Named { built, ..named })
+            Some(DocumentedCommand { built, ..named })
         }));
     }
     for (place, page) in pages()? {
         let texts = on_page(&page).into_iter();
-        named.extend(texts.filter_map(|text| Named::new(text, &place)));
+        named.extend(texts.filter_map(|text| DocumentedCommand::new(text, &place)));
     }
     Ok(named)
 }
 
-impl Named {
+impl DocumentedCommand {
     /// Returns `None` if the text is not a command.
     fn new(text: String, place: &str) -> Option<Self> {
         Some(Self {
@@ -57,7 +58,7 @@ impl Named {
     }
 }
 
-impl fmt::Display for Named {
+impl fmt::Display for DocumentedCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} in {}", self.text, self.place)
     }

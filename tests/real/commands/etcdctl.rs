@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions, GetOptions};
-use etcd_syncer::etcd::command_hints::{Connections, Reached};
+use etcd_syncer::etcd::command_hints::{ConnectionFlags, Connections};
 use etcd_syncer::pipeline::reserved::{checkpoint_key, stream_prefix};
 use serde_json::Value;
 
-use super::collect::{self, Named};
+use super::collect::{self, DocumentedCommand};
 use super::shape::SYNCER;
 use super::{Operator, Shape};
 use crate::harness::{Cluster, PASSWORD, Version, eventually};
@@ -34,7 +34,7 @@ struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    async fn start(release: Version, named: &'a [Named]) -> Result<Self> {
+    async fn start(release: Version, named: &'a [DocumentedCommand]) -> Result<Self> {
         let cluster = Cluster::builder(release).no_fsync();
         let cluster = cluster.extra_args(["--bcrypt-cost=4"]).start().await?;
         let mut operator = Operator::new(named, cluster.binaries()?, PASSWORD)?;
@@ -56,10 +56,10 @@ impl<'a> Scene<'a> {
     /// Adds the connection options that an instance logged in as `user` would print to later
     /// commands.
     fn print_for(&mut self, user: Option<&str>) {
-        let reached = Reached {
+        let reached = ConnectionFlags {
             endpoints: self.cluster.client_endpoints(),
             user: user.map(str::to_owned),
-            ..Reached::default()
+            ..ConnectionFlags::default()
         };
         self.operator.connections = Connections {
             standby: reached.clone(),
@@ -272,7 +272,7 @@ impl Scene<'_> {
     }
 }
 
-async fn administer(release: Version, named: &[Named]) -> Result<()> {
+async fn administer(release: Version, named: &[DocumentedCommand]) -> Result<()> {
     let mut scene = Scene::start(release, named).await?;
     scene.keys().await?;
     scene.snapshot().await?;

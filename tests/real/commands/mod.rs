@@ -12,14 +12,14 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::command_hints::Connections;
 
-use collect::Named;
+use collect::DocumentedCommand;
 use shape::Shape;
 
 use crate::harness::{Binaries, Terminal};
 
 /// Runs commands in a terminal and records which ones are covered.
 struct Operator<'a> {
-    named: &'a [Named],
+    named: &'a [DocumentedCommand],
     terminal: Terminal,
     /// Adds endpoints and logins to the commands that etcd-syncer builds at run time.
     connections: Connections,
@@ -29,7 +29,7 @@ struct Operator<'a> {
 }
 
 impl<'a> Operator<'a> {
-    fn new(named: &'a [Named], binaries: &Binaries, answer: &str) -> Result<Self> {
+    fn new(named: &'a [DocumentedCommand], binaries: &Binaries, answer: &str) -> Result<Self> {
         Ok(Self {
             named,
             terminal: Terminal::new(binaries)?,
@@ -68,8 +68,11 @@ impl<'a> Operator<'a> {
     }
 
     /// Fails if one of the `expected` commands was not run.
-    fn assert_covered<'b>(&self, expected: impl Iterator<Item = &'b Named>) -> Result<()> {
-        let is_covered = |named: &&Named| {
+    fn assert_covered<'b>(
+        &self,
+        expected: impl Iterator<Item = &'b DocumentedCommand>,
+    ) -> Result<()> {
+        let is_covered = |named: &&DocumentedCommand| {
             self.covered
                 .iter()
                 .any(|run| named.shape.is_covered_by(run))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::Operator;
-use super::collect::{self, Named};
+use super::collect::{self, DocumentedCommand};
 use super::shape::{SYNCER, Shape};
 use crate::harness::{Cluster, Process, STREAM, Version, eventually, free_port};
 
@@ -117,7 +117,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
 /// # Errors
 /// If a listed test does not exist, its file does not contain the words of a command, or the
 /// command appears in no message or documentation.
-fn elsewhere(named: &[Named]) -> Result<BTreeSet<Shape>> {
+fn elsewhere(named: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
     let mut shapes = BTreeSet::new();
     for (file, test, commands) in ELSEWHERE {
@@ -153,7 +153,7 @@ struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    async fn start(named: &'a [Named]) -> Result<Self> {
+    async fn start(named: &'a [DocumentedCommand]) -> Result<Self> {
         let cluster = |release| Cluster::builder(release).no_fsync().start();
         let (primary, standby) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_7))?;
         let mut operator = Operator::new(named, standby.binaries()?, "yes")?;

@@ -59,7 +59,7 @@ async fn wait_streaming(syncer: &mut Syncer) -> Result<Value> {
 }
 
 /// Asserts that the instance exits with `code`, and that its last log line contains all of `words`.
-async fn assert_ends(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<()> {
+async fn assert_exits(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<()> {
     let ended = syncer.wait_exit(SOON).await?;
     let log = syncer.log()?;
     ensure!(
@@ -67,10 +67,10 @@ async fn assert_ends(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<(
         "ended with {ended:?} for {code}:\n{log}"
     );
     let last = log.lines().last().context("it says nothing")?;
-    assert_says(last, words)
+    assert_contains_all(last, words)
 }
 
-fn assert_says(text: &str, words: &[&str]) -> Result<()> {
+fn assert_contains_all(text: &str, words: &[&str]) -> Result<()> {
     for word in words {
         ensure!(text.contains(word), "no {word:?} in {text:?}");
     }
@@ -95,7 +95,7 @@ async fn assert_waits(syncer: &mut Syncer, phase: &str, words: &[&str]) -> Resul
 async fn assert_not_ready(syncer: &Syncer, words: &[&str]) -> Result<()> {
     let ready = syncer.get("/readyz").await?;
     ensure!(ready.status == 503, "/readyz answers {ready:?}");
-    assert_says(&ready.body, words)
+    assert_contains_all(&ready.body, words)
 }
 
 /// Asserts that the status reports a failing write to the standby, with all of `words`.
@@ -115,7 +115,7 @@ async fn assert_halts(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<
         .wait_status("it halts", SOON, |status| status["phase"] == "halted")
         .await?;
     let reason = status["halted"]["reason"].as_str().context("no reason")?;
-    assert_says(reason, words)?;
+    assert_contains_all(reason, words)?;
     ensure!(status["halted"]["exit_code"] == code, "{status}");
     assert_not_ready(syncer, words).await?;
     ensure!(syncer.get("/healthz").await?.status == 200, "not healthy");

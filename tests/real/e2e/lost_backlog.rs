@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::mvcc_history::{away, burst, events};
+use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
 use crate::harness::{
     Cluster, Syncer, Version, attach, cases, command, eventually, halfway, primary_args, read_keys,
     report, wait_in_sync, wait_phase,
@@ -16,7 +16,8 @@ const SOON: Duration = Duration::from_secs(60);
 /// Kills the primary early in the replay of a backlog of `count` requests. Returns the standby, the
 /// instance and the primary's last revision.
 async fn lost(version: Version, cuts_log: bool, count: usize) -> Result<(Cluster, Syncer, i64)> {
-    let (mut primary, standby, mut syncer) = Box::pin(away(version, cuts_log)).await?;
+    let (mut primary, standby, mut syncer) =
+        Box::pin(seeded_with_stopped_instance(version, cuts_log)).await?;
     let last = burst(&primary.client().await?, count).await?;
     syncer.add_arg("--exact-replay-max=1h");
     syncer.respawn()?;
@@ -96,7 +97,8 @@ async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Result<()> {
-    let (mut primary, standby, _syncer) = Box::pin(away(Version::V3_6, false)).await?;
+    let (mut primary, standby, _syncer) =
+        Box::pin(seeded_with_stopped_instance(Version::V3_6, false)).await?;
     let last = burst(&primary.client().await?, 400).await?;
     let urls = primary.client_endpoints().join(",");
     let args = ["--yes", "--force", "--primary-endpoints", &urls];
@@ -109,7 +111,8 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()> {
-    let (primary, standby, mut syncer) = Box::pin(away(Version::V3_6, false)).await?;
+    let (primary, standby, mut syncer) =
+        Box::pin(seeded_with_stopped_instance(Version::V3_6, false)).await?;
     drop(halfway("promote", &standby, &["--yes"], "compacted there").await?);
     let aborted = command("promote", &standby, &["--abort"]).await?;
     ensure!(aborted.status.success(), "{aborted:?}");

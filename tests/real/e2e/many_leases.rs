@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::standby::{Etcd, Leases as _};
+use etcd_syncer::standby::{EtcdStandby, Leases as _};
 use tokio::sync::watch;
 
 use crate::harness::{Cluster, STREAM, Version, attach, eventually, report, standby, wait_phase};
@@ -67,7 +67,7 @@ async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
 /// Renews each lease after a third of its TTL, as clients do, at the endpoints currently in
 /// `place`. If many are due, the ones that expire first are renewed first.
 async fn renew(mut place: watch::Receiver<Vec<String>>, count: i64, stop: Arc<AtomicBool>) {
-    let at = |place: &mut watch::Receiver<Vec<String>>| -> Etcd {
+    let at = |place: &mut watch::Receiver<Vec<String>>| -> EtcdStandby {
         standby(place.borrow_and_update().clone(), AuthSession::new(None))
     };
     let mut etcd = at(&mut place);

@@ -55,7 +55,10 @@ pub(super) async fn events(client: &Client, first: i64, last: i64) -> Result<Opt
 
 /// Returns a primary, a seeded standby and a stopped instance. With `cuts_log` the primary compacts
 /// its raft log early, so the instance will need a snapshot.
-pub(super) async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, Cluster, Syncer)> {
+pub(super) async fn seeded_with_stopped_instance(
+    version: Version,
+    cuts_log: bool,
+) -> Result<(Cluster, Cluster, Syncer)> {
     let mut primary = Cluster::builder(version).no_fsync();
     if cuts_log {
         primary = primary.snapshot_count(100).catch_up_entries(100);
@@ -82,7 +85,8 @@ async fn standby_has_the_same_events_after_a_backlog() -> Result<()> {
         (Version::V3_5, false),
         (Version::V3_7, true),
     ]) {
-        let (primary, standby, mut syncer) = Box::pin(away(*version, *cuts_log)).await?;
+        let (primary, standby, mut syncer) =
+            Box::pin(seeded_with_stopped_instance(*version, *cuts_log)).await?;
         let (one, other) = (primary.client().await?, standby.client().await?);
         let last = burst(&one, 2_000).await?;
         // The machine's speed must not decide whether revisions are merged.
@@ -99,7 +103,8 @@ async fn standby_has_the_same_events_after_a_backlog() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
-    let (primary, standby, mut syncer) = Box::pin(away(Version::V3_5, false)).await?;
+    let (primary, standby, mut syncer) =
+        Box::pin(seeded_with_stopped_instance(Version::V3_5, false)).await?;
     let (one, mut other) = (primary.client().await?, standby.client().await?);
     let merged = burst(&one, 2_000).await?;
     syncer.add_arg("--exact-replay-max=0s");
@@ -144,7 +149,8 @@ async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
 /// The primary is lost, and the only copy of its snapshot is in the instance's data directory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_finishes_the_replay_of_a_snapshot_history() -> Result<()> {
-    let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, true)).await?;
+    let (mut primary, standby, mut syncer) =
+        Box::pin(seeded_with_stopped_instance(Version::V3_6, true)).await?;
     let client = primary.client().await?;
     let last = burst(&client, 6_000).await?;
     let (_, keys) = read_keys(&client).await?;
@@ -169,7 +175,8 @@ async fn promotion_finishes_the_replay_of_a_snapshot_history() -> Result<()> {
 /// Until the instance has written the snapshot's whole difference, the standby is inconsistent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
-    let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, true)).await?;
+    let (mut primary, standby, mut syncer) =
+        Box::pin(seeded_with_stopped_instance(Version::V3_6, true)).await?;
     let mut client = primary.client().await?;
     for round in 0..250 {
         let puts = (0..8).map(|number| TxnOp::put(format!("k/{round}/{number}"), "", None));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::mvcc_history::{away, burst, events};
+use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
 use crate::harness::zookeeper::Relay;
 use crate::harness::{
     Cluster, Login, Source, Syncer, Version, assert_aligned, attach, attach_within, cases, command,
@@ -118,7 +118,8 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> Result<()> {
-    let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_7, true)).await?;
+    let (mut primary, standby, mut syncer) =
+        Box::pin(seeded_with_stopped_instance(Version::V3_7, true)).await?;
     burst(&primary.client().await?, 2_000).await?;
     let args = standby.ordered_args()?;
     syncer.respawn_with(&args)?;

@@ -11,7 +11,7 @@ use crate::harness::{
     Cluster, Syncer, Version, assert_same_keys_and_values, attach, eventually, http_get,
     wait_same_keys_and_values,
 };
-use crate::real::e2e::replay::replayed;
+use crate::real::e2e::replay::replay_report;
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -107,7 +107,7 @@ async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Resu
     syncer.terminate()?;
     syncer.wait_exit(SOON).await?;
     let other = Cluster::builder(Version::V3_5).no_fsync().start().await?;
-    replayed(&other, &["--data-dir", captured]).await?;
+    replay_report(&other, &["--data-dir", captured]).await?;
     assert_same_keys_and_values(&primary, &other).await
 }
 

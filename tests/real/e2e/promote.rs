@@ -19,7 +19,7 @@ const LEASE_TTL: i64 = 300;
 
 /// Writes a lease, keys, a role and a user to the primary. Returns the last revision that clients
 /// saw.
-pub(super) async fn work(client: &Client) -> Result<i64> {
+pub(super) async fn write_client_data(client: &Client) -> Result<i64> {
     let mut client = client.clone();
     let options = LeaseGrantOptions::new().with_id(LEASE);
     client.lease_grant(LEASE_TTL, Some(options)).await?;
@@ -34,7 +34,7 @@ pub(super) async fn work(client: &Client) -> Result<i64> {
     Ok(put.header().context("a header")?.revision())
 }
 
-/// Asserts that the lease, keys and user from `work` are usable on the promoted standby.
+/// Asserts that the lease, keys and user from `write_client_data` are usable on the promoted standby.
 pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
     let mut client = standby.client().await?;
     let options = LeaseTimeToLiveOptions::new().with_keys();
@@ -80,7 +80,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let (mut primary, standby) = clusters?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     // Use one member: with auth, another member may lag behind a change and reject the request.
-    let seen = work(&primary.client_of(0).await?).await?;
+    let seen = write_client_data(&primary.client_of(0).await?).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
 
     // A drill must report the same result, without modifying the standby.

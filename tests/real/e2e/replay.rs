@@ -25,12 +25,17 @@ async fn replay(standby: &Cluster, args: &[&str]) -> Result<Output> {
 }
 
 /// Runs `replay` into `standby`, requires success, and returns the report.
-pub(crate) async fn replayed(standby: &Cluster, args: &[&str]) -> Result<Value> {
+pub(crate) async fn replay_report(standby: &Cluster, args: &[&str]) -> Result<Value> {
     report("replay", standby, args).await
 }
 
 /// Asserts that `replay` exits with `code`, prints all of `words`, and does not modify the standby.
-async fn refused(standby: &Cluster, args: &[&str], code: i32, words: &[&str]) -> Result<()> {
+async fn assert_replay_refused(
+    standby: &Cluster,
+    args: &[&str],
+    code: i32,
+    words: &[&str],
+) -> Result<()> {
     let client = standby.client().await?;
     let before = read_keys(&client).await?;
     let output = replay(standby, args).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::promote::{check_clients, work};
+use super::promote::{check_clients, write_client_data};
 use crate::harness::{
     Cluster, Login, PASSWORD, STREAM, Syncer, Terminal, Version, attach_pair,
     wait_same_keys_and_values,
@@ -93,7 +93,7 @@ async fn start() -> Result<(Cluster, Cluster, [Syncer; 2], i64)> {
     let (primary, standby) = clusters?;
     let syncers = attach_pair(&primary, &standby, &[]).await?;
     // Use one member: up to 3.5, another member may not know the login's token yet.
-    let seen = work(&primary.client_of(0).await?).await?;
+    let seen = write_client_data(&primary.client_of(0).await?).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
     Ok((primary, standby, syncers, seen))
 }

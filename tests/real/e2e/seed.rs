@@ -135,12 +135,12 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
     let syncer = builder.spawn()?;
     let mut world = World::between(primary, standby, syncer).await?;
     world.root = Some(ROOT_WORD.to_owned());
-    world.same("the stream goes on").await?;
-    world.lets_in("alice", ALICE_WORD, true).await?;
+    world.wait_users_equal("the stream goes on").await?;
+    world.assert_login("alice", ALICE_WORD, true).await?;
     world
-        .all(&["role add late", "user grant-role alice late"])
+        .etcdctl_all(&["role add late", "user grant-role alice late"])
         .await?;
-    world.same("users change").await?;
+    world.wait_users_equal("users change").await?;
     let status = world.syncer.status().await?;
     ensure!(status["revision"]["is_aligned"] == true, "{status}");
     let installed = world.syncer.installations()?;

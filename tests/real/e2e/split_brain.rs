@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, LeaseGrantOptions};
 use etcd_syncer::ledger::checkpoint::StreamRecord;
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::lock::thaw_of;
+use etcd_syncer::replica::lock::thaw_lease_id;
 
 use crate::harness::{
     Cluster, STREAM, Syncer, Version, attach, command, eventually, halfway, wait_phase,
@@ -139,7 +139,7 @@ async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> 
     let mut world = World::start().await?;
     let args = ["--yes", &world.urls];
     let mut standby = world.standby.client().await?;
-    let thawing = LeaseGrantOptions::new().with_id(thaw_of(STREAM).0);
+    let thawing = LeaseGrantOptions::new().with_id(thaw_lease_id(STREAM).0);
     standby.lease_grant(60, Some(thawing)).await?;
     let thawing = async {
         eventually("the standby is fenced", SOON, async || {
@@ -159,7 +159,10 @@ async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> 
         let client = world.primary.client().await?;
         thaw(&client).await?;
         client.kv_client().put("acknowledged", "", None).await?;
-        standby.clone().lease_revoke(thaw_of(STREAM).0).await?;
+        standby
+            .clone()
+            .lease_revoke(thaw_lease_id(STREAM).0)
+            .await?;
         anyhow::Ok(())
     };
     let (switched, thawed) = tokio::join!(command("switch", &world.standby, &args), thawing);

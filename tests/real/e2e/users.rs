@@ -9,7 +9,7 @@ use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::base64;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
 use etcd_syncer::pipeline::plan::auth::Store;
-use etcd_syncer::standby::{Etcd, read_store};
+use etcd_syncer::standby::{EtcdStandby, read_store};
 use serde_json::Value;
 
 use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, cases, eventually, on, standby};
@@ -43,7 +43,10 @@ async fn wait_version(standby: &Cluster) -> Result<()> {
     eventually("the standby has a version", SOON, async || {
         use etcd_syncer::standby::Auth as _;
         let expected = standby.status(0).await?.version() >= "3.5";
-        ensure!(asked.takes_hashes().await? == expected, "takes hashes");
+        ensure!(
+            asked.supports_password_hashes().await? == expected,
+            "takes hashes"
+        );
         Ok(())
     })
     .await
@@ -61,7 +64,7 @@ pub(super) fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuil
 }
 
 /// Returns a client for reading the cluster's users and roles, logged in as `user`.
-fn store(cluster: &Cluster, user: Option<(&str, &str)>) -> Etcd {
+fn store(cluster: &Cluster, user: Option<(&str, &str)>) -> EtcdStandby {
     let credentials = user.map(|(name, word)| Credentials {
         name: name.to_owned(),
         password: Secret::new(word.to_owned()),
@@ -142,7 +145,7 @@ impl World {
         self.primary.etcdctl(&args).await
     }
 
-    pub(super) async fn all(&self, lines: &[&str]) -> Result<()> {
+    pub(super) async fn etcdctl_all(&self, lines: &[&str]) -> Result<()> {
         for line in lines {
             let args: Vec<&str> = line.split(' ').collect();
             self.ctl(&args).await.with_context(|| (*line).to_owned())?;
@@ -152,7 +155,7 @@ impl World {
 
     /// Writes a key and waits until it is replicated, and until users, roles, permissions and the
     /// auth setting are equal on both clusters.
-    pub(super) async fn same(&mut self, what: &str) -> Result<Store> {
+    pub(super) async fn wait_users_equal(&mut self, what: &str) -> Result<Store> {
         self.puts += 1;
         let (key, value) = (format!("key/{}", self.puts % 3), self.puts.to_string());
         self.ctl(&["put", &key, &value]).await?;
@@ -177,7 +180,7 @@ impl World {
                 .remove(OURS)
                 .is_some_and(|roles| roles.contains("root"));
             ensure!(is_root, "our own user");
-            found.takes_hashes = theirs.takes_hashes;
+            found.accepts_hashes = theirs.accepts_hashes;
             // etcd 3.6 reports a permission for role root that was never granted.
             for store in [&mut found, &mut theirs] {
                 store.roles.entry("root".to_owned()).and_modify(Vec::clear);
@@ -192,7 +195,7 @@ impl World {
         Ok(theirs)
     }
 
-    pub(super) async fn lets_in(&self, name: &str, word: &str, expected: bool) -> Result<()> {
+    pub(super) async fn assert_login(&self, name: &str, word: &str, expected: bool) -> Result<()> {
         let primary = lets_in(&self.primary, name, word).await?;
         ensure!(primary == expected, "{name} on the primary: {primary}");
         let standby = lets_in(&self.standby, name, word).await?;
@@ -202,7 +205,7 @@ impl World {
 
     /// Adds users and a role to the primary, and enables auth.
     async fn populate(&mut self) -> Result<()> {
-        self.all(&[
+        self.etcdctl_all(&[
             "role add app",
             "role grant-permission app readwrite key/ key0",
             "role grant-permission app read single",
@@ -260,16 +263,16 @@ impl World {
 async fn everything(from: Version, to: Version) -> Result<()> {
     let mut world = World::start(from, to).await?;
     world.populate().await?;
-    world.same("auth is enabled").await?;
-    world.lets_in("root", ROOT_WORD, true).await?;
-    world.lets_in("alice", ALICE_WORD, true).await?;
+    world.wait_users_equal("auth is enabled").await?;
+    world.assert_login("root", ROOT_WORD, true).await?;
+    world.assert_login("alice", ALICE_WORD, true).await?;
     for (name, word) in [
         ("root", ""),
         ("alice", ""),
         ("alice", ROOT_WORD),
         ("cert", ""),
     ] {
-        world.lets_in(name, word, false).await?;
+        world.assert_login(name, word, false).await?;
     }
     let mut alice = client(&world.standby, Some(("alice", ALICE_WORD))).await?;
     alice.get("key/1", None).await.context("alice reads")?;
@@ -288,12 +291,12 @@ async fn everything(from: Version, to: Version) -> Result<()> {
     let lease = root.lease_grant(600, None).await?.id();
     let options = etcd_client::PutOptions::new().with_lease(lease);
     root.put("key/leased", "v", Some(options)).await?;
-    world.same("a lease").await?;
+    world.wait_users_equal("a lease").await?;
     let mut reader = client(&world.standby, Some((OURS, OUR_WORD))).await?;
     let found = reader.get("key/leased", None).await?;
     ensure!(found.count() == 1, "{found:?}");
     root.lease_revoke(lease).await?;
-    world.same("the lease is gone").await?;
+    world.wait_users_equal("the lease is gone").await?;
     let found = reader.get("key/leased", None).await?;
     ensure!(found.kvs().is_empty(), "{found:?}");
 
@@ -313,15 +316,15 @@ async fn everything(from: Version, to: Version) -> Result<()> {
         .user_change_password("root", new_root)
         .await?;
     world.root = Some(new_root.to_owned());
-    world.same("passwords changed").await?;
-    world.lets_in("alice", new_alice, true).await?;
-    world.lets_in("alice", ALICE_WORD, false).await?;
-    world.lets_in("root", new_root, true).await?;
-    world.lets_in("root", ROOT_WORD, false).await?;
+    world.wait_users_equal("passwords changed").await?;
+    world.assert_login("alice", new_alice, true).await?;
+    world.assert_login("alice", ALICE_WORD, false).await?;
+    world.assert_login("root", new_root, true).await?;
+    world.assert_login("root", ROOT_WORD, false).await?;
 
     // Add and remove roles and users.
     world
-        .all(&[
+        .etcdctl_all(&[
             "role revoke-permission app single",
             "role grant-permission app write key/ key0",
             "role grant-permission app read key/ key1",
@@ -333,38 +336,40 @@ async fn everything(from: Version, to: Version) -> Result<()> {
             "user add cert:now-with-a-word",
         ])
         .await?;
-    world.same("roles changed").await?;
-    world.lets_in("cert", "now-with-a-word", true).await?;
+    world.wait_users_equal("roles changed").await?;
+    world.assert_login("cert", "now-with-a-word", true).await?;
 
     // Disable auth, remove its prerequisites (the user and role root), and enable it again.
-    world.all(&["auth disable"]).await?;
+    world.etcdctl_all(&["auth disable"]).await?;
     world.root = None;
-    world.same("auth is off").await?;
+    world.wait_users_equal("auth is off").await?;
     world
-        .all(&["role add root", "user revoke-role root root"])
+        .etcdctl_all(&["role add root", "user revoke-role root root"])
         .await?;
-    world.same("root lost its role").await?;
+    world.wait_users_equal("root lost its role").await?;
     world
-        .all(&["user grant-role root root", "role delete root"])
+        .etcdctl_all(&["user grant-role root root", "role delete root"])
         .await?;
-    world.same("the role is gone from everybody").await?;
-    world.all(&["user delete root"]).await?;
-    world.same("root is gone").await?;
     world
-        .all(&[
+        .wait_users_equal("the role is gone from everybody")
+        .await?;
+    world.etcdctl_all(&["user delete root"]).await?;
+    world.wait_users_equal("root is gone").await?;
+    world
+        .etcdctl_all(&[
             &format!("user add root:{ROOT_WORD}"),
             "user grant-role root root",
             "auth enable",
         ])
         .await?;
     world.root = Some(ROOT_WORD.to_owned());
-    let store = world.same("auth is on again").await?;
+    let store = world.wait_users_equal("auth is on again").await?;
     ensure!(
         store.enabled && !store.roles.contains_key("root"),
         "{store:?}"
     );
-    world.lets_in("root", ROOT_WORD, true).await?;
-    world.lets_in("alice", new_alice, true).await?;
+    world.assert_login("root", ROOT_WORD, true).await?;
+    world.assert_login("alice", new_alice, true).await?;
 
     // A restarted instance must know which passwords the previous one has replicated.
     world.syncer.respawn()?;
@@ -372,11 +377,11 @@ async fn everything(from: Version, to: Version) -> Result<()> {
         .wait("the stream", |status| status["phase"] == "streaming")
         .await?;
     world
-        .all(&["user add late:late-word", "user grant-role late other"])
+        .etcdctl_all(&["user add late:late-word", "user grant-role late other"])
         .await?;
-    world.same("after a restart").await?;
-    world.lets_in("late", "late-word", true).await?;
-    world.lets_in("alice", new_alice, true).await?;
+    world.wait_users_equal("after a restart").await?;
+    world.assert_login("late", "late-word", true).await?;
+    world.assert_login("alice", new_alice, true).await?;
     let status = world
         .wait("its users", |status| status["standby_users"]["users"] == 5)
         .await?;
@@ -421,7 +426,7 @@ async fn users_are_replicated_to_another_etcd_version() -> Result<()> {
 async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> {
     let mut world = World::start(Version::V3_6, Version::V3_4).await?;
     world.populate().await?;
-    world.same("auth is enabled").await?;
+    world.wait_users_equal("auth is enabled").await?;
     for name in ["root", "alice", "cert"] {
         for word in [ROOT_WORD, ALICE_WORD, ""] {
             ensure!(
@@ -470,7 +475,7 @@ async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> R
     primary.add_learner(&builder.peer_url()).await?;
     let mut world = World::between(primary, standby, builder.spawn()?).await?;
     world.populate().await?;
-    world.same("auth is enabled").await?;
+    world.wait_users_equal("auth is enabled").await?;
     world.lacks(&["alice", "root"]).await?;
 
     world.syncer.kill()?;
@@ -484,7 +489,7 @@ async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> R
     // second.
     for what in ["started after the upgrade", "started again"] {
         world.syncer.respawn()?;
-        world.same(what).await?;
+        world.wait_users_equal(what).await?;
         world.lacks(&["alice", "root"]).await.context(what)?;
         for (name, word) in [("root", ROOT_WORD), ("alice", ALICE_WORD)] {
             let is_in = lets_in(&world.standby, name, word).await?;
@@ -499,12 +504,12 @@ async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> R
     root.auth_client()
         .user_change_password("alice", "alice-2")
         .await?;
-    world.same("alice's password changed").await?;
-    world.lets_in("alice", "alice-2", true).await?;
+    world.wait_users_equal("alice's password changed").await?;
+    world.assert_login("alice", "alice-2", true).await?;
     world.lacks(&["root"]).await?;
     world.syncer.kill()?;
     world.syncer.respawn()?;
-    world.same("killed after the change").await?;
+    world.wait_users_equal("killed after the change").await?;
     world.lacks(&["root"]).await?;
 
     // A snapshot of the primary provides the remaining hashes.
@@ -517,17 +522,17 @@ async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> R
     world
         .wait("the snapshot is installed", is_streaming)
         .await?;
-    world.same("resynced").await?;
+    world.wait_users_equal("resynced").await?;
     ensure!(!world.syncer.installations()?.is_empty(), "none installed");
     let log = world.syncer.log()?;
     ensure!(!log.contains("disabled auth on the standby"), "{log}");
     for _ in 0..2 {
-        world.lets_in("root", ROOT_WORD, true).await?;
-        world.lets_in("alice", "alice-2", true).await?;
+        world.assert_login("root", ROOT_WORD, true).await?;
+        world.assert_login("alice", "alice-2", true).await?;
         world.lacks(&[]).await?;
         world.syncer.kill()?;
         world.syncer.respawn()?;
-        world.same("started after the snapshot").await?;
+        world.wait_users_equal("started after the snapshot").await?;
     }
     world.stop().await
 }
@@ -548,7 +553,7 @@ async fn wait_takes_hashes(standby: &Cluster) -> Result<()> {
     use etcd_syncer::standby::Auth as _;
     let mut asked = store(standby, Some((OURS, OUR_WORD)));
     eventually("the standby takes hashes", SOON, async || {
-        ensure!(asked.takes_hashes().await?, "it does not");
+        ensure!(asked.supports_password_hashes().await?, "it does not");
         Ok(())
     })
     .await
@@ -592,8 +597,8 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
             status["standby_users"]["auth_enabled"] == true
         })
         .await?;
-    world.same("auth is enabled").await?;
-    world.lets_in("alice", ALICE_WORD, true).await?;
+    world.wait_users_equal("auth is enabled").await?;
+    world.assert_login("alice", ALICE_WORD, true).await?;
     world.stop().await
 }
 
@@ -628,9 +633,9 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
         writer.put(format!("key/many/{number}"), "", None).await?;
     }
     world.syncer.respawn()?;
-    world.same("the snapshot is installed").await?;
-    world.lets_in("alice", ALICE_WORD, true).await?;
-    world.lets_in("root", ROOT_WORD, true).await?;
+    world.wait_users_equal("the snapshot is installed").await?;
+    world.assert_login("alice", ALICE_WORD, true).await?;
+    world.assert_login("root", ROOT_WORD, true).await?;
     // Install a second snapshot, now that the ledger has digests of the passwords.
     world.syncer.kill()?;
     let mut writer = client(&world.primary, Some(root)).await?;
@@ -642,9 +647,11 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
         writer.put(format!("key/more/{number}"), "", None).await?;
     }
     world.syncer.respawn()?;
-    world.same("another snapshot is installed").await?;
-    world.lets_in("alice", "alice-2", true).await?;
-    world.lets_in("root", ROOT_WORD, true).await?;
+    world
+        .wait_users_equal("another snapshot is installed")
+        .await?;
+    world.assert_login("alice", "alice-2", true).await?;
+    world.assert_login("root", ROOT_WORD, true).await?;
     world.stop().await
 }
 
@@ -669,16 +676,16 @@ async fn user_changes_are_replicated_across_kills() -> Result<()> {
             words.insert(name, word);
         }
         let lines: Vec<&str> = changes.iter().map(String::as_str).collect();
-        let (done, ()) = tokio::join!(world.all(&lines), async {
+        let (done, ()) = tokio::join!(world.etcdctl_all(&lines), async {
             tokio::time::sleep(Duration::from_millis(150 + 70 * round)).await;
         });
         done?;
         world.syncer.kill()?;
         world.syncer.respawn()?;
     }
-    world.same("after all that").await?;
+    world.wait_users_equal("after all that").await?;
     for (name, word) in &words {
-        world.lets_in(name, word, true).await?;
+        world.assert_login(name, word, true).await?;
     }
     let status = world
         .wait("users", |status| status["standby_users"].is_object())
@@ -714,24 +721,24 @@ async fn nothing_secret(from: Version) -> Result<()> {
     };
     let mut world = World::start_with(from, Version::V3_7, &["--bcrypt-cost=4"], with).await?;
     world.populate().await?;
-    world.same("auth is enabled").await?;
+    world.wait_users_equal("auth is enabled").await?;
     let (value, new_alice) = ("a-value-of-a-key-8s7d", "another-of-alice-4h2k");
     let mut root = client(&world.primary, Some(("root", ROOT_WORD))).await?;
     root.auth_client()
         .user_change_password("alice", new_alice)
         .await?;
     root.put("key/secret", value, None).await?;
-    world.all(&["auth disable"]).await?;
+    world.etcdctl_all(&["auth disable"]).await?;
     world.root = None;
-    world.same("auth is off").await?;
-    world.all(&["auth enable"]).await?;
+    world.wait_users_equal("auth is off").await?;
+    world.etcdctl_all(&["auth enable"]).await?;
     world.root = Some(ROOT_WORD.to_owned());
-    world.same("auth is on").await?;
+    world.wait_users_equal("auth is on").await?;
     world.syncer.respawn()?;
     world
         .wait("the stream", |status| status["phase"] == "streaming")
         .await?;
-    world.same("after a restart").await?;
+    world.wait_users_equal("after a restart").await?;
 
     let mut shown = BTreeMap::new();
     shown.insert("status", world.syncer.get("/status").await?.body);
@@ -870,8 +877,8 @@ async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
     );
     // Once the primary has users, they replace those of the standby.
     world.populate().await?;
-    world.same("the primary has users").await?;
-    world.lets_in("alice", ALICE_WORD, true).await?;
+    world.wait_users_equal("the primary has users").await?;
+    world.assert_login("alice", ALICE_WORD, true).await?;
     ensure!(
         !lets_in(&world.standby, "weak", "weak").await?,
         "weak is gone"

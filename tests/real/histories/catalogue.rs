@@ -13,8 +13,8 @@ use crate::harness::{Cluster, Version, on};
 use crate::real::histories::catalogue_rows::{Part, Row, Who, parts};
 use crate::real::histories::compare;
 use crate::real::histories::inject::{FLAGS, LEASE_TTL_MIN};
-use crate::real::histories::judge::{Judge, View};
-use crate::real::histories::member_contents::Picture;
+use crate::real::histories::judge::{LogResolver, View};
+use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::member_metrics::Gauges;
 use crate::real::histories::rpc::{self, Answer, Connection};
 use crate::real::histories::wal::Log;
@@ -160,13 +160,13 @@ impl Stage {
             let dir = self.cluster.data_dir(member)?;
             let log = Log::read(dir)?;
             let view = View::Member(self.cluster.member_id(member)?);
-            let mut judge = Judge::new(&release, view, LEASE_TTL_MIN)?;
+            let mut judge = LogResolver::new(&release, view, LEASE_TTL_MIN)?;
             ensure!(
                 judge.feed_all(&log.entries)?.is_none(),
                 "{:?}",
                 judge.tally.halts
             );
-            let found = compare::differences(&judge, &Picture::of_database(dir)?)?;
+            let found = compare::differences(&judge, &MemberContents::of_database(dir)?)?;
             ensure!(
                 found.is_empty(),
                 "{} member {member}: {}",

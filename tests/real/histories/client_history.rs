@@ -15,7 +15,7 @@ use crate::real::histories::clients::{self, Shared};
 use crate::real::histories::generate::{Generator, Style};
 use crate::real::histories::inject::FLAGS;
 use crate::real::histories::injected_log;
-use crate::real::histories::member_check::{Report, Verdict};
+use crate::real::histories::member_check::{HistoryCheck, Report};
 use crate::real::histories::member_metrics::Gauges;
 use crate::real::histories::requests::{Ask as _, enable, put};
 use crate::real::histories::rpc::Answer;
@@ -98,7 +98,7 @@ impl Plan {
     pub(crate) async fn start(&self, folder: &Path) -> Result<Cluster> {
         let mut args: Vec<String> = FLAGS.map(str::to_owned).to_vec();
         if self.jwt {
-            args.push(signed(&folder.join("key"))?);
+            args.push(jwt_flag(&folder.join("key"))?);
         }
         if self.is_small {
             args.push("--quota-backend-bytes=150000".to_owned());
@@ -145,7 +145,7 @@ impl Plan {
                 .await?;
             if let Some(next) = self.upgrades.get(phase) {
                 self.settle(&cluster, &shared).await?;
-                let applied = quiet(&cluster, self.members).await?;
+                let applied = wait_idle(&cluster, self.members).await?;
                 for member in 0..self.members {
                     cluster.spawn_as(member, *next).await?;
                     back(&cluster, member).await?;
@@ -154,14 +154,14 @@ impl Plan {
                 switches.push((applied, cluster.release(0)?.to_owned()));
             }
         }
-        let applied = quiet(&cluster, self.members).await?;
+        let applied = wait_idle(&cluster, self.members).await?;
         let answers = shared.counts.lock().expect("no client panics").clone();
-        let verdict = Verdict {
+        let verdict = HistoryCheck {
             switches,
             restarted,
             applied,
         };
-        verdict.give(&mut cluster, answers).await
+        verdict.check_members(&mut cluster, answers).await
     }
 
     /// Runs all clients for their share of this phase's requests.
@@ -197,7 +197,7 @@ impl Plan {
     /// it re-applies the entries after its last revision, so none of those may depend on a later
     /// entry.
     async fn settle(&self, cluster: &Cluster, shared: &Shared) -> Result<bool> {
-        quiet(cluster, self.members).await?;
+        wait_idle(cluster, self.members).await?;
         let put = put("g/1", "settled").ask();
         let done = shared.as_root(0, &put).await?;
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -246,7 +246,7 @@ impl Plan {
 }
 
 /// Writes a signing key to `key`, and returns the etcd flag that enables JWTs with it.
-pub(crate) fn signed(key: &Path) -> Result<String> {
+pub(crate) fn jwt_flag(key: &Path) -> Result<String> {
     std::fs::write(
         key,
         b"not much of a secret, and long enough for a signature",
@@ -257,7 +257,7 @@ pub(crate) fn signed(key: &Path) -> Result<String> {
 }
 
 /// Waits until all members are idle at the same index, and returns that index.
-pub(crate) async fn quiet(cluster: &Cluster, members: usize) -> Result<u64> {
+pub(crate) async fn wait_idle(cluster: &Cluster, members: usize) -> Result<u64> {
     let started = Instant::now();
     let mut last = (0, Instant::now());
     while started.elapsed() < QUIET_WITHIN {

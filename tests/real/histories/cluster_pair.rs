@@ -11,19 +11,19 @@ use fastrand::Rng;
 use serde_json::Value;
 
 use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, connect, eventually, http_get};
-use crate::real::histories::client_history::{Plan, quiet, signed};
+use crate::real::histories::client_history::{Plan, jwt_flag, wait_idle};
 use crate::real::histories::clients::Shared;
 use crate::real::histories::generate::PASSWORDS;
 use crate::real::histories::inject::{FLAGS, LEASE_TTL_MIN};
 use crate::real::histories::injected_log;
-use crate::real::histories::judge::{Judge, View};
+use crate::real::histories::judge::{LogResolver, View};
 use crate::real::histories::logins;
-use crate::real::histories::member_check::{Report, Verdict};
-use crate::real::histories::member_contents::Picture;
+use crate::real::histories::member_check::{HistoryCheck, Report};
+use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::requests::{enable, give_role, password, permit, role_add, user_add};
 use crate::real::histories::rpc::Answer;
-use crate::real::histories::secret_leaks::{self, OUR_WORD, OURS};
-use crate::real::histories::standby_check::{self, Told};
+use crate::real::histories::secret_leaks::{self, SYNCER_PASSWORD, SYNCER_USER};
+use crate::real::histories::standby_check::{self, AuthReport};
 use etcd_syncer::pipeline::entry::Committed;
 
 /// The setup of one run, derived entirely from a seed.
@@ -97,7 +97,7 @@ struct Seen {
     status: Value,
     found: Vec<String>,
     logins: usize,
-    shown: secret_leaks::Shown,
+    shown: secret_leaks::CollectedOutput,
 }
 
 impl Pair {
@@ -152,10 +152,10 @@ impl Pair {
         let builder = match self.tokens {
             Tokens::Simple => builder,
             Tokens::Short => builder.extra_args(["--auth-token-ttl=1"]),
-            Tokens::Signed => builder.extra_args([signed(&folder.join("standby-key"))?]),
+            Tokens::Signed => builder.extra_args([jwt_flag(&folder.join("standby-key"))?]),
         };
         let standby = builder.start().await?;
-        versioned(&standby, self.to).await?;
+        wait_cluster_version(&standby, self.to).await?;
         Ok(standby)
     }
 
@@ -174,22 +174,25 @@ impl Pair {
             let endpoints = primary.client_endpoints().join(",");
             syncer = syncer
                 .args(["--primary-endpoints", &endpoints, "--primary-user", READER])
-                .env("ETCD_SYNCER_PRIMARY_PASSWORD", OUR_WORD);
+                .env("ETCD_SYNCER_PRIMARY_PASSWORD", SYNCER_PASSWORD);
             prelude.extend([
-                user_add(READER, OUR_WORD),
+                user_add(READER, SYNCER_PASSWORD),
                 role_add(READER),
                 permit(READER, 0, "\0", "\0"),
                 give_role(READER, READER),
             ]);
         }
         if self.is_taken {
-            prelude.extend([user_add(OURS, OUR_WORD), give_role(OURS, "r")]);
+            prelude.extend([
+                user_add(SYNCER_USER, SYNCER_PASSWORD),
+                give_role(SYNCER_USER, "r"),
+            ]);
         }
         primary.add_learner(&syncer.peer_url()).await?;
         let shared = Shared::new(primary.client_endpoints())?;
         let mut syncer = syncer.spawn()?;
         if self.joins == Joins::First {
-            arrive(&mut syncer, 1, false).await?;
+            wait_replicated(&mut syncer, 1, false).await?;
         } else {
             syncer.kill()?;
         }
@@ -224,14 +227,14 @@ impl Pair {
             tail(&syncer)
         );
         seen.shown.insert("log".to_owned(), syncer.log()?.into());
-        secret_leaks::of_folder(syncer.data_dir(), &mut seen.shown)?;
-        let verdict = Verdict {
+        secret_leaks::collect_directory(syncer.data_dir(), &mut seen.shown)?;
+        let verdict = HistoryCheck {
             switches: vec![(0, release)],
             restarted,
-            applied: quiet(&primary, self.history.members).await?,
+            applied: wait_idle(&primary, self.history.members).await?,
         };
         let answers = shared.counts.lock().expect("no client panics").clone();
-        let report = verdict.give(&mut primary, answers).await?;
+        let report = verdict.check_members(&mut primary, answers).await?;
         tokio::time::sleep(WRITTEN_WITHIN).await;
         for member in 0..self.standby_members {
             standby.stop(member).await?;
@@ -300,8 +303,8 @@ impl Pair {
         standby: &Cluster,
         syncer: &mut Syncer,
     ) -> Result<Seen> {
-        let applied = quiet(primary, self.history.members).await?;
-        let status = arrive(syncer, applied, true).await?;
+        let applied = wait_idle(primary, self.history.members).await?;
+        let status = wait_replicated(syncer, applied, true).await?;
         if status["phase"] == "halted" {
             return Ok(Seen {
                 shown: shown(syncer).await?,
@@ -313,9 +316,9 @@ impl Pair {
         let mut found = Vec::new();
         let theirs = logins::of(&primary.client_endpoints()).await?;
         let ours = logins::of(&standby.client_endpoints()).await?;
-        let applied = quiet(primary, self.history.members).await?;
-        let status = arrive(syncer, applied, true).await?;
-        let told = Told::of(&status)?;
+        let applied = wait_idle(primary, self.history.members).await?;
+        let status = wait_replicated(syncer, applied, true).await?;
+        let told = AuthReport::of(&status)?;
         let logins = match (&theirs, &ours) {
             (Some(theirs), Some(ours)) => {
                 found.extend(logins::differences(theirs, ours, &told.not_carried));
@@ -345,7 +348,7 @@ impl Pair {
         tokens: &[String],
     ) -> Result<Outcome> {
         let dir = standby.data_dir(0)?;
-        let theirs = Picture::of_database(dir)?;
+        let theirs = MemberContents::of_database(dir)?;
         secret_leaks::of_standby(dir, &mut seen.shown)?;
         let mut found = seen.found;
         found.extend(secret_leaks::find(&seen.shown, tokens));
@@ -353,8 +356,9 @@ impl Pair {
         let record = theirs.keys.get(&key).context("no checkpoint")?;
         let index = Checkpoint::decode(&record.value)?.index.0;
         let members = View::Voters(self.history.members);
-        let mut judge = Judge::new(&report.release, members, LEASE_TTL_MIN)?;
-        let (compared, lines) = standby_check::on_the_way(&mut judge, &report.log, &theirs)?;
+        let mut judge = LogResolver::new(&report.release, members, LEASE_TTL_MIN)?;
+        let (compared, lines) =
+            standby_check::check_each_revision(&mut judge, &report.log, &theirs)?;
         let is_on_its_way = lines.is_empty();
         found.extend(lines);
         let by_the_clock = judge.tally.disagreements.contains_key("FormerRecord");
@@ -382,7 +386,7 @@ impl Pair {
                 }
             }
         } else {
-            let told = Told::of(&seen.status)?;
+            let told = AuthReport::of(&seen.status)?;
             not_carried = told.not_carried.len();
             found.extend(self.unfounded(&told));
             let own_hashes = self.history.version == Version::V3_4;
@@ -425,7 +429,7 @@ impl Pair {
     }
 
     /// Returns the items that are reported as not replicated without a valid reason.
-    fn unfounded(&self, told: &Told) -> Vec<String> {
+    fn unfounded(&self, told: &AuthReport) -> Vec<String> {
         let mut found = Vec::new();
         for (user, why) in &told.not_carried {
             let is_empty = self.history.style.odd_passwords && why.contains("empty");
@@ -451,14 +455,14 @@ fn newer(version: Version) -> Version {
 
 fn program(primary: &Cluster, standby: &Cluster, folder: &Path) -> Result<SyncerBuilder> {
     Ok(Syncer::builder(primary, standby)?
-        .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD)
+        .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD)
         .env("RUST_LOG", "debug,etcd_syncer=trace")
-        .args([format!("--standby-user={OURS}")])
+        .args([format!("--standby-user={SYNCER_USER}")])
         .data_dir(&folder.join("data")))
 }
 
 /// Waits until the cluster version is set. Until then, the cluster is not sent password hashes.
-pub(crate) async fn versioned(cluster: &Cluster, version: Version) -> Result<()> {
+pub(crate) async fn wait_cluster_version(cluster: &Cluster, version: Version) -> Result<()> {
     let wanted = format!("\"etcdcluster\":\"{version}.");
     let address = cluster.client_address(0)?;
     eventually("the cluster has a version", SOON, async || {
@@ -474,7 +478,11 @@ async fn pause(rng: &mut Rng, millis_max: u64) {
 }
 
 /// Waits until the entry at `index` is replicated or the stream halts, and returns the status.
-pub(crate) async fn arrive(syncer: &mut Syncer, index: u64, has_users: bool) -> Result<Value> {
+pub(crate) async fn wait_replicated(
+    syncer: &mut Syncer,
+    index: u64,
+    has_users: bool,
+) -> Result<Value> {
     let what = format!("entry {index} is on the standby");
     let status = syncer.wait_status(&what, ARRIVED_WITHIN, |status| {
         let raft = &status["raft"];
@@ -488,8 +496,8 @@ pub(crate) async fn arrive(syncer: &mut Syncer, index: u64, has_users: bool) -> 
     Ok(status)
 }
 
-async fn shown(syncer: &Syncer) -> Result<secret_leaks::Shown> {
-    let mut shown = secret_leaks::Shown::new();
+async fn shown(syncer: &Syncer) -> Result<secret_leaks::CollectedOutput> {
+    let mut shown = secret_leaks::CollectedOutput::new();
     for path in ["/status", "/metrics", "/readyz"] {
         let answer = syncer.get(path).await?;
         shown.insert(path.to_owned(), answer.body.into());

@@ -5,14 +5,17 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-use crate::real::histories::judge::Judge;
-use crate::real::histories::member_contents::{Kv, Permission, Picture, Secret};
+use crate::real::histories::judge::LogResolver;
+use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret};
 
 /// The maximum number of differences to report.
 const SHOWN_MAX: usize = 25;
 
 /// Returns one line for each difference between the resolved state and the member's database.
-pub(crate) fn differences(judge: &Judge, theirs: &Picture) -> anyhow::Result<Vec<String>> {
+pub(crate) fn differences(
+    judge: &LogResolver,
+    theirs: &MemberContents,
+) -> anyhow::Result<Vec<String>> {
     let ours = judge.picture()?;
     let mut found = Vec::new();
     for line in history(&ours, theirs) {
@@ -74,7 +77,7 @@ pub(crate) fn differences(judge: &Judge, theirs: &Picture) -> anyhow::Result<Vec
 }
 
 /// Compares only the revisions that were resolved before a halt.
-pub(crate) fn prefix(judge: &Judge, theirs: &Picture) -> anyhow::Result<Vec<String>> {
+pub(crate) fn prefix(judge: &LogResolver, theirs: &MemberContents) -> anyhow::Result<Vec<String>> {
     let ours = judge.picture()?;
     let upto = |line: &(Option<i64>, String)| line.0.is_none_or(|r| r <= ours.revision);
     let lines = history(&ours, theirs).into_iter().filter(upto);
@@ -108,7 +111,7 @@ fn each<K: Ord + Debug, V: Debug>(
 }
 
 /// Compares permissions in their stored order, except for keys whose order is unknown.
-fn roles(found: &mut Vec<String>, ours: &Picture, theirs: &Picture) {
+fn roles(found: &mut Vec<String>, ours: &MemberContents, theirs: &MemberContents) {
     let all: BTreeSet<&String> = ours.roles.keys().chain(theirs.roles.keys()).collect();
     for name in all {
         let sorted = |role: Option<&Vec<Permission>>| {
@@ -128,7 +131,7 @@ fn roles(found: &mut Vec<String>, ours: &Picture, theirs: &Picture) {
 }
 
 /// Compares every revision that has not been compacted.
-fn history(ours: &Picture, theirs: &Picture) -> Vec<(Option<i64>, String)> {
+fn history(ours: &MemberContents, theirs: &MemberContents) -> Vec<(Option<i64>, String)> {
     let mut found = Vec::new();
     let all: BTreeSet<i64> = ours
         .history

@@ -8,9 +8,9 @@ use etcd_syncer::pipeline::resolve::EntryOutcome::Effect;
 use etcd_syncer::pipeline::resolve::{Cause, ResolveProblem};
 
 use crate::harness::{Version, on};
-use crate::real::histories::inject::{Bench, LEASE_TTL_MIN, Outcome};
+use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
 use crate::real::histories::injected_log;
-use crate::real::histories::judge::{Fed, Judge, View};
+use crate::real::histories::judge::{FeedResult, LogResolver, View};
 use crate::real::histories::requests::*;
 
 /// The auth revision of a header.
@@ -219,7 +219,7 @@ fn compares() -> Vec<Entry> {
     entries
 }
 
-fn requests(judge: &mut Judge, entries: &[Entry]) -> Result<Vec<Request>> {
+fn requests(judge: &mut LogResolver, entries: &[Entry]) -> Result<Vec<Request>> {
     let mut requests = Vec::new();
     for (id, entry) in (1..).zip(entries) {
         let revision = judge.state().auth().revision();
@@ -237,7 +237,8 @@ fn requests(judge: &mut Judge, entries: &[Entry]) -> Result<Vec<Request>> {
             header: Some(header),
             ..entry.request.clone()
         };
-        let Fed::Taken(resolved) = judge.feed(&injected_log::committed(judge, &request))? else {
+        let FeedResult::Taken(resolved) = judge.feed(&injected_log::committed(judge, &request))?
+        else {
             anyhow::bail!("{} is not resolved", entry.name);
         };
         let has_effect = resolved.outcome == Effect;
@@ -253,8 +254,8 @@ fn requests(judge: &mut Judge, entries: &[Entry]) -> Result<Vec<Request>> {
 }
 
 async fn applied_alike(version: Version, entries: &[Entry]) -> Result<()> {
-    let mut bench = Bench::start(version).await?;
-    let mut judge = Judge::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
+    let mut bench = Injector::start(version).await?;
+    let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
     judge.feed_all(bench.head())?;
     let requests = requests(&mut judge, entries)?;
     let (found, tally) = injected_log::check(&mut bench, &requests).await?;
@@ -378,9 +379,9 @@ fn later() -> Vec<Poison> {
 
 async fn crashes(version: Version) -> Result<()> {
     let mut wrong = Vec::new();
-    let mut bench = Bench::start(version).await?;
+    let mut bench = Injector::start(version).await?;
     for poison in poison().into_iter().chain(later()) {
-        let mut judge = Judge::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
+        let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
         judge.feed_all(bench.head())?;
         let entries: Vec<Request> = (1..)
             .zip(poison.first.into_iter().chain([poison.last]))
@@ -390,7 +391,7 @@ async fn crashes(version: Version) -> Result<()> {
         for request in &entries {
             halted = matches!(
                 judge.feed(&injected_log::committed(&judge, request))?,
-                Fed::Halted(_)
+                FeedResult::Halted(_)
             );
         }
         let crashed = matches!(bench.apply(&entries).await?, Outcome::Crashed(_));
@@ -449,9 +450,9 @@ fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_user_records_are_read_by_3_5() -> Result<()> {
     for version in Version::ALL {
-        let mut bench = Bench::start(version).await?;
+        let mut bench = Injector::start(version).await?;
         for (user, first, last) in former_records() {
-            let mut judge = Judge::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
+            let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
             judge.feed_all(bench.head())?;
             let mut all = requests(&mut judge, &first)?;
             let has_root = user == "root";
@@ -467,12 +468,14 @@ async fn stale_user_records_are_read_by_3_5() -> Result<()> {
             let last = all.last().context("it was pushed")?;
             let fed = judge.feed(&injected_log::committed(&judge, last))?;
             let is_told = match &fed {
-                Fed::Taken(resolved) => {
+                FeedResult::Taken(resolved) => {
                     let cause = resolved.disagreement.as_ref().map(|one| one.cause);
                     ensure!((resolved.outcome == Effect) == has_root, "{fed:?}");
                     cause == Some(Cause::FormerRecord)
                 }
-                Fed::Halted(problem) => matches!(problem, ResolveProblem::MembersDisagree(_)),
+                FeedResult::Halted(problem) => {
+                    matches!(problem, ResolveProblem::MembersDisagree(_))
+                }
             };
             let is_old = version == Version::V3_5;
             // The result follows either the current record or the stale one. A member drops the
@@ -500,7 +503,7 @@ async fn stale_user_records_are_read_by_3_5() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
     for version in Version::ALL {
-        let mut bench = Bench::start(version).await?;
+        let mut bench = Injector::start(version).await?;
         for (name, at, loses) in [
             ("there", 3, true),
             ("before", 2, false),
@@ -518,11 +521,13 @@ async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
                 .zip(entries)
                 .map(|(id, request)| injected_log::with_id(&request, id))
                 .collect();
-            let mut judge = Judge::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
+            let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
             judge.feed_all(bench.head())?;
             let mut halted = None;
             for entry in &entries {
-                if let Fed::Halted(problem) = judge.feed(&injected_log::committed(&judge, entry))? {
+                if let FeedResult::Halted(problem) =
+                    judge.feed(&injected_log::committed(&judge, entry))?
+                {
                     halted = Some(problem);
                 }
             }

@@ -28,8 +28,8 @@ use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::pipeline::entry::Committed;
 
 use crate::real::histories::compare;
-use crate::real::histories::judge::{Judge, View};
-use crate::real::histories::member_contents::{Kv, Picture, Secret, User};
+use crate::real::histories::judge::{LogResolver, View};
+use crate::real::histories::member_contents::{Kv, MemberContents, Secret, User};
 
 /// A log and its expected result.
 #[derive(Clone, Debug)]
@@ -38,13 +38,18 @@ pub(crate) struct Fixture {
     pub(crate) ttl_min: i64,
     pub(crate) halt: Option<u64>,
     pub(crate) log: Vec<Committed>,
-    pub(crate) picture: Picture,
+    pub(crate) picture: MemberContents,
     /// Whether the fixture includes users, roles, leases and alarms.
     is_whole: bool,
 }
 
 impl Fixture {
-    pub(crate) fn new(voters: usize, ttl_min: i64, log: &[Committed], picture: &Picture) -> Self {
+    pub(crate) fn new(
+        voters: usize,
+        ttl_min: i64,
+        log: &[Committed],
+        picture: &MemberContents,
+    ) -> Self {
         Self {
             voters,
             ttl_min,
@@ -132,7 +137,7 @@ impl Fixture {
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
-        let mut fixture = Self::new(1, 2, &[], &Picture::default());
+        let mut fixture = Self::new(1, 2, &[], &MemberContents::default());
         fixture.is_whole = false;
         let text = std::fs::read_to_string(path)?;
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -203,7 +208,7 @@ impl Fixture {
 
     /// Resolves the log, and returns the differences from the expected result.
     pub(crate) fn check(mut self, release: &str) -> Result<Vec<String>> {
-        let mut judge = Judge::new(release, View::Voters(self.voters), self.ttl_min)?;
+        let mut judge = LogResolver::new(release, View::Voters(self.voters), self.ttl_min)?;
         let halted = judge.feed_all(&self.log)?;
         if halted != self.halt {
             let why = &judge.tally.halts;
@@ -219,7 +224,7 @@ impl Fixture {
         if self.is_whole {
             self.picture.attach();
         } else {
-            self.picture = Picture {
+            self.picture = MemberContents {
                 revision: self.picture.revision,
                 keys: self.picture.keys,
                 ..ours.clone()

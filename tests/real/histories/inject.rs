@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use crate::harness::{Cluster, Version};
 use crate::real::histories::bbolt::Database;
-use crate::real::histories::member_contents::Picture;
+use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::member_metrics::Gauges;
 use crate::real::histories::wal::Log;
 
@@ -34,20 +34,20 @@ pub(crate) const FLAGS: [&str; 3] = [
 pub(crate) enum Outcome {
     Applied {
         log: Vec<Committed>,
-        picture: Box<Picture>,
+        picture: Box<MemberContents>,
     },
     /// The member crashed. Contains the end of its output.
     Crashed(String),
 }
 
-pub(crate) struct Bench {
+pub(crate) struct Injector {
     cluster: Cluster,
     /// The files of a freshly started member.
     template: Vec<(PathBuf, Bytes)>,
     log: Log,
 }
 
-impl Bench {
+impl Injector {
     pub(crate) async fn start(version: Version) -> Result<Self> {
         Self::start_with(version, None).await
     }
@@ -110,7 +110,7 @@ impl Bench {
         tokio::time::sleep(rest).await;
         let dir = self.stop().await?;
         let log = Log::read(&dir)?.entries;
-        let picture = Box::new(Picture::of_database(&dir)?);
+        let picture = Box::new(MemberContents::of_database(&dir)?);
         Ok(Outcome::Applied { log, picture })
     }
 

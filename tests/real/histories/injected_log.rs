@@ -10,8 +10,8 @@ use prost::Message as _;
 
 use crate::real::histories::compare;
 use crate::real::histories::generate::{Generator, PASSWORDS, Seen, Style};
-use crate::real::histories::inject::{Bench, LEASE_TTL_MIN, Outcome};
-use crate::real::histories::judge::{Fed, Judge, Tally, View};
+use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
+use crate::real::histories::judge::{FeedResult, LogResolver, Tally, View};
 
 /// A random log, and the entries that were dropped while generating it.
 pub(crate) struct Made {
@@ -41,10 +41,10 @@ pub(crate) fn style(release: &str, seed: u64) -> Style {
 
 /// Generates a log of `length` entries. Each refers to the results of the earlier ones, so they are
 /// resolved as they are generated.
-pub(crate) fn make(bench: &Bench, seed: u64, length: usize) -> Result<Made> {
+pub(crate) fn make(bench: &Injector, seed: u64, length: usize) -> Result<Made> {
     let release = bench.release()?;
     let mut generator = Generator::new(seed, style(release, seed));
-    let mut judge = Judge::new(release, View::Voters(3), LEASE_TTL_MIN)?;
+    let mut judge = LogResolver::new(release, View::Voters(3), LEASE_TTL_MIN)?;
     judge.feed_all(bench.head())?;
     let mut made = Made {
         requests: prelude(),
@@ -53,7 +53,7 @@ pub(crate) fn make(bench: &Bench, seed: u64, length: usize) -> Result<Made> {
     };
     for (id, request) in (1..).zip(&made.requests) {
         let fed = judge.feed(&committed(&judge, &with_id(request, id)))?;
-        anyhow::ensure!(matches!(fed, Fed::Taken(_)), "{request:?}: {fed:?}");
+        anyhow::ensure!(matches!(fed, FeedResult::Taken(_)), "{request:?}: {fed:?}");
     }
     for (id, request) in (1..).zip(&mut made.requests) {
         *request = with_id(request, id);
@@ -71,20 +71,20 @@ pub(crate) fn make(bench: &Bench, seed: u64, length: usize) -> Result<Made> {
         let before = judge.clone();
         match judge.feed(&committed(&judge, &request))? {
             // The result depends on timing, so drop the entry and roll back.
-            Fed::Taken(resolved) if is_by_the_clock(&resolved) => {
+            FeedResult::Taken(resolved) if is_by_the_clock(&resolved) => {
                 made.undecided
                     .push("a former record of the requester".to_owned());
                 judge = before;
             }
-            Fed::Taken(_) => made.requests.push(request),
-            Fed::Halted(ResolveProblem::Poison(_)) => made.poison += 1,
-            Fed::Halted(problem) => made.undecided.push(problem.to_string()),
+            FeedResult::Taken(_) => made.requests.push(request),
+            FeedResult::Halted(ResolveProblem::Poison(_)) => made.poison += 1,
+            FeedResult::Halted(problem) => made.undecided.push(problem.to_string()),
         }
     }
     Ok(made)
 }
 
-pub(crate) fn committed(judge: &Judge, request: &Request) -> Committed {
+pub(crate) fn committed(judge: &LogResolver, request: &Request) -> Committed {
     Committed {
         index: RaftIndex(judge.state().position().index.0 + 1),
         term: Term(2),
@@ -190,18 +190,23 @@ fn header(generator: &mut Generator, auth_revision: u64, id: u64) -> RequestHead
 
 /// Injects a log and returns the discrepancies. There are none if the member matches the resolved
 /// state, if it crashes where predicted, or if the log is undecidable.
-pub(crate) async fn check(bench: &mut Bench, requests: &[Request]) -> Result<(Vec<String>, Tally)> {
+pub(crate) async fn check(
+    bench: &mut Injector,
+    requests: &[Request],
+) -> Result<(Vec<String>, Tally)> {
     let release = bench.release()?.to_owned();
-    let mut judge = Judge::new(&release, View::Voters(3), LEASE_TTL_MIN)?;
+    let mut judge = LogResolver::new(&release, View::Voters(3), LEASE_TTL_MIN)?;
     let outcome = bench.apply(requests).await?;
     judge
         .feed_all(bench.head())
         .context("the head is not understood")?;
     for (at, request) in requests.iter().enumerate() {
         let problem = match judge.feed(&committed(&judge, request))? {
-            Fed::Taken(resolved) if is_by_the_clock(&resolved) => return Ok((vec![], judge.tally)),
-            Fed::Taken(_) => continue,
-            Fed::Halted(problem) => problem,
+            FeedResult::Taken(resolved) if is_by_the_clock(&resolved) => {
+                return Ok((vec![], judge.tally));
+            }
+            FeedResult::Taken(_) => continue,
+            FeedResult::Halted(problem) => problem,
         };
         *judge.tally.halts.entry(problem.to_string()).or_default() += 1;
         let is_poison = matches!(problem, ResolveProblem::Poison(_));
@@ -235,14 +240,16 @@ pub(crate) fn show(request: &Request) -> String {
 }
 
 /// Prints each entry with its resolved outcome.
-pub(crate) fn trace(bench: &Bench, requests: &[Request]) -> Result<()> {
-    let mut judge = Judge::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
+pub(crate) fn trace(bench: &Injector, requests: &[Request]) -> Result<()> {
+    let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
     judge.feed_all(bench.head())?;
     for request in requests {
         let fed = judge.feed(&committed(&judge, request))?;
         let outcome = match &fed {
-            Fed::Taken(resolved) => format!("{:?} {:?}", resolved.outcome, resolved.disagreement),
-            Fed::Halted(problem) => format!("{problem:?}"),
+            FeedResult::Taken(resolved) => {
+                format!("{:?} {:?}", resolved.outcome, resolved.disagreement)
+            }
+            FeedResult::Halted(problem) => format!("{problem:?}"),
         };
         println!(
             "{} rev {} auth {}: {} => {outcome}",

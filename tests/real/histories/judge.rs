@@ -11,7 +11,7 @@ use etcd_syncer::pipeline::resolve::{
     ResolverSettings, Rules, Value, Values, Version,
 };
 
-use crate::real::histories::member_contents::{Kv, Picture};
+use crate::real::histories::member_contents::{Kv, MemberContents};
 
 /// Whose view of the entries is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,14 +66,14 @@ const EFFECT: &str = "effect";
 
 /// The result of resolving one entry.
 #[derive(Debug)]
-pub(crate) enum Fed {
+pub(crate) enum FeedResult {
     Taken(Box<Resolved>),
     Halted(ResolveProblem),
 }
 
 /// A resolver, together with the values that a standby would contain and the complete history.
 #[derive(Clone)]
-pub(crate) struct Judge {
+pub(crate) struct LogResolver {
     state: PrimaryState,
     view: View,
     /// Whether this version stores the remaining TTL of leases in its database.
@@ -92,7 +92,7 @@ pub(crate) fn rules(release: &str) -> Result<Rules> {
     Ok(Rules::of(version)?)
 }
 
-impl Judge {
+impl LogResolver {
     pub(crate) fn new(release: &str, view: View, lease_ttl_min: i64) -> Result<Self> {
         let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
@@ -131,8 +131,8 @@ impl Judge {
         Ok(())
     }
 
-    pub(crate) fn picture(&self) -> Result<Picture> {
-        Picture::of_state(&self.state, &self.values, &self.history)
+    pub(crate) fn picture(&self) -> Result<MemberContents> {
+        MemberContents::of_state(&self.state, &self.values, &self.history)
     }
 
     /// True if the next entry has a different result under `release` than under the newest known
@@ -141,14 +141,14 @@ impl Judge {
         let own = Version::parse(release).context("no release")?;
         let newest = Version::new(3, 7, 0).last_known().context("no 3.7")?;
         let mut both = self.clone();
-        both.state.set_releases(&[own, newest])?;
-        Ok(matches!(both.feed(next)?, Fed::Halted(_)))
+        both.state.set_candidate_versions(&[own, newest])?;
+        Ok(matches!(both.feed(next)?, FeedResult::Halted(_)))
     }
 
     /// Feeds entries until one halts, and returns that entry's index.
     pub(crate) fn feed_all(&mut self, log: &[Committed]) -> Result<Option<u64>> {
         for committed in log {
-            if let Fed::Halted(problem) = self.feed(committed)? {
+            if let FeedResult::Halted(problem) = self.feed(committed)? {
                 let count = self.tally.halts.entry(problem.to_string());
                 *count.or_default() += 1;
                 return Ok(Some(committed.index.0));
@@ -157,7 +157,7 @@ impl Judge {
         Ok(None)
     }
 
-    pub(crate) fn feed(&mut self, committed: &Committed) -> Result<Fed> {
+    pub(crate) fn feed(&mut self, committed: &Committed) -> Result<FeedResult> {
         let entry = entry::decode(committed)?;
         if let View::Member(id) = self.view {
             self.state
@@ -180,13 +180,13 @@ impl Judge {
                 }
                 Err(error) => {
                     ensure!(self.state.position() == before, "{error} moved the state");
-                    return Ok(Fed::Halted(error.problem));
+                    return Ok(FeedResult::Halted(error.problem));
                 }
             }
         };
         self.count(&resolved, asked > 0);
         self.take(&entry, &resolved, before)?;
-        Ok(Fed::Taken(Box::new(resolved)))
+        Ok(FeedResult::Taken(Box::new(resolved)))
     }
 
     fn count(&mut self, resolved: &Resolved, read: bool) {

@@ -10,8 +10,8 @@ use etcd_syncer::pipeline::entry::Committed;
 use crate::harness::Cluster;
 use crate::real::histories::compare;
 use crate::real::histories::inject::LEASE_TTL_MIN;
-use crate::real::histories::judge::{Judge, Tally, View};
-use crate::real::histories::member_contents::Picture;
+use crate::real::histories::judge::{LogResolver, Tally, View};
+use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::reader_check;
 use crate::real::histories::wal::Log;
 
@@ -23,11 +23,11 @@ pub(crate) struct Report {
     pub(crate) answers: BTreeMap<String, u64>,
     /// The longest log, for writing a fixture. `pictures` has each member's contents.
     pub(crate) log: Vec<Committed>,
-    pub(crate) pictures: Vec<Picture>,
+    pub(crate) pictures: Vec<MemberContents>,
 }
 
 /// The facts about a history that are not in its log.
-pub(crate) struct Verdict {
+pub(crate) struct HistoryCheck {
     /// The versions that the members ran, each with the index after which it applies.
     pub(crate) switches: Vec<(u64, String)>,
     /// For each member, whether it was killed and restarted.
@@ -36,9 +36,9 @@ pub(crate) struct Verdict {
     pub(crate) applied: u64,
 }
 
-impl Verdict {
+impl HistoryCheck {
     /// Stops all members and checks each of them.
-    pub(crate) async fn give(
+    pub(crate) async fn check_members(
         &self,
         cluster: &mut Cluster,
         answers: BTreeMap<String, u64>,
@@ -57,7 +57,7 @@ impl Verdict {
         for (member, restarted) in self.restarted.iter().enumerate() {
             let dir = cluster.data_dir(member)?;
             let log = Log::read(dir)?;
-            let picture = Picture::of_database(dir)?;
+            let picture = MemberContents::of_database(dir)?;
             let view = View::Member(cluster.member_id(member)?);
             let (found, tally) = self.best(view, dir, &log, &picture)?;
             // A 3.4 member re-applies entries after a restart, which the log does not show.
@@ -103,7 +103,7 @@ impl Verdict {
         view: View,
         dir: &Path,
         log: &Log,
-        picture: &Picture,
+        picture: &MemberContents,
     ) -> Result<(Vec<String>, Tally)> {
         let upto = if self.is_3_4() {
             self.applied..=log.last()
@@ -111,7 +111,7 @@ impl Verdict {
             picture.index..=picture.index
         };
         let (_, first) = self.switches.first().context("a release")?;
-        let mut judge = Judge::new(first, view, LEASE_TTL_MIN)?;
+        let mut judge = LogResolver::new(first, view, LEASE_TTL_MIN)?;
         let mut nearest = None;
         for index in upto {
             if self.feed(&mut judge, log, index)? {
@@ -128,7 +128,7 @@ impl Verdict {
     }
 
     /// Resolves up to `upto`, each entry under the version that applied it. Returns true at a halt.
-    fn feed(&self, judge: &mut Judge, log: &Log, upto: u64) -> Result<bool> {
+    fn feed(&self, judge: &mut LogResolver, log: &Log, upto: u64) -> Result<bool> {
         let mut fed = judge.state().position().index.0;
         for (from, release) in &self.switches {
             if *from >= fed && *from <= upto && *from > 0 {
@@ -142,7 +142,7 @@ impl Verdict {
     }
 }
 
-fn feed(judge: &mut Judge, log: &Log, fed: &mut u64, upto: u64) -> Result<bool> {
+fn feed(judge: &mut LogResolver, log: &Log, fed: &mut u64, upto: u64) -> Result<bool> {
     let (from, to) = (usize::try_from(*fed)?, usize::try_from(upto)?);
     ensure!(log.entries.len() >= to, "the log ends before entry {to}");
     *fed = upto;

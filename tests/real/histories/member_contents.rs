@@ -60,7 +60,7 @@ pub(crate) type Permission = (i32, Bytes, Bytes);
 
 /// Everything that is compared. `compact` is -1 before the first compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Picture {
+pub(crate) struct MemberContents {
     /// The member's stored consistent index; 0 for a resolved state.
     pub(crate) index: u64,
     pub(crate) revision: i64,
@@ -147,7 +147,7 @@ struct StoredAlarm {
     kind: i32,
 }
 
-impl Picture {
+impl MemberContents {
     /// Reads the database of a stopped member.
     pub(crate) fn of_database(data_dir: &Path) -> Result<Self> {
         let database = Database::read(&data_dir.join("member/snap/db"))?;

@@ -11,7 +11,7 @@ use prost::Message as _;
 use crate::harness::{Version, on};
 use crate::real::histories::client_history::Plan;
 use crate::real::histories::fixture::Fixture;
-use crate::real::histories::inject::{Bench, LEASE_TTL_MIN, Outcome};
+use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
 use crate::real::histories::injected_log;
 use crate::real::histories::judge::Tally;
 use crate::real::histories::seeds::{Budget, setting};
@@ -22,7 +22,7 @@ const ENTRIES: u64 = 500;
 const REQUESTS: u64 = 400;
 
 async fn raw_logs(version: Version, short: u64) -> Result<()> {
-    let mut bench = Bench::start(version).await?;
+    let mut bench = Injector::start(version).await?;
     let mut total = Tally::default();
     let mut logs = 0_u64;
     let (mut poison, mut undecided) = (0, 0);
@@ -56,7 +56,7 @@ async fn raw_logs(version: Version, short: u64) -> Result<()> {
 }
 
 /// Minimizes a failing log, saves it, and returns an error.
-async fn cut(bench: &mut Bench, seed: u64, requests: &[Request]) -> Result<()> {
+async fn cut(bench: &mut Injector, seed: u64, requests: &[Request]) -> Result<()> {
     let short = shrink(requests, async |requests| {
         Ok(!injected_log::check(bench, requests).await?.0.is_empty())
     })
@@ -64,7 +64,7 @@ async fn cut(bench: &mut Bench, seed: u64, requests: &[Request]) -> Result<()> {
     let (found, _) = injected_log::check(bench, &short).await?;
     let shown: Vec<String> = short.iter().map(injected_log::show).collect();
     println!("cut to {} entries:\n{}", short.len(), shown.join("\n"));
-    let path = found_at(bench.release()?, &format!("{seed}-cut"));
+    let path = failure_path(bench.release()?, &format!("{seed}-cut"));
     if let Outcome::Applied { log, picture } = bench.apply(&short).await? {
         let about = format!("Log of etcd {}, cut from seed {seed}.", bench.release()?);
         Fixture::new(3, LEASE_TTL_MIN, &log, &picture).write(&path, &about)?;
@@ -82,7 +82,7 @@ async fn cut_history(version: Version, seed: u64, log: &[Committed]) -> Result<V
     let requests: Vec<Request> = requests
         .filter(|request| request.header.is_some() && request.cluster_member_attr_set.is_none())
         .collect();
-    let mut bench = Bench::start(version).await?;
+    let mut bench = Injector::start(version).await?;
     if injected_log::check(&mut bench, &requests)
         .await?
         .0
@@ -111,7 +111,7 @@ async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) ->
         done += report.answers.get("done").copied().unwrap_or(0);
         total.add(&report.tally);
         if !report.found.is_empty() {
-            let path = found_at(&report.release, &seed.to_string());
+            let path = failure_path(&report.release, &seed.to_string());
             let about = format!("Log of etcd {}, history with seed {seed}.", report.release);
             let picture = &report.pictures[0];
             Fixture::new(plan.members, LEASE_TTL_MIN, &report.log, picture).write(&path, &about)?;
@@ -135,7 +135,7 @@ async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) ->
     Ok(())
 }
 
-pub(crate) fn found_at(release: &str, seed: &str) -> PathBuf {
+pub(crate) fn failure_path(release: &str, seed: &str) -> PathBuf {
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("histories");
     folder.join(format!("{release}-seed-{seed}.txt"))
 }

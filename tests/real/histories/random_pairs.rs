@@ -9,7 +9,7 @@ use crate::harness::{Version, on};
 use crate::real::histories::cluster_pair::Pair;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::LEASE_TTL_MIN;
-use crate::real::histories::random::found_at;
+use crate::real::histories::random::failure_path;
 use crate::real::histories::replicate_log;
 use crate::real::histories::seeds::{Budget, setting};
 
@@ -53,14 +53,14 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Resul
         }
         let found: Vec<&String> = outcome.found.iter().chain(&report.found).collect();
         if !found.is_empty() {
-            let path = found_at(&report.release, &format!("{seed}-pair"));
+            let path = failure_path(&report.release, &format!("{seed}-pair"));
             let about = format!("Log of etcd {}, history with seed {seed}.", report.release);
             let (log, picture) = (&report.log, &report.pictures[0]);
             Fixture::new(pair.history.members, LEASE_TTL_MIN, log, picture).write(&path, &about)?;
             let mut lines = vec![format!("seed {seed}, kept in {}:", path.display())];
             lines.extend(found.into_iter().cloned());
             println!("{}", lines.join("\n"));
-            let cut = replicate_log::cut(version, pair.to, seed, &report.log).await;
+            let cut = replicate_log::minimize(version, pair.to, seed, &report.log).await;
             lines.extend(cut.unwrap_or_else(|error| vec![format!("not cut down: {error:#}")]));
             wrong.extend(lines);
         }

@@ -12,8 +12,8 @@ use etcd_syncer::snapshot::{self, DbFile};
 use etcd_syncer::source::files::offline::committed;
 
 use crate::real::histories::compare;
-use crate::real::histories::judge::{Judge, rules};
-use crate::real::histories::member_contents::Picture;
+use crate::real::histories::judge::{LogResolver, rules};
+use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::wal::Log;
 
 /// Reads a stopped member's WAL and database with etcd-syncer's readers, and returns the
@@ -22,7 +22,7 @@ pub(crate) fn differences(
     dir: &Path,
     release: &str,
     log: &Log,
-    judge: &Judge,
+    judge: &LogResolver,
 ) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let wal = wal::Wal::open(wal::locate(dir)?)?;
@@ -58,7 +58,7 @@ pub(crate) fn differences(
         "keys of the database: {}",
         contents.keys.len()
     );
-    let mut read = Picture::of_state(&state, &values, &BTreeMap::new())?;
+    let mut read = MemberContents::of_state(&state, &values, &BTreeMap::new())?;
     read.history.clone_from(&judge.picture()?.history);
     let differences = compare::differences(judge, &read)?;
     found.extend(

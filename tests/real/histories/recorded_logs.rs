@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::real::histories::fixture::Fixture;
 
-pub(crate) fn folder() -> PathBuf {
+pub(crate) fn fixtures_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/entries")
 }
 
@@ -16,7 +16,7 @@ pub(crate) fn folder() -> PathBuf {
 fn every_recorded_log_is_resolved_as_etcd_applied_it() -> Result<()> {
     let mut count = 0;
     let mut wrong = Vec::new();
-    for file in std::fs::read_dir(folder())? {
+    for file in std::fs::read_dir(fixtures_dir())? {
         let path = file?.path();
         if path.extension().is_none_or(|ending| ending != "txt") {
             continue;
@@ -37,6 +37,10 @@ fn every_recorded_log_is_resolved_as_etcd_applied_it() -> Result<()> {
         count += 1;
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
-    ensure!(count >= 4, "only {count} logs in {}", folder().display());
+    ensure!(
+        count >= 4,
+        "only {count} logs in {}",
+        fixtures_dir().display()
+    );
     Ok(())
 }

@@ -9,15 +9,15 @@ use etcd_syncer::pipeline::entry::Committed;
 use prost::Message as _;
 
 use crate::harness::{Cluster, Syncer, Version};
-use crate::real::histories::cluster_pair::{arrive, versioned};
+use crate::real::histories::cluster_pair::{wait_cluster_version, wait_replicated};
 use crate::real::histories::fixture::Fixture;
-use crate::real::histories::inject::{Bench, FLAGS, LEASE_TTL_MIN};
-use crate::real::histories::judge::{Judge, View};
-use crate::real::histories::member_contents::Picture;
-use crate::real::histories::random::found_at;
-use crate::real::histories::secret_leaks::OUR_WORD;
+use crate::real::histories::inject::{FLAGS, Injector, LEASE_TTL_MIN};
+use crate::real::histories::judge::{LogResolver, View};
+use crate::real::histories::member_contents::MemberContents;
+use crate::real::histories::random::failure_path;
+use crate::real::histories::secret_leaks::SYNCER_PASSWORD;
 use crate::real::histories::shrink::shrink;
-use crate::real::histories::standby_check::{self, Told};
+use crate::real::histories::standby_check::{self, AuthReport};
 use crate::real::histories::wal::Log;
 
 /// The time limit for minimizing a log.
@@ -39,47 +39,47 @@ pub(crate) async fn differences(
     from: Version,
     to: Version,
     requests: &[Request],
-) -> Result<(Vec<String>, Vec<Committed>, Picture)> {
+) -> Result<(Vec<String>, Vec<Committed>, MemberContents)> {
     let standby = Cluster::builder(to).no_fsync().log_level("error");
     let mut standby = standby.extra_args(FLAGS).start().await?;
     let builder = Syncer::builder(&standby, &standby)?;
     let url = builder.peer_url();
-    let bench = Bench::start_with(from, Some(&url));
-    let (bench, ready) = tokio::join!(bench, versioned(&standby, to));
+    let bench = Injector::start_with(from, Some(&url));
+    let (bench, ready) = tokio::join!(bench, wait_cluster_version(&standby, to));
     let (mut bench, ()) = (bench?, ready?);
     let last = match bench.serve(requests).await? {
         Ok(last) => last,
-        Err(_crash) => return Ok((Vec::new(), Vec::new(), Picture::default())),
+        Err(_crash) => return Ok((Vec::new(), Vec::new(), MemberContents::default())),
     };
     let mut syncer = builder
         .primary_peer_urls(bench.cluster().peer_urls())
-        .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD)
+        .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD)
         .spawn()?;
-    arrive(&mut syncer, last, false).await?;
+    wait_replicated(&mut syncer, last, false).await?;
     syncer.respawn()?;
-    arrive(&mut syncer, last, false).await?;
+    wait_replicated(&mut syncer, last, false).await?;
     // Users, if there are any, are reconciled after that point.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let status = arrive(&mut syncer, last, false).await?;
+    let status = wait_replicated(&mut syncer, last, false).await?;
     syncer.terminate()?;
     syncer.wait_exit(STOPPED_WITHIN).await?;
     tokio::time::sleep(Duration::from_millis(250)).await;
     standby.stop(0).await?;
     let (release, dir) = (bench.release()?.to_owned(), bench.stop().await?);
-    let (log, picture) = (Log::read(&dir)?.entries, Picture::of_database(&dir)?);
-    let theirs = Picture::of_database(standby.data_dir(0)?)?;
-    let mut judge = Judge::new(&release, View::Voters(1), LEASE_TTL_MIN)?;
-    let (_, mut found) = standby_check::on_the_way(&mut judge, &log, &theirs)?;
+    let (log, picture) = (Log::read(&dir)?.entries, MemberContents::of_database(&dir)?);
+    let theirs = MemberContents::of_database(standby.data_dir(0)?)?;
+    let mut judge = LogResolver::new(&release, View::Voters(1), LEASE_TTL_MIN)?;
+    let (_, mut found) = standby_check::check_each_revision(&mut judge, &log, &theirs)?;
     let is_clear = judge.tally.halts.is_empty() && judge.tally.disagreements.is_empty();
     if is_clear && status["phase"] == "streaming" && status["standby_users"].is_object() {
-        let told = Told::of(&status)?;
+        let told = AuthReport::of(&status)?;
         let own_hashes = from == Version::V3_4;
         let ours = judge.picture()?;
         found.extend(standby_check::differences(
             &ours, &theirs, &told, own_hashes,
         ));
         for (name, user) in judge.state().auth().users() {
-            if user.password.is_empty_clear() && !told.not_carried.contains_key(name) {
+            if user.password.is_empty_plaintext() && !told.not_carried.contains_key(name) {
                 found.push(format!("user {name} gets in without a password: not named"));
             }
         }
@@ -89,7 +89,7 @@ pub(crate) async fn differences(
 
 /// If the log reproduces its failure here, minimizes it within the time limit and saves it. Returns
 /// a report.
-pub(crate) async fn cut(
+pub(crate) async fn minimize(
     from: Version,
     to: Version,
     seed: u64,
@@ -106,7 +106,7 @@ pub(crate) async fn cut(
     .await?;
     let (mut found, log, picture) = differences(from, to, &short).await?;
     ensure!(!log.is_empty(), "the member crashed");
-    let path = found_at(from.minor(), &format!("{seed}-pair-cut"));
+    let path = failure_path(from.minor(), &format!("{seed}-pair-cut"));
     let about = format!("Log of etcd {from} to {to}, cut from seed {seed}.");
     Fixture::new(1, LEASE_TTL_MIN, &log, &picture).write(&path, &about)?;
     let kept = format!("cut to {} entries, kept in {}", short.len(), path.display());

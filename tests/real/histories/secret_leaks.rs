@@ -10,8 +10,8 @@ use etcd_syncer::pipeline::reserved;
 use crate::real::histories::bbolt::Database;
 
 /// etcd-syncer's user on the standby.
-pub(crate) const OURS: &str = "etcd-syncer";
-pub(crate) const OUR_WORD: &str = "Vb7-our-own-word";
+pub(crate) const SYNCER_USER: &str = "etcd-syncer";
+pub(crate) const SYNCER_PASSWORD: &str = "Vb7-our-own-word";
 
 /// The prefixes of the tests' passwords, values, hashes and large values.
 const BEGINNINGS: [&str; 6] = ["Zx9-", "Kq7-", "Vb7-", "$2a$", "$2b$", "vvvvvvvvvvvv"];
@@ -19,14 +19,14 @@ const BEGINNINGS: [&str; 6] = ["Zx9-", "Kq7-", "Vb7-", "$2a$", "$2b$", "vvvvvvvv
 const TOKEN_CHARS: usize = 18;
 
 /// The collected output, by location.
-pub(crate) type Shown = BTreeMap<String, Vec<u8>>;
+pub(crate) type CollectedOutput = BTreeMap<String, Vec<u8>>;
 
 /// Collects all files under a directory.
-pub(crate) fn of_folder(folder: &Path, shown: &mut Shown) -> Result<()> {
+pub(crate) fn collect_directory(folder: &Path, shown: &mut CollectedOutput) -> Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {
-            of_folder(&path, shown)?;
+            collect_directory(&path, shown)?;
         } else {
             shown.insert(path.display().to_string(), std::fs::read(&path)?);
         }
@@ -35,7 +35,7 @@ pub(crate) fn of_folder(folder: &Path, shown: &mut Shown) -> Result<()> {
 }
 
 /// Collects etcd-syncer's reserved keys from a stopped standby, including their old revisions.
-pub(crate) fn of_standby(data_dir: &Path, shown: &mut Shown) -> Result<()> {
+pub(crate) fn of_standby(data_dir: &Path, shown: &mut CollectedOutput) -> Result<()> {
     let database = Database::read(&data_dir.join("member/snap/db"))?;
     let mut ours = Vec::new();
     for (_, record) in database.bucket("key")? {
@@ -50,7 +50,7 @@ pub(crate) fn of_standby(data_dir: &Path, shown: &mut Shown) -> Result<()> {
 }
 
 /// Returns one line for each secret found in each location.
-pub(crate) fn find(shown: &Shown, tokens: &[String]) -> Vec<String> {
+pub(crate) fn find(shown: &CollectedOutput, tokens: &[String]) -> Vec<String> {
     let mut secrets = BTreeSet::new();
     for word in BEGINNINGS {
         secrets.extend(forms(word));

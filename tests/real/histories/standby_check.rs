@@ -14,13 +14,13 @@ use etcd_syncer::replica::Signal;
 use serde_json::Value;
 
 use crate::harness::ledger;
-use crate::real::histories::judge::Judge;
-use crate::real::histories::member_contents::{Kv, Permission, Picture, Secret, User};
-use crate::real::histories::secret_leaks::OURS;
+use crate::real::histories::judge::LogResolver;
+use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret, User};
+use crate::real::histories::secret_leaks::SYNCER_USER;
 
 /// The `standby_users` section of etcd-syncer's status.
 #[derive(Clone, Debug)]
-pub(crate) struct Told {
+pub(crate) struct AuthReport {
     /// The users whose password was not replicated, with the reason.
     pub(crate) not_carried: BTreeMap<String, String>,
     /// The permissions that were not replicated: role, escaped key and escaped range end.
@@ -29,7 +29,7 @@ pub(crate) struct Told {
     pub(crate) is_ours_taken: bool,
 }
 
-impl Told {
+impl AuthReport {
     pub(crate) fn of(status: &Value) -> Result<Self> {
         let users = &status["standby_users"];
         let text = |value: &Value| value.as_str().map(str::to_owned).context("a text");
@@ -55,9 +55,9 @@ impl Told {
 /// Returns one line for each key, lease, user or role that differs. Set `own_hashes` for a primary
 /// up to 3.4, whose members each compute their own password hashes.
 pub(crate) fn differences(
-    primary: &Picture,
-    standby: &Picture,
-    told: &Told,
+    primary: &MemberContents,
+    standby: &MemberContents,
+    told: &AuthReport,
     own_hashes: bool,
 ) -> Vec<String> {
     let mut found = Vec::new();
@@ -69,14 +69,18 @@ pub(crate) fn differences(
         found.push(format!("leases on the standby: {:?}", standby.leases));
     }
     each(&mut found, "user", &users(primary), &users(standby));
-    for (name, user) in primary.users.iter().filter(|(name, _)| *name != OURS) {
+    for (name, user) in primary
+        .users
+        .iter()
+        .filter(|(name, _)| *name != SYNCER_USER)
+    {
         let there = standby.users.get(name);
         let is_carried = !told.not_carried.contains_key(name);
         if let (true, Some(there)) = (is_carried, there) {
             found.extend(password(name, user, there, own_hashes));
         }
     }
-    let ours = standby.users.get(OURS);
+    let ours = standby.users.get(SYNCER_USER);
     if ours.is_none_or(|user| !user.roles.iter().any(|role| role == "root")) {
         found.push("our user is not root".to_owned());
     }
@@ -98,7 +102,7 @@ pub(crate) fn differences(
 type Content = BTreeMap<Bytes, Kv>;
 
 /// Checks that the standby has the primary's keys and values, without leases.
-fn keys(found: &mut Vec<String>, primary: &Picture, standby: &Content) {
+fn keys(found: &mut Vec<String>, primary: &MemberContents, standby: &Content) {
     let primary = foreign(&primary.keys).map(|(key, kv)| (key, (&kv.value, 0)));
     let standby = foreign(standby).map(|(key, kv)| (key, (&kv.value, kv.lease)));
     each(found, "key", &primary.collect(), &standby.collect());
@@ -110,7 +114,7 @@ fn foreign(keys: &Content) -> impl Iterator<Item = (&Bytes, &Kv)> {
 }
 
 /// Checks that the ledger has the primary's metadata for every key, and every lease with its keys.
-fn known(found: &mut Vec<String>, primary: &Picture, standby: &Content) {
+fn known(found: &mut Vec<String>, primary: &MemberContents, standby: &Content) {
     let record = |key: &[u8]| standby.get(key).map(|record| record.value.clone());
     let state = match ledger("test", record) {
         Ok(state) => state,
@@ -148,10 +152,10 @@ fn known(found: &mut Vec<String>, primary: &Picture, standby: &Content) {
 /// Checks prefix consistency: each uncompacted revision of the standby must match the primary at
 /// the index in that revision's checkpoint. Returns the number of revisions compared, and the
 /// differences.
-pub(crate) fn on_the_way(
-    judge: &mut Judge,
+pub(crate) fn check_each_revision(
+    judge: &mut LogResolver,
     log: &[Committed],
-    standby: &Picture,
+    standby: &MemberContents,
 ) -> Result<(usize, Vec<String>)> {
     let key = reserved::checkpoint_key("test");
     let (mut there, mut compared) = (Content::new(), 0);
@@ -199,8 +203,11 @@ pub(crate) fn on_the_way(
 }
 
 /// Each user's roles and `no_password` option.
-fn users(picture: &Picture) -> BTreeMap<String, (Vec<String>, bool)> {
-    let users = picture.users.iter().filter(|(name, _)| *name != OURS);
+fn users(picture: &MemberContents) -> BTreeMap<String, (Vec<String>, bool)> {
+    let users = picture
+        .users
+        .iter()
+        .filter(|(name, _)| *name != SYNCER_USER);
     users
         .map(|(name, user)| (name.clone(), (user.roles.clone(), user.no_password)))
         .collect()
@@ -222,8 +229,8 @@ fn password(name: &str, primary: &User, standby: &User, own_hashes: bool) -> Opt
 /// The access that each role grants. Permissions of the root role are ignored, as it allows
 /// everything.
 fn roles(
-    picture: &Picture,
-    without: Option<&Told>,
+    picture: &MemberContents,
+    without: Option<&AuthReport>,
 ) -> BTreeMap<String, BTreeMap<(Bytes, Bytes), u8>> {
     let mut all = BTreeMap::new();
     for (name, permissions) in &picture.roles {

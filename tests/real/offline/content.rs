@@ -10,9 +10,9 @@ use etcd_syncer::pipeline::entry;
 use etcd_syncer::pipeline::resolve::{
     DigestKey, Position, PrimaryState, ResolverSettings, Rules, Value, Version as Release,
 };
-use etcd_syncer::source::files::offline::{Compared, Effects, Recovery};
+use etcd_syncer::source::files::offline::{ComparedKeys, OfflineResolver, Recovery};
 
-use super::at_the_beginning;
+use super::empty_checkpoint;
 use crate::harness::{Cluster, Keys, Stored, read_keys, read_leases};
 
 /// The revision, the keys, and each lease with its granted TTL and attached keys.
@@ -39,10 +39,10 @@ impl Content {
     /// Computes the content by evaluating the log from its first entry.
     pub(super) fn of_log(cluster: &Cluster, recovery: &Recovery) -> Result<Self> {
         let release = cluster.binaries()?.version.clone();
-        let entries = || recovery.after(&at_the_beginning(recovery.cluster()));
-        let mut compared = Compared::default();
+        let entries = || recovery.entries_after(&empty_checkpoint(recovery.cluster()));
+        let mut compared = ComparedKeys::default();
         for committed in entries()? {
-            compared.look_at(&committed?.entry);
+            compared.scan(&committed?.entry);
         }
         let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
@@ -51,7 +51,7 @@ impl Content {
             voters: 1,
         };
         let state = PrimaryState::new(settings, Position::START);
-        let mut effects = Effects::new(state, compared);
+        let mut effects = OfflineResolver::new(state, compared);
         let mut values: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
         let mut expected = 1;
         for committed in entries()? {

@@ -133,7 +133,7 @@ async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Re
     let entries = super::committed_entries(&dir)?;
     let mut writer = WalWriter::new(Wal::open(wal::locate(&dir)?)?.metadata(), 0);
     let start = Snapshot {
-        release: Release::parse(release),
+        etcd_version: Release::parse(release),
         ..Snapshot::default()
     };
     let mut bytes = Vec::new();

@@ -24,7 +24,7 @@ impl Load {
     }
 
     /// Waits until every client has had an error, and returns the acknowledged puts.
-    pub(super) async fn ended(mut self) -> Result<Acknowledged> {
+    pub(super) async fn join(mut self) -> Result<Acknowledged> {
         let mut all = Vec::new();
         while let Some(acknowledged) = self.0.join_next().await {
             all.extend(acknowledged.context("a client panicked")?);

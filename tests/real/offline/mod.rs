@@ -32,10 +32,10 @@ fn recovery(cluster: &Cluster, members: &[usize]) -> Result<Recovery> {
 }
 
 /// The checkpoint of an empty standby.
-fn at_the_beginning(primary: ClusterId) -> Checkpoint {
+fn empty_checkpoint(primary: ClusterId) -> Checkpoint {
     Checkpoint {
         member: MemberId(1),
-        ..Checkpoint::beginning(primary, [1; 32], Prefixes::default())
+        ..Checkpoint::initial(primary, [1; 32], Prefixes::default())
     }
 }
 

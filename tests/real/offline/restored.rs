@@ -8,8 +8,8 @@ use etcd_syncer::etcd::ids::RaftIndex;
 use etcd_syncer::source::files::offline::{MemberDir, Recovery, RecoveryError};
 use serde_json::Value;
 
-use super::at_the_beginning;
 use super::dump_wal::{dump, dump_json};
+use super::empty_checkpoint;
 use crate::harness::{Cluster, Version, Workload, on};
 
 /// Restores a saved snapshot as the only member of a new cluster.
@@ -69,7 +69,9 @@ async fn check(version: Version) -> Result<()> {
     restore(&cluster, &saved, &restored).await?;
     let found = Recovery::of(vec![MemberDir::open(&restored)?])?;
     ensure!(found.bound() == RaftIndex(1));
-    let refused = found.after(&at_the_beginning(found.cluster())).err();
+    let refused = found
+        .entries_after(&empty_checkpoint(found.cluster()))
+        .err();
     ensure!(
         matches!(refused, Some(RecoveryError::Restored { .. })),
         "{refused:?}"

@@ -52,7 +52,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     let load = Load::start(&cluster.client().await?);
     tokio::time::sleep(Duration::from_millis(800)).await;
     cluster.kill(0)?;
-    let acknowledged = load.ended().await?;
+    let acknowledged = load.join().await?;
     ensure!(acknowledged.len() > 100, "{} puts", acknowledged.len());
     let found = recovery(&cluster, &[0])?;
     // A sole voter commits every entry in its log.

@@ -27,7 +27,7 @@ async fn all_killed(version: Version) -> Result<()> {
         for member in 0..3 {
             cluster.kill(member)?;
         }
-        let acknowledged = load.ended().await?;
+        let acknowledged = load.join().await?;
         ensure!(!acknowledged.is_empty());
         let everything = recovery(&cluster, &[0, 1, 2])?;
         for pair in [[0, 1], [0, 2], [1, 2]] {
@@ -169,9 +169,9 @@ async fn mismatched_data_directories_are_refused() -> Result<()> {
         Err(RecoveryError::NoDirectory)
     ));
     let found = recovery(&one, &[0])?;
-    let foreign = super::at_the_beginning(etcd_syncer::etcd::ids::ClusterId(1));
+    let foreign = super::empty_checkpoint(etcd_syncer::etcd::ids::ClusterId(1));
     ensure!(matches!(
-        found.after(&foreign),
+        found.entries_after(&foreign),
         Err(RecoveryError::OtherCluster { .. })
     ));
     Ok(())

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer::source::files::offline::RecoveryError;
 
-use super::{at_the_beginning, recovery};
+use super::{empty_checkpoint, recovery};
 use crate::harness::{Cluster, Version, Workload, on};
 
 async fn lagging(version: Version) -> Result<()> {
@@ -41,22 +41,24 @@ async fn lagging(version: Version) -> Result<()> {
     ensure!(members.len() == 3 && members.iter().all(|m| m.peer_urls.len() == 1));
 
     // The member cannot provide entries from the start of the log, but can from the end of the gap.
-    let mut checkpoint = at_the_beginning(alone.cluster());
-    let missing = alone.after(&checkpoint).err();
+    let mut checkpoint = empty_checkpoint(alone.cluster());
+    let missing = alone.entries_after(&checkpoint).err();
     ensure!(
         matches!(missing, Some(RecoveryError::NotHeld { .. })),
         "{missing:?}"
     );
     checkpoint.index = gaps[0].last;
     checkpoint.term = dir.wal().term_of(gaps[0].last).context("its term")?;
-    let entries = alone.after(&checkpoint)?.collect::<Result<Vec<_>, _>>()?;
+    let entries = alone
+        .entries_after(&checkpoint)?
+        .collect::<Result<Vec<_>, _>>()?;
     let first = entries.first().context("nothing")?.entry.index;
     ensure!(first == checkpoint.index.next());
     ensure!(entries.last().map(|last| last.entry.index) == Some(alone.bound()));
 
     // Together with a member that has the missing entries, the whole log is available.
     let both = recovery(&cluster, &[late, others[0]])?;
-    let whole = both.after(&at_the_beginning(both.cluster()))?;
+    let whole = both.entries_after(&empty_checkpoint(both.cluster()))?;
     let whole = whole.collect::<Result<Vec<_>, _>>()?;
     ensure!(whole.len() as u64 == both.bound().0, "{}", whole.len());
     let members = whole
@@ -71,14 +73,14 @@ async fn lagging(version: Version) -> Result<()> {
     let mut wrong = checkpoint.clone();
     wrong.term.0 += 1;
     ensure!(matches!(
-        alone.after(&wrong),
+        alone.entries_after(&wrong),
         Err(RecoveryError::HistoryConflict { .. })
     ));
     let mut ahead = checkpoint;
     ahead.index = RaftIndex(alone.bound().0 + 1);
     ahead.voters = vec![MemberId(1)];
     ensure!(matches!(
-        alone.after(&ahead),
+        alone.entries_after(&ahead),
         Err(RecoveryError::NothingNew { .. })
     ));
     Ok(())

@@ -4,13 +4,13 @@
 use anyhow::{Result, ensure};
 use etcd_syncer::peer::TransportConfig;
 
-use super::test_learner::{Us, beginning, put};
+use super::test_learner::{JoinedTransport, beginning, put};
 use crate::harness::{Cluster, Version, on};
 
-async fn goes_on_from_a_cut(version: Version) -> Result<()> {
+async fn resumes_after_restarts(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version).no_fsync().start().await?;
     // Join early: from etcd 3.6 on, the first entry is compacted after about 100 entries.
-    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
+    let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let first = primary.status(0).await?.raft_index();
     learning.follow_to(first).await?;
@@ -25,7 +25,8 @@ async fn goes_on_from_a_cut(version: Version) -> Result<()> {
         if is_restarted {
             primary.restart(0).await?;
         }
-        let (us, inbox) = Us::come_back(&primary, TransportConfig::default(), &url).await?;
+        let (us, inbox) =
+            JoinedTransport::rejoin(&primary, TransportConfig::default(), &url).await?;
         ensure!(cut.members.learners == [us.found.identity.us.0], "{cut:?}");
         let index = cut.index;
         let mut learning = us.learn(cut, inbox);
@@ -43,5 +44,5 @@ async fn goes_on_from_a_cut(version: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_learner_resumes_without_a_snapshot() -> Result<()> {
-    on(&[Version::V3_6], goes_on_from_a_cut).await
+    on(&[Version::V3_6], resumes_after_restarts).await
 }

@@ -9,11 +9,13 @@ use etcd_syncer::peer::TransportConfig;
 use etcd_syncer::peer::snapshot::TransferPhase;
 use etcd_syncer::source::raft::learner::LearnerEnd;
 
-use super::test_learner::{SOON, Us, assert_bbolt, beginning, judge, put, snapshots_begun};
+use super::test_learner::{
+    JoinedTransport, SOON, assert_bbolt, beginning, put, snapshot_status, snapshots_begun,
+};
 use crate::harness::{Cluster, ClusterBuilder, Version, eventually, on};
 
 /// A primary that retains as little log as its etcd version allows.
-fn forgetful(version: Version) -> ClusterBuilder {
+fn short_log_primary(version: Version) -> ClusterBuilder {
     let builder = Cluster::builder(version).no_fsync().snapshot_count(100);
     match version {
         Version::V3_4 => builder,
@@ -22,7 +24,7 @@ fn forgetful(version: Version) -> ClusterBuilder {
 }
 
 /// Enough entries to make that primary compact its log.
-fn forgotten(version: Version) -> usize {
+fn entries_to_compact(version: Version) -> usize {
     match version {
         Version::V3_4 => 5500,
         Version::V3_5 | Version::V3_6 | Version::V3_7 => 3000,
@@ -30,16 +32,16 @@ fn forgotten(version: Version) -> usize {
 }
 
 /// An empty learner receives a snapshot, takes ten seconds to install it, and then follows the log.
-async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
-    let mut primary = forgetful(version).start().await?;
-    put(&primary, "early", forgotten(version)).await?;
-    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
+async fn resumes_from_held_snapshot(version: Version) -> Result<()> {
+    let mut primary = short_log_primary(version).start().await?;
+    put(&primary, "early", entries_to_compact(version)).await?;
+    let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let snapshot = learning.snapshot().await?;
 
     assert_bbolt(snapshot.database.path());
-    let (revision, keys) = judge(version, snapshot.database.path()).await?;
-    let early = i64::try_from(forgotten(version))?;
+    let (revision, keys) = snapshot_status(version, snapshot.database.path()).await?;
+    let early = i64::try_from(entries_to_compact(version))?;
     ensure!(revision > early, "revision {revision}");
     ensure!(keys >= u64::try_from(early)?, "{keys} keys");
     let applied = primary.status(0).await?.raft_index();
@@ -64,7 +66,7 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
     let over = us.transport.stats().snapshots_cancelled.value();
     ensure!(over == 0, "the leader no longer waits");
 
-    learning.go_on_from(snapshot);
+    learning.resume_from(snapshot);
     put(&primary, "late", 500).await?;
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
@@ -98,14 +100,14 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learner_resumes_from_a_snapshot_held_during_writes() -> Result<()> {
-    on(&[Version::V3_5], receives_holds_and_goes_on).await
+    on(&[Version::V3_5], resumes_from_held_snapshot).await
 }
 
 /// Rule H13 with a real leader: while the spool is unusable, snapshots are sent at growing
 /// intervals. Once the spool works, one more snapshot is enough.
-async fn sends_few_that_fail(version: Version) -> Result<()> {
-    let primary = forgetful(version).start().await?;
-    put(&primary, "early", forgotten(version)).await?;
+async fn backs_off_failing_snapshots(version: Version) -> Result<()> {
+    let primary = short_log_primary(version).start().await?;
+    put(&primary, "early", entries_to_compact(version)).await?;
     let folder = tempfile::tempdir()?;
     let spool = folder.path().join("spool");
     std::fs::write(&spool, "this is no folder")?;
@@ -114,7 +116,7 @@ async fn sends_few_that_fail(version: Version) -> Result<()> {
         snapshot_retry_min: Duration::from_secs(4),
         ..TransportConfig::default()
     };
-    let (us, inbox) = Us::join(&primary, config).await?;
+    let (us, inbox) = JoinedTransport::join(&primary, config).await?;
     let mut learning = us.learn(beginning(), inbox);
     eventually("a snapshot fails", SOON, async || {
         ensure!(us.transport.stats().snapshots_failed.value() == 1);
@@ -127,7 +129,7 @@ async fn sends_few_that_fail(version: Version) -> Result<()> {
     ensure!((2.0..=3.0).contains(&sent), "{sent} snapshots");
     std::fs::remove_file(&spool)?;
     let snapshot = learning.snapshot().await?;
-    learning.go_on_from(snapshot);
+    learning.resume_from(snapshot);
     put(&primary, "late", 100).await?;
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
@@ -138,16 +140,16 @@ async fn sends_few_that_fail(version: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn h13_failing_snapshots_are_resent_with_backoff() -> Result<()> {
-    on(&[Version::V3_4], sends_few_that_fail).await
+    on(&[Version::V3_4], backs_off_failing_snapshots).await
 }
 
 /// Leadership moves during an installation. The old leader's request is aborted immediately, and
 /// the learner resumes from that snapshot or from the new leader's.
-async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
-    let mut primary = forgetful(version).members(3).start().await?;
-    put(&primary, "early", forgotten(version)).await?;
+async fn resumes_after_leadership_transfer(version: Version) -> Result<()> {
+    let mut primary = short_log_primary(version).members(3).start().await?;
+    put(&primary, "early", entries_to_compact(version)).await?;
     let old = primary.leader().await?;
-    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
+    let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let mut snapshot = learning.snapshot().await?;
     primary.move_leader((old + 1) % 3).await?;
@@ -167,7 +169,7 @@ async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
     put(&primary, "held", 1000).await?;
     let mut snapshots = 1;
     loop {
-        learning.go_on_from(snapshot);
+        learning.resume_from(snapshot);
         let last = primary.status(0).await?.raft_index();
         if let Err(error) = learning.follow_to(last).await {
             snapshot = learning.snapshot().await.context(error)?;
@@ -185,16 +187,16 @@ async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_cancels_a_held_snapshot_request() -> Result<()> {
-    on(&[Version::V3_7], goes_on_behind_another_leader).await
+    on(&[Version::V3_7], resumes_after_leadership_transfer).await
 }
 
 /// A leader that is killed during the installation and restarted needs no second snapshot if its
 /// log still reaches back to the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_restart_during_installation_needs_no_second_snapshot() -> Result<()> {
-    let mut primary = forgetful(Version::V3_6).start().await?;
+    let mut primary = short_log_primary(Version::V3_6).start().await?;
     put(&primary, "early", 3000).await?;
-    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
+    let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let snapshot = learning.snapshot().await?;
     primary.kill(0)?;
@@ -205,7 +207,7 @@ async fn leader_restart_during_installation_needs_no_second_snapshot() -> Result
     .await?;
     primary.restart(0).await?;
     put(&primary, "late", 5).await?;
-    learning.go_on_from(snapshot);
+    learning.resume_from(snapshot);
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
     ensure!(us.transport.stats().snapshots_begun.value() == 1);
@@ -214,16 +216,16 @@ async fn leader_restart_during_installation_needs_no_second_snapshot() -> Result
 
 /// The leader's request and streams break during the installation. When it sends another snapshot,
 /// the learner acknowledges the first, and the leader continues from its log.
-async fn is_told_late(version: Version) -> Result<()> {
-    let primary = forgetful(version).start().await?;
-    put(&primary, "early", forgotten(version)).await?;
+async fn acknowledges_snapshot_late(version: Version) -> Result<()> {
+    let primary = short_log_primary(version).start().await?;
+    put(&primary, "early", entries_to_compact(version)).await?;
     // Shorter than the interval between link heartbeats.
     let silence = Duration::from_secs(1);
     let config = TransportConfig {
-        silence,
+        stream_idle_timeout: silence,
         ..TransportConfig::default()
     };
-    let (us, inbox) = Us::join(&primary, config).await?;
+    let (us, inbox) = JoinedTransport::join(&primary, config).await?;
     let mut learning = us.learn(beginning(), inbox);
     let snapshot = learning.snapshot().await?;
     let trouble = &learning.running.trouble;
@@ -242,7 +244,7 @@ async fn is_told_late(version: Version) -> Result<()> {
         })
         .await?;
     }
-    learning.go_on_from(snapshot);
+    learning.resume_from(snapshot);
     put(&primary, "late", 5).await?;
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
@@ -253,16 +255,16 @@ async fn is_told_late(version: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_ack_avoids_a_second_snapshot_transfer() -> Result<()> {
-    on(&[Version::V3_5], is_told_late).await
+    on(&[Version::V3_5], acknowledges_snapshot_late).await
 }
 
 /// If the learner is removed while a snapshot is held, the leader aborts the request and the
 /// learner reports the removal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_during_installation_is_reported() -> Result<()> {
-    let mut primary = forgetful(Version::V3_6).start().await?;
+    let mut primary = short_log_primary(Version::V3_6).start().await?;
     put(&primary, "early", 1000).await?;
-    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
+    let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let _snapshot = learning.snapshot().await?;
     primary.remove_member(us.found.identity.us.0).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer::peer::member_lookup::{Enrollment, Lookup, find_self};
 use etcd_syncer::peer::{Inbound, Transport, TransportConfig};
-use etcd_syncer::source::raft::learner::{Cut, Delivery, LearnerEnd};
+use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd, LogStart};
 use raft::eraftpb::ConfState;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -69,7 +69,7 @@ pub(crate) async fn snapshots_begun(primary: &Cluster, member: usize) -> Result<
 pub(crate) type Inbox = mpsc::Receiver<Inbound>;
 
 /// A transport that has joined a real primary.
-pub(crate) struct Us {
+pub(crate) struct JoinedTransport {
     pub(crate) transport: Transport,
     pub(crate) found: Enrollment,
     pub(crate) url: String,
@@ -78,16 +78,16 @@ pub(crate) struct Us {
     run: JoinHandle<()>,
 }
 
-impl Us {
+impl JoinedTransport {
     /// Adds a new learner to the primary, and joins as that learner.
     pub(crate) async fn join(primary: &Cluster, config: TransportConfig) -> Result<(Self, Inbox)> {
         let url = format!("http://127.0.0.1:{}", free_port()?);
         primary.add_learner(&url).await?;
-        Self::come_back(primary, config, &url).await
+        Self::rejoin(primary, config, &url).await
     }
 
     /// Joins as the existing learner with this URL.
-    pub(crate) async fn come_back(
+    pub(crate) async fn rejoin(
         primary: &Cluster,
         mut config: TransportConfig,
         url: &str,
@@ -132,7 +132,7 @@ impl Us {
     }
 
     /// Starts a learner task that resumes at `from`.
-    pub(crate) fn learn(&self, from: Cut, inbox: Inbox) -> Learning {
+    pub(crate) fn learn(&self, from: LogStart, inbox: Inbox) -> Learning {
         let peer = (inbox, self.transport.clone());
         Learning {
             last: from.clone(),
@@ -156,7 +156,7 @@ pub(crate) struct Learning {
     /// A snapshot that was delivered instead of entries.
     snapshot: Option<Delivered>,
     /// The position of the last delivery, from which a new learner can resume.
-    pub(crate) last: Cut,
+    pub(crate) last: LogStart,
     /// The keys that the delivered entries wrote through [`put`].
     pub(crate) put: Vec<String>,
 }
@@ -186,7 +186,7 @@ impl Learning {
                     });
                     bail!("a snapshot comes in place of entry {next}");
                 }
-                Some(Delivery::Beginning(_)) => bail!("the log begins again"),
+                Some(Delivery::LogFromStart(_)) => bail!("the log begins again"),
                 None => bail!("the learner has ended: {}", (&mut self.running.end).await?),
             };
             for committed in entries {
@@ -215,14 +215,14 @@ impl Learning {
     }
 
     /// Resumes after a snapshot as if it had been installed.
-    pub(crate) fn go_on_from(&mut self, snapshot: Delivered) {
+    pub(crate) fn resume_from(&mut self, snapshot: Delivered) {
         self.last = snapshot.at;
         self.running.durable.send_replace(self.last.index);
-        snapshot.installed.tell();
+        snapshot.installed.notify();
     }
 
     /// Stops the learner, and returns its position.
-    pub(crate) async fn stop(mut self) -> Result<Cut> {
+    pub(crate) async fn stop(mut self) -> Result<LogStart> {
         self.running.stop.cancel();
         let end = timeout(SOON, &mut self.running.end).await;
         match end.context("it ends")?? {
@@ -243,15 +243,15 @@ fn key_in(data: &[u8]) -> Option<String> {
 }
 
 /// The position before the cluster's first entry.
-pub(crate) fn beginning() -> Cut {
-    Cut {
+pub(crate) fn beginning() -> LogStart {
+    LogStart {
         members: ConfState::default(),
-        ..Cut::default()
+        ..LogStart::default()
     }
 }
 
 /// The revision and key count of a database, according to etcd's `snapshot status`.
-pub(crate) async fn judge(version: Version, database: &Path) -> Result<(i64, u64)> {
+pub(crate) async fn snapshot_status(version: Version, database: &Path) -> Result<(i64, u64)> {
     let binaries = version.binaries()?;
     let tool = binaries.etcdutl.unwrap_or(binaries.etcdctl);
     let output = tokio::process::Command::new(&tool)

@@ -274,14 +274,17 @@ async fn own_certificate_is_checked_without_a_connection() {
     let of = |hosts: &[&str]| world.tls("ours", &Wanted::new("ours", hosts));
     let whose = format!("our certificate {}", world.path("ours.crt").display());
     let seen = Some([127, 0, 0, 1].into());
-    assert_eq!(of(&["127.0.0.1"]).check_ours(seen).await, None);
+    assert_eq!(of(&["127.0.0.1"]).check_own_certificate(seen).await, None);
     assert_eq!(
-        of(&["10.0.0.7"]).check_ours(seen).await.unwrap(),
+        of(&["10.0.0.7"]).check_own_certificate(seen).await.unwrap(),
         format!("{whose} is for 10.0.0.7, not for 127.0.0.1: issue one that names 127.0.0.1 too")
     );
     let elsewhere = Some([10, 0, 0, 9].into());
     assert_eq!(
-        of(&["127.0.0.1"]).check_ours(elsewhere).await.unwrap(),
+        of(&["127.0.0.1"])
+            .check_own_certificate(elsewhere)
+            .await
+            .unwrap(),
         format!(
             "{whose} is for 127.0.0.1, but we are seen at 10.0.0.9: issue one that names 10.0.0.9 too"
         )
@@ -294,7 +297,7 @@ fn unusable_files_are_reported_with_option_and_path() {
     let settings = world.settings("a", &good("a"));
     let other = world.settings("b", &good("b"));
     let (a, b) = (settings.pair.clone().unwrap(), other.pair.unwrap());
-    let load = |pair: Pair| {
+    let load = |pair: KeyPairPaths| {
         let settings = TlsSettings {
             pair: Some(pair),
             ..settings.clone()
@@ -304,7 +307,7 @@ fn unusable_files_are_reported_with_option_and_path() {
     let (cert, key) = (a.cert.clone(), b.key.clone());
     let missing = world.path("missing");
     assert_eq!(
-        load(Pair { cert, key }),
+        load(KeyPairPaths { cert, key }),
         format!(
             "--peer-key-file {}: it is not the key of --peer-cert-file {}",
             b.key.display(),
@@ -312,7 +315,7 @@ fn unusable_files_are_reported_with_option_and_path() {
         )
     );
     assert_eq!(
-        load(Pair {
+        load(KeyPairPaths {
             cert: a.key.clone(),
             key: a.key.clone()
         }),
@@ -322,7 +325,7 @@ fn unusable_files_are_reported_with_option_and_path() {
         )
     );
     assert_eq!(
-        load(Pair {
+        load(KeyPairPaths {
             cert: missing.clone(),
             key: a.key
         }),

@@ -43,7 +43,7 @@ async fn host_names_match_as_in_go() {
 async fn pem_blocks_without_a_separating_newline_are_all_read() {
     let world = World::new();
     let server = world.tls("server", &good("server"));
-    let Pair { cert, key } = world.settings("client", &good("client")).pair.unwrap();
+    let KeyPairPaths { cert, key } = world.settings("client", &good("client")).pair.unwrap();
     let [cert, key] = [cert, key].map(|path| fs::read_to_string(path).unwrap());
     let (other, ca) = (Authority::new("another CA").unwrap().pem(), world.ca.pem());
     let (cas, both) = (world.path("cas.pem"), world.path("both.pem"));
@@ -51,7 +51,7 @@ async fn pem_blocks_without_a_separating_newline_are_all_read() {
         fs::write(&cas, [other.trim(), &ca].join(joint)).unwrap();
         fs::write(&both, [cert.trim(), &key].join(joint)).unwrap();
         let client = Tls::load(TlsSettings {
-            pair: Some(Pair {
+            pair: Some(KeyPairPaths {
                 cert: both.clone(),
                 key: both.clone(),
             }),

@@ -9,7 +9,7 @@ mod table;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use etcd_syncer::tls::{Link, Pair, Stream, Target, Tls, TlsSettings};
+use etcd_syncer::tls::{KeyPairPaths, Link, Stream, Target, Tls, TlsSettings};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -47,7 +47,7 @@ impl World {
         TlsSettings {
             pair: Some(pair(files)),
             trusted_ca: Some(self.path("ca.crt")),
-            our_host: Some("127.0.0.1".to_owned()),
+            advertised_host: Some("127.0.0.1".to_owned()),
             ..TlsSettings::new(Link::Peer)
         }
     }
@@ -57,8 +57,8 @@ impl World {
     }
 }
 
-fn pair(Files { cert, key }: Files) -> Pair {
-    Pair { cert, key }
+fn pair(Files { cert, key }: Files) -> KeyPairPaths {
+    KeyPairPaths { cert, key }
 }
 
 /// A certificate that is valid for both ends of a loopback connection.

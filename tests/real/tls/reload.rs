@@ -1,6 +1,6 @@
 //! Tests of reloading certificates that are replaced while in use, and of expiry alarms.
 
-use etcd_syncer::tls::{Alarm, TlsSettings};
+use etcd_syncer::tls::{CertificateAlarm, TlsSettings};
 
 use super::*;
 use crate::harness::eventually;
@@ -104,7 +104,7 @@ async fn certificate_is_reloaded_when_a_symlink_changes() {
         std::os::unix::fs::symlink(data, world.path(file)).unwrap();
     }
     let server = Tls::load(TlsSettings {
-        pair: Some(Pair {
+        pair: Some(KeyPairPaths {
             cert: world.path("tls.crt"),
             key: world.path("tls.key"),
         }),
@@ -133,8 +133,11 @@ fn expiry_alarm_is_raised_before_and_after_expiry() {
     assert_eq!(alarm(HOUR * 7), None);
     let text = format!("our certificate {file} expires at {end}: renew it");
     let is_late = false;
-    assert_eq!(alarm(HOUR * 8), Some(Alarm { is_late, text }));
+    assert_eq!(alarm(HOUR * 8), Some(CertificateAlarm { is_expired, text }));
     let text = format!("our certificate {file} expired at {end}: renew it");
     let is_late = true;
-    assert_eq!(alarm(HOUR * 10), Some(Alarm { is_late, text }));
+    assert_eq!(
+        alarm(HOUR * 10),
+        Some(CertificateAlarm { is_expired, text })
+    );
 }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::go_client::Program;
+use crate::go_client::GoClient;
 use crate::harness::{Cluster, Version, Wanted};
 
 pub(super) const JUDGE: &str = "clients/judge";
@@ -37,7 +37,7 @@ impl Verdict {
 }
 
 pub(crate) struct Clients {
-    program: Program,
+    program: GoClient,
     version: Version,
     /// Whether a move has reported merged revisions, which allows mod revisions to differ.
     has_merged: bool,
@@ -74,7 +74,7 @@ impl Clients {
             args.extend([root.cert, root.key].map(|file| file.display().to_string()));
         }
         Ok(Self {
-            program: Program::start(JUDGE, &args).await?,
+            program: GoClient::start(JUDGE, &args).await?,
             version,
             has_merged: false,
             is_compacted: false,
@@ -82,23 +82,23 @@ impl Clients {
     }
 
     pub(crate) async fn begin(&mut self) -> Result<()> {
-        self.program.ask("begin").await.map(drop)
+        self.program.send_command("begin").await.map(drop)
     }
 
     /// Like `begin`, with a custom pause after each request.
     pub(crate) async fn begin_paced(&mut self, pause: Duration) -> Result<()> {
         let order = format!("begin {}ms", pause.as_millis());
-        self.program.ask(&order).await.map(drop)
+        self.program.send_command(&order).await.map(drop)
     }
 
     pub(super) async fn burst(&mut self) -> Result<()> {
-        self.program.ask("burst 10s").await.map(drop)
+        self.program.send_command("burst 10s").await.map(drop)
     }
 
     /// Makes the checker save the primary's history, so that the primary can be compacted.
     pub(crate) async fn archive(&mut self) -> Result<()> {
         self.is_compacted = true;
-        self.program.ask("archive").await.map(drop)
+        self.program.send_command("archive").await.map(drop)
     }
 
     /// Moves the clients to the standby. With `may_lose`, writes after the report's revision may be
@@ -121,12 +121,13 @@ impl Clients {
         };
         self.has_merged |= says("merged");
         self.is_compacted |= !says("same");
-        self.program.ask(&order).await.map(drop)
+        self.program.send_command(&order).await.map(drop)
     }
 
     /// Stops the clients and checks their recorded history. Both clusters must be reachable.
     pub(crate) async fn verdict(&mut self) -> Result<Verdict> {
-        let mut verdict: Verdict = serde_json::from_value(self.program.ask("verdict").await?)?;
+        let mut verdict: Verdict =
+            serde_json::from_value(self.program.send_command("verdict").await?)?;
         if self.has_merged {
             verdict.excuse("other mod revision in an old read");
         }

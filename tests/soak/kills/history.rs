@@ -296,7 +296,7 @@ mod tests {
                 Phase::Streaming
             },
             writer: 1,
-            ..Checkpoint::beginning(
+            ..Checkpoint::initial(
                 ClusterId(1),
                 [1; 32],
                 etcd_syncer::pipeline::scope::Prefixes::default(),

@@ -36,7 +36,7 @@ impl Forwarder {
     }
 
     /// Closes all connections, and sends new ones to `target`.
-    pub(super) fn lead_to(&self, target: String) {
+    pub(super) fn redirect_to(&self, target: String) {
         self.target.send_replace(target);
     }
 }

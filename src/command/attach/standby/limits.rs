@@ -17,7 +17,7 @@ use itertools::Itertools as _;
 
 use crate::client::{Cluster, ClusterOptions, Role};
 use crate::command::attach::check_rules::{QUOTA_BYTES, REQUEST_BYTES};
-use crate::command::attach::primary::PATIENCE;
+use crate::command::attach::primary::RESPONSE_TIMEOUT;
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
@@ -46,9 +46,9 @@ pub(super) async fn of(
     let mut urls: Vec<&String> = endpoints.iter().collect();
     let theirs = members.iter().flat_map(|member| &member.client_urls);
     urls.extend(theirs.filter(|url| !endpoints.contains(url)));
-    let greeted = join_all(urls.into_iter().map(|url| greet(url, session))).await;
+    let greeted = join_all(urls.into_iter().map(|url| connect_member(url, session))).await;
     // A member may have several URLs.
-    let greeted: BTreeMap<MemberId, Greeted> = greeted.into_iter().flatten().collect();
+    let greeted: BTreeMap<MemberId, ReachableMember> = greeted.into_iter().flatten().collect();
     let asked = members.iter().filter(|member| !member.is_learner);
     let asked = asked.map(|member| async {
         let name = match member.name.as_str() {
@@ -56,61 +56,61 @@ pub(super) async fn of(
             name => name.to_owned(),
         };
         let greeted = greeted.get(&member.id).ok_or_else(|| name.clone())?;
-        ask(greeted, &name).await.ok_or(name)
+        query_limits(greeted, &name).await.ok_or(name)
     });
     join_all(asked).await.into_iter().partition_result()
 }
 
 /// A member that responded to a status request.
-struct Greeted {
+struct ReachableMember {
     member: Cluster,
     /// The quota from the status response, which only newer etcd versions report.
     quota_bytes: Option<u64>,
 }
 
-async fn greet(url: &str, session: &AuthSession) -> Option<(MemberId, Greeted)> {
+async fn connect_member(url: &str, session: &AuthSession) -> Option<(MemberId, ReachableMember)> {
     let options = ClusterOptions {
         role: Role::STANDBY,
         endpoints: vec![url.to_owned()],
-        timeout: PATIENCE,
-        patience: Duration::ZERO,
+        timeout: RESPONSE_TIMEOUT,
+        retry_timeout: Duration::ZERO,
         needs_leader: false,
     };
     let member = Cluster::new(options, session.clone());
     let asked = member.call(|to| async move { to.client.maintenance_client().status().await });
     let status = Box::pin(asked).await.ok()?;
     let quota = u64::try_from(status.db_size_quota()).ok();
-    let greeted = Greeted {
+    let greeted = ReachableMember {
         member,
         quota_bytes: quota.filter(|quota| *quota > 0),
     };
     Some((MemberId(status.header()?.member_id()), greeted))
 }
 
-async fn ask(greeted: &Greeted, name: &str) -> Option<RequestLimits> {
+async fn query_limits(greeted: &ReachableMember, name: &str) -> Option<RequestLimits> {
     let member = &greeted.member;
-    let flags = Flags::fetch(member.session().tls(), member.endpoint(), PATIENCE).await;
+    let flags = Flags::fetch(member.session().tls(), member.endpoint(), RESPONSE_TIMEOUT).await;
     let flags = flags.unwrap_or_default();
     let told = flags.number("max-request-bytes").unwrap_or(REQUEST_BYTES);
     let quota = flags.number("quota-backend-bytes");
     let quota = quota.filter(|quota| *quota > 0).unwrap_or(QUOTA_BYTES);
     Some(RequestLimits {
         name: name.to_owned(),
-        request_bytes: longest(member, told).await?,
+        request_bytes: probe_request_limit(member, told).await?,
         quota_bytes: greeted.quota_bytes.unwrap_or(quota),
     })
 }
 
 /// The largest request that the member accepts. `told`, the value of its flag, is only a starting
 /// point: a configuration file or an environment variable may set a different limit.
-async fn longest(member: &Cluster, told: u64) -> Option<u64> {
-    let connection = member.link().await.ok()?;
+async fn probe_request_limit(member: &Cluster, told: u64) -> Option<u64> {
+    let connection = member.connection_without_login().await.ok()?;
     let mut tried = told.saturating_add(OVERHEAD_BYTES + 1);
     while tried <= TRIED_BYTES_MAX {
         let name = vec![b'-'; usize::try_from(tried).ok()?];
         let options = GetOptions::new().with_serializable().with_count_only();
         let mut kv = connection.client.kv_client();
-        let patience = PATIENCE + Duration::from_secs(tried >> 20);
+        let patience = RESPONSE_TIMEOUT + Duration::from_secs(tried >> 20);
         let asked = tokio::time::timeout(patience, kv.get(name, Some(options))).await;
         match asked.ok()? {
             Ok(_) => tried *= 2,

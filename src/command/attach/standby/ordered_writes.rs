@@ -9,7 +9,7 @@ use crate::etcd::member::Member;
 use crate::etcd::url::canonical;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
-use crate::replica::{Contact, Revisions};
+use crate::replica::{Contact, RevisionMode};
 use crate::standby::PeerPort;
 use crate::text::shell_word;
 
@@ -33,7 +33,7 @@ pub(super) async fn check(
     );
     let Some(port) = &config.standby.peer_port else {
         let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
-        if is_whole && config.replica.revisions == Revisions::Same {
+        if is_whole && config.replica.revisions == RevisionMode::Same {
             suggest(&option, report);
         }
         return Ok(());

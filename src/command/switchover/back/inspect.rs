@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
-use super::lost_writes::Surplus;
+use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use crate::client::{Cluster, Role};
 use crate::command::switchover::steps::Steps;
@@ -16,9 +16,9 @@ use crate::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase, Promotion, 
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::{Digest, KeyMeta, Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
-use crate::replica::{Claim, ContactError, Wanted, check_no_overlap, promoted_user, state_at};
+use crate::replica::{Claim, ContactError, LedgerParts, check_no_overlap, promoted_user, state_at};
 use crate::snapshot::{self, DbFile};
-use crate::standby::Etcd;
+use crate::standby::EtcdStandby;
 
 /// The result of the inspection. Nothing has been overwritten yet.
 #[derive(Debug)]
@@ -29,16 +29,16 @@ pub struct OldPrimary {
     pub new_revision: i64,
     /// The data that only the old primary has. Empty if no such data can exist, or if an earlier
     /// run has already dealt with it.
-    pub surplus: Surplus,
+    pub lost_writes: LostWrites,
     /// The path of the old primary's saved database, if it has such data.
     pub saved: Option<PathBuf>,
-    pub(super) task: Task,
+    pub(super) task: RejoinTask,
 }
 
 #[derive(Debug)]
-pub(super) enum Task {
+pub(super) enum RejoinTask {
     /// The old primary is already a standby, with this checkpoint.
-    Nothing(Box<Checkpoint>),
+    AlreadyStandby(Box<Checkpoint>),
     /// Finish an interrupted snapshot installation.
     Install,
     Rejoin(Box<OldPrimaryState>),
@@ -52,47 +52,47 @@ pub(super) struct OldPrimaryState {
     pub(super) checkpoint: Checkpoint,
 }
 
-struct Both {
+struct ClusterPair {
     old: Cluster,
-    old_keys: Etcd,
+    old_keys: EtcdStandby,
     old_id: ClusterId,
     new: Cluster,
-    new_keys: Etcd,
+    new_keys: EtcdStandby,
     new_id: ClusterId,
 }
 
-const TURNED: &str = "--standby-endpoints is the old primary, which will be overwritten, and \
+const ROLES_HINT: &str = "--standby-endpoints is the old primary, which will be overwritten, and \
                       --primary-endpoints the cluster that clients use now";
 
 impl OldPrimary {
     /// True if the old primary is already a standby.
     #[must_use]
     pub fn is_standby(&self) -> bool {
-        matches!(self.task, Task::Nothing(_))
+        matches!(self.task, RejoinTask::AlreadyStandby(_))
     }
 }
 
 impl RejoinOptions {
     /// Finds and saves the data that only the old primary has, and leaves the old primary frozen.
     /// With `is_dry`, nothing is changed and no file is kept.
-    pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<OldPrimary, Fatal> {
-        let mut both = Box::pin(self.both()).await?;
+    pub async fn inspect(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<OldPrimary, Fatal> {
+        let mut both = Box::pin(self.connect_both()).await?;
         let record = self.promotion(&mut both).await?;
-        let (old_revision, _) = both.old.size().await?;
-        let (new_revision, _) = both.new.size().await?;
+        let (old_revision, _) = both.old.revision_and_key_count().await?;
+        let (new_revision, _) = both.new.revision_and_key_count().await?;
         let mut found = OldPrimary {
             old: both.old_id,
             new: both.new_id,
             old_revision,
             new_revision,
-            surplus: Surplus::default(),
+            lost_writes: LostWrites::default(),
             saved: None,
-            task: Task::Install,
+            task: RejoinTask::Install,
         };
-        let begun = self.begun(&mut both).await?;
+        let begun = self.existing_checkpoint(&mut both).await?;
         match begun {
             Some(checkpoint) if checkpoint.phase == Phase::Streaming => {
-                found.task = Task::Nothing(Box::new(checkpoint));
+                found.task = RejoinTask::AlreadyStandby(Box::new(checkpoint));
                 return Ok(found);
             }
             Some(checkpoint) if !checkpoint.is_by_content() => return Ok(found),
@@ -100,14 +100,14 @@ impl RejoinOptions {
         }
         let is_new = begun.is_none();
         let was = &record.checkpoint;
-        let scope = self.free_scope(was, &mut both).await?;
-        let wanted = Wanted::Everything;
+        let scope = self.unclaimed_scope(was, &mut both).await?;
+        let wanted = LedgerParts::Everything;
         let known = state_at(&mut both.new_keys, &self.stream, was, wanted).await?;
         let frozen_by = both.old.frozen_by().await?;
         let is_unchanged = is_new
             && was.frozen.is_some_and(|member| frozen_by.contains(&member))
             && was.revision.0 == old_revision
-            && !(known.auth().is_enabled() && both.old.lets_anybody_change_users().await?);
+            && !(known.auth().is_enabled() && both.old.alarms_disable_auth_checks().await?);
         let old = if is_unchanged {
             known
         } else {
@@ -115,40 +115,49 @@ impl RejoinOptions {
                 let member = freeze::member(both.new_id, &self.stream, fastrand::u16(..));
                 both.old.freeze_again(member).await?;
                 steps.done("froze the old primary: nobody can change it any more".to_owned());
-                found.old_revision = both.old.size().await?.0;
+                found.old_revision = both.old.revision_and_key_count().await?.0;
             }
             let (file, old) = Box::pin(self.save(&both.old, &known)).await?;
             // Client writes made after an earlier run began the rejoin are not saved.
             if is_new {
                 let user = &self.standby.user;
                 let ours = [user.clone(), promoted_user(user)];
-                found.surplus = Surplus::of(&old, &known, &scope, &ours);
+                found.lost_writes = LostWrites::of(&old, &known, &scope, &ours);
             }
-            if !found.surplus.is_empty() && !is_dry {
-                found.saved = Some(self.keep(file, &found)?);
+            if !found.lost_writes.is_empty() && !is_dry {
+                found.saved = Some(self.persist_database(file, &found)?);
                 steps.done("saved its database, as only it has some of that".to_owned());
             }
             old
         };
-        found.task = Task::Rejoin(Box::new(held(old, &found, was, &scope, is_unchanged)));
+        found.task = RejoinTask::Rejoin(Box::new(standby_state(
+            old,
+            &found,
+            was,
+            &scope,
+            is_unchanged,
+        )));
         Ok(found)
     }
 
-    async fn both(&self) -> Result<Both, Fatal> {
+    async fn connect_both(&self) -> Result<ClusterPair, Fatal> {
         const NEW: &str = "cluster at --primary-endpoints";
-        let (client, new_keys, new_id) = match self.of(&self.primary).let_in().await {
-            Ok(found) => found,
-            Err(error) => {
-                // Connecting again yields an error that specifies which cluster refuses the login.
-                self.primary.connect(Role::PRIMARY.called(NEW)).await?;
-                return Err(error.into());
-            }
-        };
-        let new = client.connect(Role::PRIMARY.called(NEW)).await?;
-        let (client, old_keys, old_id) = self.of(&self.standby).let_in().await?;
-        let old = client.connect(Role::STANDBY.called("old primary")).await?;
+        let (client, new_keys, new_id) =
+            match self.as_standby(&self.primary).connect_standby().await {
+                Ok(found) => found,
+                Err(error) => {
+                    // Connecting again yields an error that specifies which cluster refuses the login.
+                    self.primary.connect(Role::PRIMARY.with_name(NEW)).await?;
+                    return Err(error.into());
+                }
+            };
+        let new = client.connect(Role::PRIMARY.with_name(NEW)).await?;
+        let (client, old_keys, old_id) = self.as_standby(&self.standby).connect_standby().await?;
+        let old = client
+            .connect(Role::STANDBY.with_name("old primary"))
+            .await?;
         if old_id == new_id {
-            let message = format!("both are cluster {old_id}: {TURNED}");
+            let message = format!("both are cluster {old_id}: {ROLES_HINT}");
             return Err(Fatal::new(Exit::SameCluster, message));
         }
         let is_ours = |member: &MemberId| freeze::is_member(*member);
@@ -160,7 +169,7 @@ impl RejoinOptions {
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
-        Ok(Both {
+        Ok(ClusterPair {
             old,
             old_keys,
             old_id,
@@ -172,10 +181,13 @@ impl RejoinOptions {
 
     /// Reads and validates the record of the promotion in which the new primary replaced the old
     /// one.
-    async fn promotion(&self, both: &mut Both) -> Result<Promotion, Fatal> {
+    async fn promotion(&self, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
         let (old, new) = (both.old_id, both.new_id);
-        let failed = |what: String| Fatal::new(Exit::Failed, format!("{what}: {TURNED}"));
-        let record = self.of(&self.primary).promotion(&mut both.new_keys).await?;
+        let failed = |what: String| Fatal::new(Exit::Failed, format!("{what}: {ROLES_HINT}"));
+        let record = self
+            .as_standby(&self.primary)
+            .promotion(&mut both.new_keys)
+            .await?;
         let Some((record, _)) = record else {
             return Err(failed(format!(
                 "cluster {new} does not say that it took the place of {old} (stream {:?}). If it has \
@@ -194,7 +206,10 @@ impl RejoinOptions {
             return Err(Fatal::new(Exit::Failed, message));
         }
         // The clusters may have swapped roles several times; only the latest promotion counts.
-        let theirs = self.of(&self.standby).promotion(&mut both.old_keys).await?;
+        let theirs = self
+            .as_standby(&self.standby)
+            .promotion(&mut both.old_keys)
+            .await?;
         let is_later = theirs.is_some_and(|(it, _)| it.fenced_at > record.checkpoint.revision.0);
         if is_later || !both.new.frozen_by().await?.is_empty() {
             let what = format!("cluster {old} took the place of {new} later");
@@ -204,7 +219,11 @@ impl RejoinOptions {
     }
 
     /// Returns the stream's scope. Fails if another stream writes to that scope in the old primary.
-    async fn free_scope(&self, was: &Checkpoint, both: &mut Both) -> Result<Scope, Fatal> {
+    async fn unclaimed_scope(
+        &self,
+        was: &Checkpoint,
+        both: &mut ClusterPair,
+    ) -> Result<Scope, Fatal> {
         let scope = scope(was)?;
         let claim = Claim {
             stream: &self.stream,
@@ -226,8 +245,14 @@ impl RejoinOptions {
     }
 
     /// The old primary's checkpoint, if an earlier run has already made it a standby.
-    async fn begun(&self, both: &mut Both) -> Result<Option<Checkpoint>, Fatal> {
-        let record = self.of(&self.standby).record(&mut both.old_keys).await?;
+    async fn existing_checkpoint(
+        &self,
+        both: &mut ClusterPair,
+    ) -> Result<Option<Checkpoint>, Fatal> {
+        let record = self
+            .as_standby(&self.standby)
+            .record(&mut both.old_keys)
+            .await?;
         let Some((StreamRecord::Following(checkpoint), _)) = record else {
             return Ok(None);
         };
@@ -246,7 +271,7 @@ impl RejoinOptions {
         old: &Cluster,
         known: &PrimaryState,
     ) -> Result<(NamedTempFile, PrimaryState), Fatal> {
-        let file = self.file()?;
+        let file = self.temp_file()?;
         let copy = file.reopen().map_err(|error| self.unwritable(&error))?;
         old.save(copy).await?;
         let unreadable = |error: &dyn std::error::Error| {
@@ -271,20 +296,20 @@ impl RejoinOptions {
     }
 
     /// Creates a temporary file that only its owner can read.
-    pub(super) fn file(&self) -> Result<NamedTempFile, Fatal> {
-        let file = NamedTempFile::with_prefix_in(".etcd-syncer-back-", &self.folder);
+    pub(super) fn temp_file(&self) -> Result<NamedTempFile, Fatal> {
+        let file = NamedTempFile::with_prefix_in(".etcd-syncer-back-", &self.dir);
         file.map_err(|error| self.unwritable(&error))
     }
 
     fn unwritable(&self, error: &std::io::Error) -> Fatal {
-        let folder = self.folder.display();
+        let folder = self.dir.display();
         let message = format!("cannot write to {folder}: {error}; name another folder with --dir");
         Fatal::new(Exit::Failed, message)
     }
 
-    fn keep(&self, file: NamedTempFile, found: &OldPrimary) -> Result<PathBuf, Fatal> {
+    fn persist_database(&self, file: NamedTempFile, found: &OldPrimary) -> Result<PathBuf, Fatal> {
         let name = format!("old-primary-{}-{}.db", found.old, found.old_revision);
-        let path = self.folder.join(name);
+        let path = self.dir.join(name);
         let kept = file.persist(&path);
         kept.map_err(|error| self.unwritable(&error.error))?;
         Ok(path)
@@ -308,7 +333,7 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
 /// Builds the ledger state and the checkpoint for the old primary. Its revisions are trusted only
 /// if it is unchanged and the new primary is aligned with it; otherwise values are compared by
 /// digest.
-fn held(
+fn standby_state(
     old: PrimaryState,
     found: &OldPrimary,
     was: &Checkpoint,
@@ -322,9 +347,9 @@ fn held(
     let (state, basis) = if is_unchanged && aligned {
         (old, Basis::Revisions)
     } else {
-        (by_value(&old), Basis::Ledger)
+        (without_revisions(&old), Basis::Ledger)
     };
-    let beginning = Checkpoint::beginning(
+    let beginning = Checkpoint::initial(
         found.new,
         *state.digest_key().random(),
         scope.prefixes().clone(),
@@ -353,7 +378,7 @@ fn held(
 }
 
 /// Copies the state with revisions that match no real key, which forces a comparison by value.
-fn by_value(old: &PrimaryState) -> PrimaryState {
+fn without_revisions(old: &PrimaryState) -> PrimaryState {
     let mut state = PrimaryState::new(old.settings().clone(), old.position());
     for (key, meta) in old.keys() {
         state.restore_key(key, KeyMeta::of_value(meta.digest));

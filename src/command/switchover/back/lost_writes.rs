@@ -9,7 +9,7 @@ use crate::text::Escape as _;
 
 /// The unreplicated changes, by name and without values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub struct Surplus {
+pub struct LostWrites {
     /// Keys that were created or changed.
     pub written: Vec<String>,
     pub deleted: Vec<String>,
@@ -20,7 +20,7 @@ pub struct Surplus {
     pub users: Vec<String>,
 }
 
-impl Surplus {
+impl LostWrites {
     /// `known` is the old primary's state as the new primary's ledger recorded it at the promotion.
     /// `ours` lists etcd-syncer's own users, which are ignored.
     #[must_use]
@@ -58,7 +58,7 @@ fn changed(old: &AuthState, known: &AuthState, key: &DigestKey, ours: &[String])
     let is_same_user = |one: &User, other: &User| {
         // The ledger keeps nothing of a plaintext password, so such a password cannot be compared.
         let digest = |user: &User| user.password.to_digest("", key);
-        one.roles == other.roles && (other.password.was_clear() || digest(one) == digest(other))
+        one.roles == other.roles && (other.password.was_plaintext() || digest(one) == digest(other))
     };
     let is_same_role = |one: &Role, other: &Role| one.permissions() == other.permissions();
     let users: BTreeSet<&String> = old.users().keys().chain(known.users().keys()).collect();
@@ -127,7 +127,7 @@ mod tests {
         ];
         let known = state(&known, &[("alice", "r"), ("bob", "r"), ("us", "root")]);
         let ours = ["us".to_owned()];
-        let of = |old: &PrimaryState| Surplus::of(old, &known, &Scope::all(), &ours);
+        let of = |old: &PrimaryState| LostWrites::of(old, &known, &Scope::all(), &ours);
         assert!(of(&known).is_empty());
         let old = [
             ("-etcd-syncer-meta-/s/x", "", 0),

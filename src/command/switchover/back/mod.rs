@@ -16,6 +16,6 @@ mod options;
 mod rejoin;
 
 pub use inspect::OldPrimary;
-pub use lost_writes::Surplus;
+pub use lost_writes::LostWrites;
 pub use options::RejoinOptions;
 pub use rejoin::RejoinReport;

@@ -7,24 +7,24 @@ use std::time::Duration;
 use etcd_client::{Txn, TxnOp};
 use tempfile::NamedTempFile;
 
-use super::inspect::{OldPrimary, OldPrimaryState, Task};
-use super::lost_writes::Surplus;
+use super::inspect::{OldPrimary, OldPrimaryState, RejoinTask};
+use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use crate::client::Role;
-use crate::command::switchover::steps::{Done, Steps};
-use crate::config::Client;
+use crate::command::switchover::steps::{FinishedStep, Steps};
+use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
-use crate::etcd::plural::counted;
+use crate::etcd::plural::pluralize;
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, Rules};
-use crate::replica::install::Target;
-use crate::replica::{Rejoining, Shown, read_record, take_user_back};
+use crate::replica::install::SnapshotFile;
+use crate::replica::{Rejoining, ReplicaStatus, read_record, restore_stream_user};
 use crate::source::raft::fetch_snapshot;
 use crate::standby::shared::stream_names;
-use crate::standby::{Etcd, Standby as _};
+use crate::standby::{EtcdStandby, Standby as _};
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct RejoinReport {
@@ -38,7 +38,7 @@ pub struct RejoinReport {
     pub index: RaftIndex,
     pub revision: Revision,
     /// The data that only the old primary had.
-    pub lost: Surplus,
+    pub lost: LostWrites,
     /// The path of the saved database that contains the `lost` data.
     pub saved: Option<PathBuf>,
     /// The number of the primary's revisions that were replayed one by one.
@@ -50,12 +50,12 @@ pub struct RejoinReport {
     pub users_without_password: Vec<String>,
     /// True if another client still writes to the standby.
     pub has_other_writers: bool,
-    pub steps: Vec<Done>,
+    pub steps: Vec<FinishedStep>,
 }
 
 /// How long to watch for writes of other clients. Clients that were not moved retry continuously,
 /// so a short time is enough.
-const OTHERS_WRITE_WITHIN: Duration = Duration::from_secs(1);
+const OTHER_WRITERS_WINDOW: Duration = Duration::from_secs(1);
 
 impl RejoinOptions {
     /// Makes the old primary the standby of the new one. Data that only the old primary has is
@@ -72,14 +72,14 @@ impl RejoinOptions {
             stream: self.stream.clone(),
             standby: found.old,
             primary: found.new,
-            lost: found.surplus,
+            lost: found.lost_writes,
             saved: found.saved,
             ..RejoinReport::default()
         };
         Box::pin(self.release_guards(found.old)).await?;
-        if let Task::Nothing(checkpoint) = found.task {
+        if let RejoinTask::AlreadyStandby(checkpoint) = found.task {
             steps.done("it is a standby already".to_owned());
-            report.note(&checkpoint);
+            report.set_position(&checkpoint);
             report.steps = steps.into_done();
             return Ok(report);
         }
@@ -89,10 +89,10 @@ impl RejoinOptions {
         steps.done(format!(
             "fetched the new primary's database, up to index {index}"
         ));
-        Box::pin(self.open(found.task, &mut steps)).await?;
+        Box::pin(self.unfreeze_as_standby(found.task, &mut steps)).await?;
         Box::pin(self.install(target, &mut report, &mut steps)).await?;
         drop(file);
-        let (_, mut keys, _) = self.of(&self.standby).let_in().await?;
+        let (_, mut keys, _) = self.as_standby(&self.standby).connect_standby().await?;
         report.has_other_writers = self.has_other_writers(&mut keys).await?;
         report.steps = steps.into_done();
         Ok(report)
@@ -101,7 +101,7 @@ impl RejoinOptions {
     /// Deletes the guard key of every stream promoted from the old primary, so that running
     /// instances do not freeze the old primary again.
     async fn release_guards(&self, old: ClusterId) -> Result<(), Fatal> {
-        let (_, mut new, _) = self.of(&self.primary).let_in().await?;
+        let (_, mut new, _) = self.as_standby(&self.primary).connect_standby().await?;
         for stream in stream_names(new.cluster()).await? {
             let record = read_record(&mut new, &stream).await?;
             if let Some((Ok(StreamRecord::Promoted(promotion)), _)) = record
@@ -114,20 +114,26 @@ impl RejoinOptions {
         Ok(())
     }
 
-    async fn fetch(&self) -> Result<(NamedTempFile, Target), Fatal> {
-        let (primary, _, _) = self.of(&self.primary).let_in().await?;
-        let file = self.file()?;
+    async fn fetch(&self) -> Result<(NamedTempFile, SnapshotFile), Fatal> {
+        let (primary, _, _) = self.as_standby(&self.primary).connect_standby().await?;
+        let file = self.temp_file()?;
         let ours = reserved::padding_key(&self.stream);
         let target = fetch_snapshot::fetch_target(&primary, &file, Some(&ours)).await?;
         Ok((file, target))
     }
 
     /// Unfreezes the old primary, and immediately records in it that it is a standby.
-    async fn open(&self, task: Task, steps: &mut Steps<'_>) -> Result<(), Fatal> {
-        let (client, keys) = self.as_ourselves().await?;
-        let old = client.connect(Role::STANDBY.called("old primary")).await?;
+    async fn unfreeze_as_standby(
+        &self,
+        task: RejoinTask,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Fatal> {
+        let (client, keys) = self.connect_as_stream_user().await?;
+        let old = client
+            .connect(Role::STANDBY.with_name("old primary"))
+            .await?;
         let frozen_by = old.half_frozen_by().await?;
-        let Task::Rejoin(held) = task else {
+        let RejoinTask::Rejoin(held) = task else {
             return old.thaw(&frozen_by).await;
         };
         let OldPrimaryState {
@@ -143,7 +149,7 @@ impl RejoinOptions {
         let count = count - gone.len();
         steps.done(format!(
             "took {} off leases that nobody renews there",
-            counted(count, "key")
+            pluralize(count, "key")
         ));
         state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
         rejoining.finish(&state).await?;
@@ -153,27 +159,27 @@ impl RejoinOptions {
 
     /// Logs in to the old primary as the user that `run` will use. An earlier promotion may have
     /// replaced that user, in which case it is restored first.
-    async fn as_ourselves(&self) -> Result<(Client, Etcd), Fatal> {
-        let old = self.of(&self.standby);
-        let (client, mut keys, _) = old.let_in().await?;
+    async fn connect_as_stream_user(&self) -> Result<(ClusterConfig, EtcdStandby), Fatal> {
+        let old = self.as_standby(&self.standby);
+        let (client, mut keys, _) = old.connect_standby().await?;
         let Some(user) = old.user() else {
             return Ok((client, keys));
         };
-        take_user_back(&mut keys, user).await?;
-        let (client, keys, _) = old.let_in().await?;
+        restore_stream_user(&mut keys, user).await?;
+        let (client, keys, _) = old.connect_standby().await?;
         Ok((client, keys))
     }
 
     async fn install(
         &self,
-        target: Target,
+        target: SnapshotFile,
         report: &mut RejoinReport,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
-        let old = self.of(&self.standby);
+        let old = self.as_standby(&self.standby);
         let (standby, _) = old.standby().await?;
-        let shown = Shown::default();
-        let mut replica = Box::pin(old.replica(standby, shown.clone())).await?;
+        let shown = ReplicaStatus::default();
+        let mut replica = Box::pin(old.take_over_stream(standby, shown.clone())).await?;
         let installed = Box::pin(replica.install(target, Rules::newest())).await;
         installed.map_err(|error| {
             let halt = error.halt();
@@ -184,23 +190,23 @@ impl RejoinOptions {
         let (revisions, puts, deletes) = (tally.revisions, tally.puts, tally.deletes);
         (report.revisions, report.keys_written) = (revisions, puts);
         report.keys_deleted = deletes;
-        report.note(replica.checkpoint());
-        let without = replica.ledger().not_carried().iter().cloned();
+        report.set_position(replica.checkpoint());
+        let without = replica.ledger().unreplicated_passwords().iter().cloned();
         report.users_without_password = without.collect();
         steps.done(format!(
             "brought it to the new primary's revision {}: {} one by one, then {} written and \
              {deletes} deleted",
             report.revision,
-            counted(revisions, "revision"),
-            counted(puts, "key")
+            pluralize(revisions, "revision"),
+            pluralize(puts, "key")
         ));
         Ok(())
     }
 
-    async fn has_other_writers(&self, keys: &mut Etcd) -> Result<bool, Fatal> {
+    async fn has_other_writers(&self, keys: &mut EtcdStandby) -> Result<bool, Fatal> {
         let checkpoint = reserved::checkpoint_key(&self.stream);
         let mut looks = Vec::new();
-        for wait in [Duration::ZERO, OTHERS_WRITE_WITHIN] {
+        for wait in [Duration::ZERO, OTHER_WRITERS_WINDOW] {
             tokio::time::sleep(wait).await;
             let revision = keys.about().await?.revision;
             let stored = keys.read(&checkpoint).await?;
@@ -212,7 +218,7 @@ impl RejoinOptions {
 }
 
 impl RejoinReport {
-    fn note(&mut self, checkpoint: &Checkpoint) {
+    fn set_position(&mut self, checkpoint: &Checkpoint) {
         self.index = checkpoint.index;
         self.revision = checkpoint.revision;
         self.is_aligned = checkpoint.is_aligned();

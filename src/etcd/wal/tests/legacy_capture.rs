@@ -37,7 +37,7 @@ fn legacy_capture_is_read_like_a_wal() {
     assert!(indexes(&wal).into_iter().eq(first.0..=last.0));
     assert!(last.0 > first.0 + 20, "{first} to {last}");
     assert_eq!((wal.commit(), wal.end()), (last, &WalEnd::Clean));
-    let releases = [first, last].map(|index| wal.release_of(index));
+    let releases = [first, last].map(|index| wal.etcd_version_at(index));
     let upgraded = [Version::new(3, 5, 33), Version::new(3, 6, 14)];
     assert_eq!(releases, upgraded.map(Some));
 }

@@ -39,7 +39,7 @@ fn log_spanning_several_files_is_read() {
     }
     for (first, last, missing) in [(0, 3, 0), (5, 13, 13), (13, 13, 13)] {
         let entries = wal.entries(RaftIndex(first), RaftIndex(last));
-        let Err(WalError::NotHeld { wanted, .. }) = entries else {
+        let Err(WalError::EntryNotInLog { wanted, .. }) = entries else {
             panic!("{first} to {last}");
         };
         assert_eq!(wanted, RaftIndex(missing));
@@ -162,7 +162,7 @@ fn log_is_read_after_old_files_are_purged() {
 fn decreasing_terms_are_rejected() {
     let falls = |log: &Log, at, term| {
         let problem = problem(log);
-        let expected = RecordProblem::TermFalls {
+        let expected = RecordProblem::TermDecreases {
             index: RaftIndex(at),
             term: Term(term),
             before: Term(5),

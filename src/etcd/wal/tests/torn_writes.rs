@@ -152,10 +152,16 @@ fn only_the_last_file_may_be_torn() {
         };
         if length == begins[9] {
             // Only the next file's checksum reveals a truncation at a record boundary.
-            assert!(matches!(problem, RecordProblem::Link { .. }), "{problem}");
+            assert!(
+                matches!(problem, RecordProblem::BrokenCrcChain { .. }),
+                "{problem}"
+            );
             assert!(file.starts_with("0000000000000001-"));
         } else {
-            assert!(matches!(problem, RecordProblem::Beyond { .. }), "{problem}");
+            assert!(
+                matches!(problem, RecordProblem::PastEndOfFile { .. }),
+                "{problem}"
+            );
         }
     }
 }

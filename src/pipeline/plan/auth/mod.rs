@@ -12,7 +12,7 @@
 //! reported.
 //!
 //! etcd reveals neither a password nor whether a user has one, so both are known only if this
-//! stream set them: see [`Given`]. Any other user is recreated.
+//! stream set them: see [`KnownPasswords`]. Any other user is recreated.
 //!
 //! Permissions are compared by the access that they grant. As in etcd, several permissions of a
 //! role for the same range count as their union.
@@ -22,8 +22,8 @@ mod reconcile;
 mod standby_store;
 
 pub use crate::pipeline::resolve::ROOT;
-pub use passwords::Given;
-pub use reconcile::{Access, Plan, Shortfall, Terms, reconcile};
+pub use passwords::KnownPasswords;
+pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, StandbyLogin, reconcile};
 pub use standby_store::{Permissions, Store};
 
 use bytes::Bytes;
@@ -85,9 +85,9 @@ pub enum FirstPassword {
     /// A long random password that is not stored.
     Random,
     /// The `no_password` option, which cannot be changed later.
-    Nothing,
+    NoPassword,
     /// The password of etcd-syncer's own user.
-    Ours,
+    OwnUser,
 }
 
 /// The new password of an existing user.
@@ -96,7 +96,7 @@ pub enum NewPassword {
     /// A long random password that is not stored.
     Random,
     /// The password of etcd-syncer's own user.
-    Ours,
+    OwnUser,
     /// A bcrypt hash, never empty. Needs etcd 3.5 or later: 3.4 would set an empty password
     /// instead.
     Hash(Secret),
@@ -108,7 +108,7 @@ impl AuthCall {
     /// True if this call and `next` are of the same kind and for different users, so that they can
     /// run concurrently.
     #[must_use]
-    pub fn goes_with(&self, next: &Self) -> bool {
+    pub fn can_run_with(&self, next: &Self) -> bool {
         match (self, next) {
             (Self::AddUser { name, .. }, Self::AddUser { name: other, .. })
             | (Self::SetPassword { name, .. }, Self::SetPassword { name: other, .. })

@@ -8,10 +8,10 @@ use crate::pipeline::resolve::{AuthState, DigestKey, Login, Password, User};
 
 /// For each standby user that this stream created or adopted, what is known about its password.
 #[derive(Clone, Debug, Default)]
-pub struct Given(BTreeMap<String, Told>);
+pub struct KnownPasswords(BTreeMap<String, KnownUser>);
 
 #[derive(Clone, Debug)]
-struct Told {
+struct KnownUser {
     may_log_in: bool,
     password: StandbyPassword,
 }
@@ -25,12 +25,12 @@ pub(super) enum StandbyPassword {
     Unusable,
     /// Unusable, while the primary has this password. An instance that exited before recording it
     /// may have set a later password.
-    Without(Password),
+    NotReplicated(Password),
     /// Unknown, for example because a response was lost.
     Unsure,
 }
 
-impl Given {
+impl KnownPasswords {
     /// Reconstructs the passwords that earlier instances set, assuming that they brought the
     /// standby to `state`, which contains only digests. The users in `not_carried` have a random
     /// password there.
@@ -41,7 +41,7 @@ impl Given {
             users
                 .map(|(name, user)| {
                     let is_carried = !not_carried.contains(name);
-                    (name.clone(), Told::of(user, is_carried))
+                    (name.clone(), KnownUser::of(user, is_carried))
                 })
                 .collect(),
         )
@@ -56,7 +56,7 @@ impl Given {
     /// Adopts a user that already exists on the standby. Its password will be set again.
     pub fn adopt(&mut self, name: &str, may_log_in: bool) {
         let password = StandbyPassword::Unsure;
-        let told = Told {
+        let told = KnownUser {
             may_log_in,
             password,
         };
@@ -67,9 +67,9 @@ impl Given {
     pub fn note(&mut self, call: &AuthCall) {
         match call {
             AuthCall::AddUser { name, first } => {
-                let may_log_in = *first != FirstPassword::Nothing;
+                let may_log_in = *first != FirstPassword::NoPassword;
                 let password = StandbyPassword::Unusable;
-                let told = Told {
+                let told = KnownUser {
                     may_log_in,
                     password,
                 };
@@ -93,7 +93,7 @@ impl Given {
     }
 
     /// Records a call whose outcome is unknown.
-    pub fn doubt(&mut self, call: &AuthCall) {
+    pub fn note_uncertain(&mut self, call: &AuthCall) {
         match call {
             // The name may now refer to a different user.
             AuthCall::AddUser { name, .. } | AuthCall::DeleteUser { name } => {
@@ -119,31 +119,31 @@ impl Given {
 
     /// True if this stream created the user with the wanted `no_password` option, which etcd cannot
     /// change later.
-    pub(super) fn is_made_for(&self, name: &str, wanted: &User) -> bool {
+    pub(super) fn was_created_for(&self, name: &str, wanted: &User) -> bool {
         let told = self.0.get(name);
         told.is_some_and(|told| told.may_log_in == may_log_in(wanted))
     }
 
     /// The user's password; `Unsure` for an unknown user.
-    pub(super) fn held(&self, name: &str) -> &StandbyPassword {
+    pub(super) fn password_of(&self, name: &str) -> &StandbyPassword {
         self.0
             .get(name)
             .map_or(&StandbyPassword::Unsure, |told| &told.password)
     }
 }
 
-impl Told {
+impl KnownUser {
     fn of(user: &User, is_carried: bool) -> Self {
         let may_log_in = may_log_in(user);
         let password = match &user.password {
             Password::None => StandbyPassword::Unusable,
             Password::Hash(hash) if hash.expose().is_empty() => StandbyPassword::Unusable,
-            _ if !may_log_in || user.password.is_empty_clear() => StandbyPassword::Unusable,
+            _ if !may_log_in || user.password.is_empty_plaintext() => StandbyPassword::Unusable,
             password @ (Password::Hash(_) | Password::Clear(_) | Password::Digest(_)) => {
                 if is_carried {
                     StandbyPassword::Password(password.clone())
                 } else {
-                    StandbyPassword::Without(password.clone())
+                    StandbyPassword::NotReplicated(password.clone())
                 }
             }
         };
@@ -157,7 +157,7 @@ impl Told {
 impl StandbyPassword {
     fn of(password: &NewPassword) -> Self {
         match password {
-            NewPassword::Random | NewPassword::Ours => Self::Unusable,
+            NewPassword::Random | NewPassword::OwnUser => Self::Unusable,
             NewPassword::Hash(hash) => Self::Password(Password::Hash(hash.clone())),
             NewPassword::Clear(clear) => Self::Password(Password::Clear(clear.clone())),
         }
@@ -170,7 +170,7 @@ impl StandbyPassword {
                 key.digest(hash.expose()).to_bytes() == *held
             }
             (Self::Password(held), _) => held == wanted,
-            (Self::Unusable | Self::Without(_) | Self::Unsure, _) => false,
+            (Self::Unusable | Self::NotReplicated(_) | Self::Unsure, _) => false,
         }
     }
 
@@ -178,7 +178,7 @@ impl StandbyPassword {
     pub(super) fn is_unusable(&self, wanted: &Password, key: &DigestKey) -> bool {
         match self {
             Self::Unusable => true,
-            Self::Without(lacked) => Self::Password(lacked.clone()).is(wanted, key),
+            Self::NotReplicated(lacked) => Self::Password(lacked.clone()).is(wanted, key),
             Self::Password(_) | Self::Unsure => false,
         }
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::passwords::{StandbyPassword, may_log_in};
-use super::{AuthCall, FirstPassword, Given, NewPassword, Permissions, ROOT, Store};
+use super::{AuthCall, FirstPassword, KnownPasswords, NewPassword, Permissions, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
 
 /// How etcd-syncer authenticates to the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum StandbyLogin {
     /// No credentials, which only works while auth is disabled.
     NoPassword,
     /// A client certificate whose common name is etcd-syncer's user.
@@ -21,9 +21,9 @@ pub enum Access {
 
 /// The inputs of a plan, apart from the two stores.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms<'a> {
-    pub ours: &'a str,
-    pub access: Access,
+pub struct ReconcileOptions<'a> {
+    pub own_user: &'a str,
+    pub access: StandbyLogin,
     pub digest_key: &'a DigestKey,
     /// The wanted state may be outdated, and the primary may have enabled auth since. If auth is
     /// enabled on the standby it then stays enabled, and the root user and role that it requires
@@ -35,14 +35,14 @@ pub struct Terms<'a> {
 pub struct Plan {
     /// The calls to make, in order.
     pub calls: Vec<AuthCall>,
-    /// Auth stays enabled only because of [`Terms::is_outdated`].
+    /// Auth stays enabled only because of [`ReconcileOptions::is_outdated`].
     pub keeps_auth: bool,
-    pub shortfall: Shortfall,
+    pub shortfall: AuthNotReplicated,
 }
 
 /// The items that cannot be replicated to the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shortfall {
+pub struct AuthNotReplicated {
     /// Users that cannot log in to the standby with their primary password, each with the reason.
     pub passwords: Vec<(String, &'static str)>,
     /// Permissions that the standby would reject, each with its role.
@@ -50,24 +50,29 @@ pub struct Shortfall {
     /// Why auth is not yet enabled on the standby although it is on the primary.
     pub enable: Option<&'static str>,
     /// True if the primary has a user with the same name as etcd-syncer's own.
-    pub is_ours_taken: bool,
+    pub is_own_user_taken: bool,
 }
 
 /// Plans the calls that bring `store` to `wanted`. If they are interrupted at any point, a new plan
 /// reaches the same state.
 #[must_use]
-pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms<'_>) -> Plan {
+pub fn reconcile(
+    wanted: &AuthState,
+    given: &KnownPasswords,
+    store: &Store,
+    terms: &ReconcileOptions<'_>,
+) -> Plan {
     let mut draft = Draft {
         wanted,
         given,
         terms,
         store: store.clone(),
         plan: Plan::default(),
-        is_ours_set: false,
+        is_own_password_set: false,
     };
-    draft.plan.shortfall.is_ours_taken = wanted.users().contains_key(terms.ours);
+    draft.plan.shortfall.is_own_user_taken = wanted.users().contains_key(terms.own_user);
     draft.plan.keeps_auth = terms.is_outdated && store.enabled && !wanted.is_enabled();
-    draft.ours();
+    draft.ensure_own_user();
     draft.disable();
     draft.remove_users();
     draft.remove_roles();
@@ -76,7 +81,7 @@ pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms
     }
     // Run each step for all users before the next step, as independent calls may run concurrently.
     let users = wanted.users().iter();
-    let users = users.filter(|(name, _)| *name != terms.ours);
+    let users = users.filter(|(name, _)| *name != terms.own_user);
     let added = users.clone().map(|(name, user)| draft.add_user(name, user));
     let added: Vec<bool> = added.collect();
     for ((name, user), is_new) in users.clone().zip(added) {
@@ -96,11 +101,11 @@ pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms
 /// A plan under construction, and the store as it will be after the calls planned so far.
 struct Draft<'a> {
     wanted: &'a AuthState,
-    given: &'a Given,
-    terms: &'a Terms<'a>,
+    given: &'a KnownPasswords,
+    terms: &'a ReconcileOptions<'a>,
     store: Store,
     plan: Plan,
-    is_ours_set: bool,
+    is_own_password_set: bool,
 }
 
 impl Draft<'_> {
@@ -111,11 +116,11 @@ impl Draft<'_> {
 
     /// True if the user is kept: etcd-syncer's own user, a root user that auth still needs, or one
     /// that this stream created to match the primary's.
-    fn stays(&self, name: &str) -> bool {
+    fn keeps_user(&self, name: &str) -> bool {
         let wanted = self.wanted.users().get(name);
-        name == self.terms.ours
+        name == self.terms.own_user
             || self.is_kept_root(name)
-            || wanted.is_some_and(|user| self.given.is_made_for(name, user))
+            || wanted.is_some_and(|user| self.given.was_created_for(name, user))
     }
 
     /// True for the root user and the root role while auth is being kept enabled.
@@ -124,22 +129,22 @@ impl Draft<'_> {
     }
 
     /// Ensures that etcd-syncer's own user exists and has the root role.
-    fn ours(&mut self) {
+    fn ensure_own_user(&mut self) {
         let first = match self.terms.access {
-            Access::NoPassword => return,
-            Access::Certificate => FirstPassword::Nothing,
-            Access::Password => FirstPassword::Ours,
+            StandbyLogin::NoPassword => return,
+            StandbyLogin::Certificate => FirstPassword::NoPassword,
+            StandbyLogin::Password => FirstPassword::OwnUser,
         };
-        let name = self.terms.ours.to_owned();
+        let name = self.terms.own_user.to_owned();
         if !self.store.users.contains_key(&name) {
-            self.is_ours_set = true;
+            self.is_own_password_set = true;
             self.push(AuthCall::AddUser { name, first });
         }
-        self.root_for_ours();
+        self.grant_root_to_own_user();
     }
 
-    fn root_for_ours(&mut self) {
-        let ours = self.terms.ours;
+    fn grant_root_to_own_user(&mut self) {
+        let ours = self.terms.own_user;
         if self.store.users.contains_key(ours) && !self.store.is_root(ours) {
             self.push(AuthCall::GrantRole {
                 user: ours.to_owned(),
@@ -152,7 +157,7 @@ impl Draft<'_> {
     /// first. The primary must have done the same.
     fn disable(&mut self) {
         let store = &self.store;
-        let root_is_another = store.users.contains_key(ROOT) && !self.stays(ROOT);
+        let root_is_another = store.users.contains_key(ROOT) && !self.keeps_user(ROOT);
         let role_goes = store.roles.contains_key(ROOT) && !self.wanted.roles().contains_key(ROOT);
         let is_needed = !self.wanted.is_enabled() || root_is_another || role_goes;
         if store.enabled && is_needed && !self.plan.keeps_auth {
@@ -163,7 +168,7 @@ impl Draft<'_> {
     fn remove_users(&mut self) {
         let names: Vec<String> = self.store.users.keys().cloned().collect();
         for name in names {
-            if !self.stays(&name) {
+            if !self.keeps_user(&name) {
                 self.push(AuthCall::DeleteUser { name });
             }
         }
@@ -175,10 +180,10 @@ impl Draft<'_> {
             if self.wanted.roles().contains_key(&name) || self.is_kept_root(&name) {
                 continue;
             }
-            let had_root = self.store.is_root(self.terms.ours);
+            let had_root = self.store.is_root(self.terms.own_user);
             self.push(AuthCall::DeleteRole { name });
             if had_root {
-                self.root_for_ours();
+                self.grant_root_to_own_user();
             }
         }
     }
@@ -260,7 +265,7 @@ impl Draft<'_> {
         let first = if may_log_in(wanted) {
             FirstPassword::Random
         } else {
-            FirstPassword::Nothing
+            FirstPassword::NoPassword
         };
         let name = name.to_owned();
         self.push(AuthCall::AddUser { name, first });
@@ -295,9 +300,9 @@ impl Draft<'_> {
         let held = if is_new {
             &StandbyPassword::Unusable
         } else {
-            self.given.held(name)
+            self.given.password_of(name)
         };
-        let takes_hashes = self.store.takes_hashes;
+        let takes_hashes = self.store.accepts_hashes;
         let is_current = held.is(&wanted.password, self.terms.digest_key);
         if is_current {
             return;
@@ -305,22 +310,22 @@ impl Draft<'_> {
         let goal = match &wanted.password {
             Password::None => Goal::Unusable,
             Password::Hash(hash) if hash.expose().is_empty() => Goal::Unusable,
-            Password::Hash(_) if !takes_hashes => Goal::Short(ONLY_THE_HASH),
-            Password::Digest(_) if !takes_hashes && !wanted.password.was_clear() => {
-                Goal::Short(HASH_FORGOTTEN)
+            Password::Hash(_) if !takes_hashes => Goal::NotReplicable(ONLY_THE_HASH),
+            Password::Digest(_) if !takes_hashes && !wanted.password.was_plaintext() => {
+                Goal::NotReplicable(HASH_FORGOTTEN)
             }
             Password::Hash(hash) => Goal::Set(NewPassword::Hash(hash.clone())),
-            Password::Clear(_) | Password::Digest(_) if wanted.password.is_empty_clear() => {
-                Goal::Short(EMPTY)
+            Password::Clear(_) | Password::Digest(_) if wanted.password.is_empty_plaintext() => {
+                Goal::NotReplicable(EMPTY)
             }
             Password::Clear(clear) => Goal::Set(NewPassword::Clear(clear.clone())),
-            Password::Digest(_) => Goal::Short(LOST),
+            Password::Digest(_) => Goal::NotReplicable(LOST),
         };
         let is_unusable = held.is_unusable(&wanted.password, self.terms.digest_key);
         let new = match goal {
             Goal::Set(password) => Some(password),
             Goal::Unusable => (!is_unusable).then_some(NewPassword::Random),
-            Goal::Short(why) => {
+            Goal::NotReplicable(why) => {
                 let shortfall = &mut self.plan.shortfall.passwords;
                 shortfall.push((name.to_owned(), why));
                 // The previous password must stop working. If an earlier instance could not
@@ -338,16 +343,16 @@ impl Draft<'_> {
         let shortfall = &mut self.plan.shortfall;
         if !self.store.is_root(ROOT) {
             shortfall.enable = Some("user root of the primary does not have role root");
-        } else if self.terms.access == Access::NoPassword && !was_enabled {
+        } else if self.terms.access == StandbyLogin::NoPassword && !was_enabled {
             shortfall.enable = Some(
                 "this program has no login of its own there: set --standby-password-file or \
                  --standby-cert, and start it again",
             );
         } else {
-            if self.terms.access == Access::Password && !self.is_ours_set {
+            if self.terms.access == StandbyLogin::Password && !self.is_own_password_set {
                 self.push(AuthCall::SetPassword {
-                    name: self.terms.ours.to_owned(),
-                    password: NewPassword::Ours,
+                    name: self.terms.own_user.to_owned(),
+                    password: NewPassword::OwnUser,
                 });
             }
             self.push(AuthCall::Enable);
@@ -359,7 +364,7 @@ impl Draft<'_> {
 enum Goal {
     Set(NewPassword),
     Unusable,
-    Short(&'static str),
+    NotReplicable(&'static str),
 }
 
 const ONLY_THE_HASH: &str = "the primary's log holds only the hash of the password, and etcd 3.4 \

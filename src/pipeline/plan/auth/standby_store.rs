@@ -14,7 +14,7 @@ pub struct Store {
     /// Whether auth is enabled.
     pub enabled: bool,
     /// Whether all members accept a password hash, which etcd does from 3.5.
-    pub takes_hashes: bool,
+    pub accepts_hashes: bool,
     /// The roles of each user.
     pub users: BTreeMap<String, BTreeSet<String>>,
     /// The permissions of each role, sorted by key.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::stale_users::FormerParts;
+use super::stale_users::StaleUsers;
 use super::state::{AuthState, Role, User};
-use crate::pipeline::resolve::change::tail;
+use crate::pipeline::resolve::change::split_tail;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AuthChange {
@@ -15,7 +15,7 @@ pub struct AuthChange {
     /// `None` for a deleted user.
     pub users: BTreeMap<String, Option<User>>,
     pub roles: BTreeMap<String, Option<Role>>,
-    pub former: FormerParts,
+    pub stale_users: StaleUsers,
 }
 
 impl AuthChange {
@@ -40,15 +40,15 @@ impl AuthChange {
         self.toggles |= later.toggles;
         self.users.extend(later.users);
         self.roles.extend(later.roles);
-        self.former = later.former;
+        self.stale_users = later.stale_users;
     }
 
     pub(in crate::pipeline::resolve) fn split_off(&mut self) -> Option<Self> {
         let mut kept = self.users.len().midpoint(self.roles.len());
         (kept > 0).then(|| Self {
-            users: tail(&mut self.users, &mut kept),
-            roles: tail(&mut self.roles, &mut kept),
-            former: self.former.clone(),
+            users: split_tail(&mut self.users, &mut kept),
+            roles: split_tail(&mut self.roles, &mut kept),
+            stale_users: self.stale_users.clone(),
             ..*self
         })
     }

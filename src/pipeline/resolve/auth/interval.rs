@@ -42,7 +42,7 @@ impl Interval {
 
     /// `Less` if the interval is left of `other`, `Greater` if it is right of it, and `Equal` if
     /// they overlap. Matches etcd's comparison even for inverted intervals.
-    pub(super) fn lies(&self, other: &Self) -> Ordering {
+    pub(super) fn position_relative_to(&self, other: &Self) -> Ordering {
         if compare(&self.begin, &other.begin).is_lt() && compare(&self.end, &other.begin).is_le() {
             return Ordering::Less;
         }

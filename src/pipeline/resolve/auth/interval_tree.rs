@@ -63,7 +63,7 @@ impl Tree {
     pub(super) fn intersects(&self, wanted: &Interval) -> bool {
         let mut place = self.root;
         while let Some(node) = place.map(|at| &self.nodes[at]) {
-            if wanted.lies(&node.interval).is_eq() {
+            if wanted.position_relative_to(&node.interval).is_eq() {
                 return true;
             }
             let goes_left = node.children[LEFT]
@@ -98,14 +98,14 @@ impl Tree {
             return;
         };
         let [left, right] = node.children;
-        match wanted.lies(&node.interval) {
+        match wanted.position_relative_to(&node.interval) {
             Ordering::Less => self.visit(left, wanted, met),
             Ordering::Greater => {
                 let whole = Interval {
                     begin: node.interval.begin.clone(),
                     end: node.max.clone(),
                 };
-                if whole.lies(wanted).is_eq() {
+                if whole.position_relative_to(wanted).is_eq() {
                     self.visit(left, wanted, met);
                     self.visit(right, wanted, met);
                 }

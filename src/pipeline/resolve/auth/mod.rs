@@ -16,10 +16,10 @@ mod state;
 mod tests;
 
 pub use change::AuthChange;
-pub(super) use permission_check::{Access, Right};
+pub(super) use permission_check::{KeyAccess, PermissionCheck};
 pub(super) use requests::{AdminRequest, decide};
-pub(super) use stale_users::FormerRecords;
-pub use stale_users::{Former, FormerParts};
+pub(super) use stale_users::StaleUserTracker;
+pub use stale_users::{StaleUser, StaleUsers};
 pub use state::{AuthState, Login, Password, Permission, Role, User};
 
 /// The name of the user that must exist to enable auth, and of the role that has all permissions.

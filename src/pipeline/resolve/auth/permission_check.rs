@@ -15,16 +15,16 @@ use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::version_rules::Rules;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::pipeline::resolve) enum Right {
+pub(in crate::pipeline::resolve) enum KeyAccess {
     /// Needed to read keys or to use them in a compare.
     Read,
     /// Needed to put or delete keys.
     Write,
 }
 
-impl Right {
+impl KeyAccess {
     /// True if a permission of this type grants the access. Undefined types grant nothing.
-    fn is_given_by(self, kind: i32) -> bool {
+    fn is_granted_by(self, kind: i32) -> bool {
         match self {
             Self::Read => matches!(kind, Permission::READ | Permission::BOTH),
             Self::Write => matches!(kind, Permission::WRITE | Permission::BOTH),
@@ -34,7 +34,7 @@ impl Right {
 
 /// The credentials of one entry, checked against the auth store before that entry.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::pipeline::resolve) struct Access<'a> {
+pub(in crate::pipeline::resolve) struct PermissionCheck<'a> {
     pub(in crate::pipeline::resolve) auth: &'a AuthState,
     pub(in crate::pipeline::resolve) rules: &'a Rules,
     pub(in crate::pipeline::resolve) header: &'a Header,
@@ -42,7 +42,7 @@ pub(in crate::pipeline::resolve) struct Access<'a> {
     pub(in crate::pipeline::resolve) root: Option<bool>,
 }
 
-impl Access<'_> {
+impl PermissionCheck<'_> {
     /// Checks that the user may change users and roles. etcd does not check the auth revision here.
     pub(in crate::pipeline::resolve) fn admin(&self) -> Result<(), NoEffect> {
         if !self.auth.enabled {
@@ -69,7 +69,7 @@ impl Access<'_> {
         &self,
         key: &Bytes,
         range_end: &Bytes,
-        right: Right,
+        right: KeyAccess,
     ) -> Result<(), NoEffect> {
         if !self.auth.enabled {
             return Ok(());
@@ -95,7 +95,7 @@ impl Access<'_> {
         user: &User,
         key: &Bytes,
         range_end: &Bytes,
-        right: Right,
+        right: KeyAccess,
     ) -> Result<bool, ResolveProblem> {
         let wanted = Interval::of(key, range_end);
         // Keep the order in which etcd inserts permissions into its interval tree.
@@ -106,7 +106,7 @@ impl Access<'_> {
         };
         let intervals: Vec<Interval> = roles()
             .flat_map(|role| &role.permissions)
-            .filter(|permission| right.is_given_by(permission.kind))
+            .filter(|permission| right.is_granted_by(permission.kind))
             .map(Interval::of_permission)
             .collect();
         if wanted.is_regular() && intervals.iter().all(Interval::is_regular) {

@@ -20,26 +20,26 @@ use super::state::{AuthState, User};
 
 /// The stale user records that may remain in the write buffers of the primary's members.
 #[derive(Clone, Debug, Default)]
-pub(in crate::pipeline::resolve) struct FormerRecords {
-    kept: FormerParts,
+pub(in crate::pipeline::resolve) struct StaleUserTracker {
+    kept: StaleUsers,
     /// The number of entries with an effect since a user was last written.
-    quiet: u32,
+    entries_since_user_write: u32,
     /// Incremented whenever `kept` may have changed.
     changes: u64,
 }
 
 /// The part that is stored in the ledger. After loading, the last user counts as just written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FormerParts {
+pub struct StaleUsers {
     /// Users who gained or lost the root role.
-    pub users: BTreeMap<String, Former>,
+    pub users: BTreeMap<String, StaleUser>,
     /// The first name, in sort order, of the users written since the buffers were known to be
     /// empty.
     pub first: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Former {
+pub struct StaleUser {
     /// The record may have followed another user's in a batch, so it may be in the slot that the
     /// lookup reaches after other users are written.
     pub is_behind: bool,
@@ -49,13 +49,13 @@ pub struct Former {
 
 /// A backend batch has at most 10,000 writes, and no stale record survives two batches without a
 /// user.
-const QUIET_MAX: u32 = 2 * 10_000;
+const ENTRIES_TO_FLUSH_BUFFERS: u32 = 2 * 10_000;
 /// The maximum number of tracked users, which exceeds the capacity of a member's buffer.
 const USERS_MAX: usize = 10_000;
 
-impl FormerRecords {
+impl StaleUserTracker {
     /// True if members may read a record of the user that is wrong about the root role.
-    pub(in crate::pipeline::resolve) fn may_be_seen(&self, name: &str) -> bool {
+    pub(in crate::pipeline::resolve) fn may_be_stale(&self, name: &str) -> bool {
         let former = self.kept.users.get(name);
         former.is_some_and(|former| former.is_visible)
     }
@@ -65,8 +65,8 @@ impl FormerRecords {
         if self.kept.first.is_none() && self.kept.users.is_empty() {
             return;
         }
-        self.quiet = self.quiet.saturating_add(1);
-        if self.quiet >= QUIET_MAX {
+        self.entries_since_user_write = self.entries_since_user_write.saturating_add(1);
+        if self.entries_since_user_write >= ENTRIES_TO_FLUSH_BUFFERS {
             self.forget();
         }
     }
@@ -84,12 +84,12 @@ impl FormerRecords {
         self.changes
     }
 
-    pub(in crate::pipeline::resolve) fn parts(&self) -> FormerParts {
+    pub(in crate::pipeline::resolve) fn parts(&self) -> StaleUsers {
         self.kept.clone()
     }
 
-    pub(in crate::pipeline::resolve) fn take_in(&mut self, parts: FormerParts) {
-        (self.kept, self.quiet) = (parts, 0);
+    pub(in crate::pipeline::resolve) fn restore(&mut self, parts: StaleUsers) {
+        (self.kept, self.entries_since_user_write) = (parts, 0);
         self.changes += 1;
     }
 
@@ -100,7 +100,7 @@ impl FormerRecords {
         auth: &AuthState,
         written: &BTreeMap<String, Option<User>>,
     ) {
-        self.quiet = 0;
+        self.entries_since_user_write = 0;
         self.changes += 1;
         for (name, new) in written {
             let had_root = auth.users.get(name).is_some_and(User::is_root);

@@ -128,7 +128,7 @@ impl Password {
 
     /// True for a digest that only records that a plaintext password was set.
     #[must_use]
-    pub fn was_clear(&self) -> bool {
+    pub fn was_plaintext(&self) -> bool {
         match self {
             Self::Digest(digest) => digest[..MARKED_BYTES].iter().all(|byte| *byte == 0),
             Self::None | Self::Hash(_) | Self::Clear(_) => false,
@@ -137,7 +137,7 @@ impl Password {
 
     /// True if the user is known to be able to log in with an empty password.
     #[must_use]
-    pub fn is_empty_clear(&self) -> bool {
+    pub fn is_empty_plaintext(&self) -> bool {
         match self {
             Self::Clear(clear) => clear.expose().is_empty(),
             Self::Digest(digest) => *digest == EMPTY,

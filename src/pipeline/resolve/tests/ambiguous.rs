@@ -36,7 +36,7 @@ fn follows(release: &str, ops: &[Op]) -> bool {
     let (mut primary, mut ours) = (Fixture::new().state, Fixture::new().state);
     primary.set_rules(rules_of(release));
     let both = [Version::new(3, 6, 14), Version::new(3, 7, 1)];
-    ours.set_releases(&both).unwrap();
+    ours.set_candidate_versions(&both).unwrap();
     let states = entries.iter().map(|entry| {
         primary.resolve(entry).unwrap();
         primary.clone()
@@ -47,14 +47,16 @@ fn follows(release: &str, ops: &[Op]) -> bool {
         let mut is_done = ours.resolve(entry).is_ok();
         while !is_done {
             let later = entries[at + 1..].iter().cloned().map(Some);
-            match ours.settle(entry, later, &values, &evidence) {
-                Settled::By(rules) => is_done = ours.resolve_by(rules, entry, &values).is_ok(),
-                Settled::NeedsEvidence(write) => {
+            match ours.infer_rules(entry, later, &values, &evidence) {
+                LookupVerdict::By(rules) => {
+                    is_done = ours.resolve_by(rules, entry, &values).is_ok()
+                }
+                LookupVerdict::NeedsEvidence(write) => {
                     let next = states
                         .iter()
                         .find(|state| state.position.revision > ours.position.revision);
                     let is_there = next.is_some_and(|state| {
-                        write.deletes.iter().all(|range| !state.holds_any(range))
+                        write.deletes.iter().all(|range| !state.has_key_in(range))
                             && write
                                 .puts
                                 .iter()
@@ -66,7 +68,7 @@ fn follows(release: &str, ops: &[Op]) -> bool {
                         committed: primary.position.index,
                     });
                 }
-                Settled::Never => return false,
+                LookupVerdict::Inconclusive => return false,
                 other => panic!("{other:?}"),
             }
         }

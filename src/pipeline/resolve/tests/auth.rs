@@ -851,7 +851,12 @@ fn stale_record_needs_other_users_written_before_and_after() {
     for _ in 0..19_998 {
         f.changes(Op::Put(put("k1", "")));
     }
-    let told = f.done(Op::Put(put("k1", ""))).change.auth.unwrap().former;
+    let told = f
+        .done(Op::Put(put("k1", "")))
+        .change
+        .auth
+        .unwrap()
+        .stale_users;
     assert!(told.users.is_empty() && told.first.is_none(), "{told:?}");
     f.denied(add_role("x"));
 }

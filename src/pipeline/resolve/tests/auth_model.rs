@@ -9,13 +9,13 @@ use super::model::{Crash, Model};
 use super::*;
 
 /// The minor and patch version.
-pub(super) type Release = (u32, u32);
+pub(super) type MinorPatch = (u32, u32);
 
 /// Whether a member has the auth, NOSPACE and CORRUPT layers.
-pub(super) type Gates = (bool, bool, bool);
+pub(super) type ModelLayers = (bool, bool, bool);
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Full {
+pub(super) struct AuthModel {
     pub(super) kv: Model,
     pub(super) enabled: bool,
     pub(super) auth_revision: u64,
@@ -25,12 +25,12 @@ pub(super) struct Full {
     pub(super) roles: BTreeMap<String, Vec<(Bytes, Bytes, i32)>>,
     pub(super) alarms: BTreeSet<(u64, i32)>,
     /// The layers of a member up to 3.5 that has never restarted.
-    pub(super) online: Gates,
+    pub(super) online: ModelLayers,
     /// Whether a member has started since `online` was set.
     pub(super) started: bool,
 }
 
-impl Full {
+impl AuthModel {
     pub(super) fn new() -> Self {
         Self {
             kv: Model::new(),
@@ -45,15 +45,15 @@ impl Full {
     }
 
     /// The layers of a member that has just started.
-    pub(super) fn fresh_gates(&self) -> Gates {
+    pub(super) fn fresh_gates(&self) -> ModelLayers {
         let raised = |kind| self.alarms.iter().any(|(_, raised)| *raised == kind);
         (true, raised(1), raised(2))
     }
 
     pub(super) fn apply(
         &mut self,
-        release: Release,
-        (checks, capped, corrupt): Gates,
+        release: MinorPatch,
+        (checks, capped, corrupt): ModelLayers,
         header: &Header,
         op: &Op,
         proposes: bool,
@@ -96,7 +96,7 @@ impl Full {
         }
     }
 
-    fn alarm(&mut self, release: Release, alarm: &etcdpb::AlarmRequest) -> Result<(), Crash> {
+    fn alarm(&mut self, release: MinorPatch, alarm: &etcdpb::AlarmRequest) -> Result<(), Crash> {
         let entry = (alarm.member_id, alarm.alarm);
         let count = |full: &Self| full.alarms.iter().filter(|(_, k)| *k == entry.1).count();
         let before = count(self);
@@ -152,7 +152,7 @@ impl Full {
             })
     }
 
-    fn may(&self, release: Release, header: &Header, op: &Op) -> bool {
+    fn may(&self, release: MinorPatch, header: &Header, op: &Op) -> bool {
         match op {
             Op::Put(put) => self.may_put(release, header, put),
             Op::DeleteRange(delete) => self.may_delete(header, delete),
@@ -162,7 +162,7 @@ impl Full {
         }
     }
 
-    fn may_put(&self, release: Release, header: &Header, put: &PutRequest) -> bool {
+    fn may_put(&self, release: MinorPatch, header: &Header, put: &PutRequest) -> bool {
         let none = Bytes::new();
         self.can(header, &put.key, &none, true)
             && (put.lease == 0 || self.may_write_keys_of(release, header, put.lease))
@@ -174,14 +174,14 @@ impl Full {
         can(true) && (!delete.prev_kv || can(false))
     }
 
-    fn may_write_keys_of(&self, release: Release, header: &Header, lease: i64) -> bool {
+    fn may_write_keys_of(&self, release: MinorPatch, header: &Header, lease: i64) -> bool {
         let skips = self.is_admin(header) && release >= [(4, 27), (5, 10)][release_row(release)];
         let exists = self.kv.leases.contains_key(&lease);
         let mut attached = self.kv.keys.iter().filter(|(_, kv)| kv.lease == lease);
         skips || !exists || attached.all(|(key, _)| self.can(header, key, &Bytes::new(), true))
     }
 
-    fn may_txn(&self, release: Release, header: &Header, txn: &TxnRequest) -> bool {
+    fn may_txn(&self, release: MinorPatch, header: &Header, txn: &TxnRequest) -> bool {
         let deep = match release.0 {
             4 => release.1 >= 42,
             5 => release.1 >= 28,
@@ -206,7 +206,7 @@ impl Full {
             })
     }
 
-    fn administer(&mut self, release: Release, op: &Op) {
+    fn administer(&mut self, release: MinorPatch, op: &Op) {
         let before = self.clone();
         let root = "root".to_owned();
         match op {
@@ -262,7 +262,7 @@ impl Full {
 
     fn grant_permission(
         &mut self,
-        release: Release,
+        release: MinorPatch,
         request: &etcdpb::AuthRoleGrantPermissionRequest,
     ) {
         let perm = request.perm.clone().unwrap();
@@ -289,11 +289,11 @@ impl Full {
 }
 
 /// Selects the threshold for a rule that was introduced in one patch of 3.4 and one of 3.5.
-fn release_row(release: Release) -> usize {
+fn release_row(release: MinorPatch) -> usize {
     usize::from(release.0 > 4)
 }
 
-fn takes_space(release: Release, op: &Op) -> bool {
+fn takes_space(release: MinorPatch, op: &Op) -> bool {
     fn has_put(txn: &TxnRequest, deep: bool) -> bool {
         txn.success
             .iter()

@@ -2,7 +2,7 @@
 //! leases. The ops are every put, delete, grant, revoke and compaction, and one Txn for each way in
 //! which the requests of a Txn can interact.
 
-use super::harness::{Continuation, Trio};
+use super::harness::{Continuation, Harness};
 use super::*;
 
 fn value_compare(result: i32, key: &'static str, value: &'static str) -> Compare {
@@ -89,11 +89,11 @@ fn alphabet() -> Vec<Op> {
 fn every_short_history_equals_the_model() {
     let alphabet = alphabet();
     let mut nodes = 0;
-    extend(&Trio::new(3), &alphabet, 4, &mut nodes);
+    extend(&Harness::new(3), &alphabet, 4, &mut nodes);
     assert!(nodes > 500_000, "only {nodes} histories");
 }
 
-fn extend(trio: &Trio, alphabet: &[Op], left: usize, nodes: &mut usize) {
+fn extend(trio: &Harness, alphabet: &[Op], left: usize, nodes: &mut usize) {
     if left == 0 {
         return;
     }

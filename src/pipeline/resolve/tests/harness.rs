@@ -8,7 +8,7 @@ use super::*;
 use crate::etcd::ids::{LeaseId, Revision};
 
 #[derive(Clone)]
-pub(super) struct Trio {
+pub(super) struct Harness {
     pub(super) state: PrimaryState,
     voters: usize,
     model: Model,
@@ -31,7 +31,7 @@ pub(super) enum Continuation {
     Halts,
 }
 
-impl Trio {
+impl Harness {
     pub(super) fn new(voters: usize) -> Self {
         let settings = ResolverSettings {
             voters,

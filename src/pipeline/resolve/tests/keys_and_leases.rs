@@ -491,7 +491,7 @@ fn fetched_value_with_a_wrong_digest_halts() {
         assert_eq!(
             f.try_with(ask.clone(), &values),
             Err(ResolveProblem::StandbyDiffers {
-                key: ShownKey("a".into())
+                key: DisplayKey("a".into())
             })
         );
     }
@@ -530,7 +530,7 @@ fn a_compaction_that_loses_live_keys_halts() {
         ResolveProblem::CompactionLosesKeys {
             revision: Revision(5),
             keys: 2,
-            first: ShownKey("b".into()),
+            first: DisplayKey("b".into()),
         }
     );
     // Compacting one revision below or above is harmless.
@@ -693,11 +693,11 @@ fn a_restored_state_equals_the_one_it_was_taken_from() {
 
 #[test]
 fn long_keys_are_truncated_in_messages() {
-    let key = ShownKey(vec![b'k'; 70].into());
+    let key = DisplayKey(vec![b'k'; 70].into());
     let shown = format!("\"{}\"... (70 bytes)", "k".repeat(64));
     assert_eq!(key.to_string(), shown);
     assert_eq!(
-        ShownKey(Bytes::from_static(b"\0\xff")).to_string(),
+        DisplayKey(Bytes::from_static(b"\0\xff")).to_string(),
         r#""\x00\xff""#
     );
 }

@@ -26,7 +26,7 @@ use crate::etcd::pb::etcdpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest,
     PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use crate::pipeline::entry::{Header, LeftOut, Op};
+use crate::pipeline::entry::{Header, Op, StrippedParts};
 
 /// The range end that means "all keys from the start key".
 const ALL: &[u8] = &[0];
@@ -50,7 +50,7 @@ fn entry(index: u64, op: Op) -> Entry {
         term: Term(1),
         header: Header::default(),
         op,
-        left_out: LeftOut::default(),
+        left_out: StrippedParts::default(),
     }
 }
 

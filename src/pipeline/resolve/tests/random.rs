@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::harness::{Continuation, Trio};
+use super::harness::{Continuation, Harness};
 use super::*;
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -144,7 +144,7 @@ proptest! {
         voters in 1_usize..4,
         ops in prop::collection::vec(any_op(Spans::All), 1..40),
     ) {
-        let mut trio = Trio::new(voters);
+        let mut trio = Harness::new(voters);
         for op in &ops {
             if trio.feed(op) == Continuation::Halts {
                 break;

@@ -3,13 +3,13 @@
 
 use proptest::prelude::*;
 
-use super::auth_model::{Full, Gates, Release};
+use super::auth_model::{AuthModel, MinorPatch, ModelLayers};
 use super::harness::{Standby, assert_equal, assert_well_formed, resolve};
 use super::model::Crash;
 use super::random::{Spans, any_op, span};
 use super::*;
 
-const RELEASES: [Release; 17] = [
+const RELEASES: [MinorPatch; 17] = [
     (4, 0),
     (4, 25),
     (4, 27),
@@ -197,18 +197,18 @@ fn preamble() -> Vec<Proposal> {
 }
 
 struct Run {
-    release: Release,
+    release: MinorPatch,
     voters: usize,
     state: PrimaryState,
     standby: Standby,
-    model: Full,
+    model: AuthModel,
 }
 
 /// How a member applies an entry: its layers, and whether it is the proposer.
-type Way = (Gates, bool);
+type Way = (ModelLayers, bool);
 
 impl Run {
-    fn new(release: Release, voters: usize) -> Self {
+    fn new(release: MinorPatch, voters: usize) -> Self {
         let version = Version::new(3, release.0, release.1);
         let settings = ResolverSettings {
             rules: Rules::of(version).expect("is known"),
@@ -220,7 +220,7 @@ impl Run {
             voters,
             state: PrimaryState::new(settings, Position::START),
             standby: Standby::default(),
-            model: Full::new(),
+            model: AuthModel::new(),
         }
     }
 
@@ -241,7 +241,12 @@ impl Run {
         ((gates, proposes), others)
     }
 
-    fn modelled(&self, (gates, proposes): Way, header: &Header, op: &Op) -> Result<Full, Crash> {
+    fn modelled(
+        &self,
+        (gates, proposes): Way,
+        header: &Header,
+        op: &Op,
+    ) -> Result<AuthModel, Crash> {
         let mut model = self.model.clone();
         model.apply(self.release, gates, header, op, proposes)?;
         Ok(model)
@@ -260,7 +265,7 @@ impl Run {
         let crashes = after == Err(Crash) || differing.iter().any(|(m, _)| *m == Err(Crash));
 
         // The model does not simulate stale user records.
-        let is_former = self.state.former.may_be_seen(&header.username);
+        let is_former = self.state.stale_users.may_be_stale(&header.username);
         let resolved = match resolve(&mut self.state, &self.standby, &header, op) {
             Ok(resolved) => resolved,
             Err(ResolveProblem::Poison(_)) => {

@@ -18,13 +18,13 @@ use crate::pipeline::resolve::{
 
 /// The keys whose values some entry compares with less-than or greater-than.
 #[derive(Clone, Debug, Default)]
-pub struct Compared(RangeSet);
+pub struct ComparedKeys(RangeSet);
 
 /// The primary's state, advanced entry by entry.
 #[derive(Debug)]
-pub struct Effects {
+pub struct OfflineResolver {
     state: PrimaryState,
-    compared: Compared,
+    compared: ComparedKeys,
     values: BTreeMap<Bytes, Bytes>,
 }
 
@@ -33,28 +33,28 @@ const TARGET_VALUE: i32 = 3;
 /// `EQUAL` and `NOT_EQUAL` of `Compare.CompareResult`, which a digest can decide.
 const EQUALITIES: [i32; 2] = [0, 3];
 
-impl Compared {
+impl ComparedKeys {
     /// Skips an entry that cannot be decoded, since it will not be applied either.
-    pub fn look_at(&mut self, committed: &Committed) {
+    pub fn scan(&mut self, committed: &Committed) {
         if let Ok(entry) = entry::decode(committed)
             && let Op::Txn(txn) = &entry.op
         {
-            self.look_at_txn(txn);
+            self.scan_txn(txn);
         }
     }
 
-    fn look_at_txn(&mut self, txn: &TxnRequest) {
+    fn scan_txn(&mut self, txn: &TxnRequest) {
         for compare in &txn.compare {
-            self.look_at_compare(compare);
+            self.scan_compare(compare);
         }
         for RequestOp { request } in txn.success.iter().chain(&txn.failure) {
             if let Some(Request::RequestTxn(nested)) = request {
-                self.look_at_txn(nested);
+                self.scan_txn(nested);
             }
         }
     }
 
-    fn look_at_compare(&mut self, compare: &Compare) {
+    fn scan_compare(&mut self, compare: &Compare) {
         if compare.target == TARGET_VALUE
             && !EQUALITIES.contains(&compare.result)
             && let Some(range) = KeyRange::of_request(&compare.key, &compare.range_end)
@@ -69,10 +69,10 @@ impl Compared {
     }
 }
 
-impl Effects {
+impl OfflineResolver {
     /// `compared` must have seen all entries that will be applied.
     #[must_use]
-    pub fn new(state: PrimaryState, compared: Compared) -> Self {
+    pub fn new(state: PrimaryState, compared: ComparedKeys) -> Self {
         Self {
             state,
             compared,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::convert_entry::{CONF_CHANGE, committed};
 use super::error::RecoveryError;
-use super::snap_dir::{MemberDatabase, SnapFolder};
+use super::snap_dir::{MemberDatabase, SnapDir};
 use super::snap_file::SnapName;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb;
@@ -17,7 +17,7 @@ use crate::source::raft::learner::{Membership, MembershipError, conf_change, con
 pub struct MemberDir {
     path: PathBuf,
     wal: Wal<Directory>,
-    snaps: SnapFolder,
+    snaps: SnapDir,
     database: Option<MemberDatabase>,
 }
 
@@ -29,7 +29,7 @@ impl MemberDir {
             dir: path.display().to_string(),
             source,
         };
-        let snaps = SnapFolder::of(path)?;
+        let snaps = SnapDir::of(path)?;
         let directory = wal::locate(path).map_err(of_wal)?;
         // Lock the database first: a running server would change the log too.
         let _held = snaps.database(RaftIndex(0))?;

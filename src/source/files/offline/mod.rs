@@ -36,7 +36,7 @@ mod v2_store;
 mod tests;
 
 pub use convert_entry::{committed, with_members};
-pub use effects::{Compared, Effects};
+pub use effects::{ComparedKeys, OfflineResolver};
 pub use election::{Candidate, Election, decide};
 pub use error::RecoveryError;
 pub use member_dir::{MemberDir, restored_at};

@@ -218,17 +218,17 @@ impl Recovery {
 
     /// The etcd version that applied an entry, if a captured log records it.
     #[must_use]
-    pub fn release_of(&self, index: RaftIndex) -> Option<Version> {
+    pub fn version_at(&self, index: RaftIndex) -> Option<Version> {
         let last = |dir: &&MemberDir| dir.last().1;
         let captured = self.dirs.iter().filter(|dir| dir.wal().is_captured());
         let reaching = captured.clone().filter(|dir| last(dir) >= index);
         let log = reaching.min_by_key(last).or(captured.max_by_key(last))?;
-        log.wal().release_of(index)
+        log.wal().etcd_version_at(index)
     }
 
     /// Returns the committed entries after a checkpoint, in order and without gaps. The iterator
     /// ends after the first error.
-    pub fn after(
+    pub fn entries_after(
         &self,
         checkpoint: &Checkpoint,
     ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
@@ -272,7 +272,7 @@ impl Recovery {
             }
         }
         let spans = self.spans(index.next())?.into_iter();
-        let mut membership = self.membership_behind(checkpoint)?;
+        let mut membership = self.membership_at_checkpoint(checkpoint)?;
         Ok(spans
             .map(|span| span.dir.entries(span.first, span.last))
             .flatten_ok()
@@ -318,7 +318,10 @@ impl Recovery {
 
     /// The membership at a checkpoint: with URLs from a directory if possible, otherwise only the
     /// ids from the checkpoint.
-    fn membership_behind(&self, checkpoint: &Checkpoint) -> Result<Membership, RecoveryError> {
+    fn membership_at_checkpoint(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> Result<Membership, RecoveryError> {
         for (at, dir) in self.dirs.iter().enumerate() {
             // Beyond its commit index, only the chosen log is free of overwritten entries.
             if (dir.commit() >= checkpoint.index || at == self.source)

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use super::error::RecoveryError;
 use super::snap_file::{SnapFile, SnapName};
 use crate::etcd::ids::RaftIndex;
-use crate::snapshot::{self, DbFile, Raft};
+use crate::snapshot::{self, DbFile, RaftPosition};
 
 /// The `snap` directory of a data directory.
 #[derive(Clone, Debug)]
-pub(super) struct SnapFolder {
+pub(super) struct SnapDir {
     path: PathBuf,
     /// Newest first.
     names: Vec<SnapName>,
@@ -23,7 +23,7 @@ pub(super) struct SnapFolder {
 /// A `.snap` file contains the members, and the keys of the v2 API if that was used.
 const SNAP_BYTES_MAX: u64 = 256 << 20;
 
-impl SnapFolder {
+impl SnapDir {
     /// Lists the snapshots of a data directory. A missing `snap` directory counts as empty.
     pub(super) fn of(data_dir: &Path) -> Result<Self, RecoveryError> {
         let nested = data_dir.join("member/snap");
@@ -89,7 +89,7 @@ impl SnapFolder {
 pub struct MemberDatabase {
     pub path: PathBuf,
     pub file: DbFile,
-    pub position: Raft,
+    pub position: RaftPosition,
 }
 
 fn open_database(path: &Path) -> Result<Option<MemberDatabase>, RecoveryError> {

@@ -106,6 +106,6 @@ impl SnapFile {
             |id: MemberId| state.voters.contains(&id.0) || state.learners.contains(&id.0);
         let members = self.members.iter().filter(|member| is_member(member.id));
         Membership::new(members.cloned(), &conf_state_to_raft(state))
-            .without(self.removed.iter().copied())
+            .with_removed(self.removed.iter().copied())
     }
 }

@@ -51,7 +51,7 @@ pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
     Ok(tree)
 }
 
-fn children<T>(node: Option<V2Node<Few<T>>>) -> impl Iterator<Item = (String, T)> {
+fn children<T>(node: Option<V2Node<BoundedMap<T>>>) -> impl Iterator<Item = (String, T)> {
     let few = node.and_then(|node| node.children);
     few.map(|few| few.0).unwrap_or_default().into_iter()
 }
@@ -95,9 +95,9 @@ struct RootChildren {
 #[derive(Default, Deserialize)]
 struct ClusterChildren {
     #[serde(default)]
-    members: Option<V2Node<Few<V2Node<MemberChildren>>>>,
+    members: Option<V2Node<BoundedMap<V2Node<MemberChildren>>>>,
     #[serde(rename = "removed_members", default)]
-    removed: Option<V2Node<Few<serde::de::IgnoredAny>>>,
+    removed: Option<V2Node<BoundedMap<serde::de::IgnoredAny>>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -127,24 +127,24 @@ struct Attributes {
 }
 
 /// A JSON object with at most `MEMBERS_MAX` fields.
-struct Few<T>(BTreeMap<String, T>);
+struct BoundedMap<T>(BTreeMap<String, T>);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Few<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for BoundedMap<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(FewVisitor(PhantomData))
+        deserializer.deserialize_map(BoundedMapVisitor(PhantomData))
     }
 }
 
-struct FewVisitor<T>(PhantomData<T>);
+struct BoundedMapVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for FewVisitor<T> {
-    type Value = Few<T>;
+impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedMapVisitor<T> {
+    type Value = BoundedMap<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "at most {MEMBERS_MAX} members")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Few<T>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<BoundedMap<T>, A::Error> {
         let mut few = BTreeMap::new();
         while let Some((name, node)) = map.next_entry()? {
             if few.len() == MEMBERS_MAX {
@@ -152,7 +152,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for FewVisitor<T> {
             }
             few.insert(name, node);
         }
-        Ok(Few(few))
+        Ok(BoundedMap(few))
     }
 }
 

@@ -32,14 +32,14 @@ pub struct Capture {
     retrying: blocking::Sender<Infallible>,
     ended: oneshot::Receiver<()>,
     /// The position of the last entry seen.
-    place: Snapshot,
+    position: Snapshot,
     is_late: bool,
 }
 
 #[derive(Debug)]
 struct CaptureBatch {
     /// The position before the first entry.
-    place: Snapshot,
+    position: Snapshot,
     entries: Vec<CommittedEntry>,
     _room: OwnedSemaphorePermit,
 }
@@ -48,8 +48,8 @@ const WAITING_BYTES_MAX: u32 = 64 << 20;
 /// Memory overhead of an entry.
 const ENTRY_BYTES: usize = 128;
 /// How long replication waits for a disk that has kept up so far. Most writes take microseconds.
-const WRITE_PATIENCE: Duration = Duration::from_millis(100);
-const END_PATIENCE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 impl Capture {
@@ -61,13 +61,13 @@ impl Capture {
         let (retrying, retries) = blocking::channel();
         let thread = std::thread::Builder::new().name("capture".to_owned());
         thread.spawn(move || {
-            let path = folder_of(path);
+            let path = capture_dir(path);
             let log = CaptureThread {
                 path: &path,
                 member,
                 retries: &retries,
                 files: None,
-                said: String::new(),
+                last_error: String::new(),
             };
             if let Err(error) = log.write_all(received) {
                 tracing::error!("--capture {}: {error}", path.display());
@@ -81,22 +81,22 @@ impl Capture {
             room: Arc::new(room),
             retrying,
             ended,
-            place: Snapshot::default(),
+            position: Snapshot::default(),
             is_late: false,
         })
     }
 
     /// Sets the position that the next entry follows.
-    pub fn go_to(&mut self, place: Snapshot) {
-        self.place = place;
+    pub fn set_position(&mut self, place: Snapshot) {
+        self.position = place;
     }
 
     /// `release` is the primary's current etcd version.
     pub async fn write(&mut self, entries: &[CommittedEntry], release: Option<Version>) {
-        self.place.release = release.or(self.place.release);
-        let place = self.place.clone();
+        self.position.etcd_version = release.or(self.position.etcd_version);
+        let place = self.position.clone();
         for entry in entries {
-            advance(&mut self.place, entry);
+            advance(&mut self.position, entry);
         }
         let bytes = entries
             .iter()
@@ -112,7 +112,7 @@ impl Capture {
         };
         self.is_late = false;
         let batch = CaptureBatch {
-            place,
+            position: place,
             entries: entries.to_vec(),
             _room: room,
         };
@@ -121,14 +121,14 @@ impl Capture {
         }
         if keeps_up {
             let all_written = self.room.acquire_many(WAITING_BYTES_MAX);
-            let _late = timeout(WRITE_PATIENCE, all_written).await;
+            let _late = timeout(WRITE_TIMEOUT, all_written).await;
         }
     }
 
     /// Waits, with a timeout, until the thread has written and synced all entries.
     pub async fn finish(self) {
         drop((self.batches, self.retrying));
-        if timeout(END_PATIENCE, self.ended).await.is_err() {
+        if timeout(FINISH_TIMEOUT, self.ended).await.is_err() {
             tracing::error!("--capture: the disk hangs, and the last entries may be missing");
         }
     }
@@ -136,7 +136,7 @@ impl Capture {
 
 /// Returns the capture directory for `--capture path`. Up to etcd-syncer 61993ad the capture was a
 /// single file, which is kept.
-fn folder_of(path: PathBuf) -> PathBuf {
+fn capture_dir(path: PathBuf) -> PathBuf {
     if !path.is_file() {
         return path;
     }
@@ -158,7 +158,7 @@ struct CaptureThread<'a> {
     /// `None` after an error: reopening the files shows how much was written.
     files: Option<CaptureFiles<'a>>,
     /// The last error that was logged.
-    said: String,
+    last_error: String,
 }
 
 impl CaptureThread<'_> {
@@ -179,19 +179,19 @@ impl CaptureThread<'_> {
         while let Err(error) = self.attempt(batch) {
             self.files = None;
             let error = error.to_string();
-            if error != self.said {
+            if error != self.last_error {
                 tracing::error!(
                     "--capture {}: {error}. This is tried again every {RETRY_EVERY:?}; the stream goes on",
                     self.path.display()
                 );
-                self.said = error;
+                self.last_error = error;
             }
             let waited = self.retries.recv_timeout(RETRY_EVERY);
             if waited == Err(blocking::RecvTimeoutError::Disconnected) {
                 return false;
             }
         }
-        self.said.clear();
+        self.last_error.clear();
         true
     }
 
@@ -203,7 +203,7 @@ impl CaptureThread<'_> {
                 .insert(CaptureFiles::open(self.path, self.member)?),
         };
         match batch {
-            Some(batch) => files.write(batch.place.clone(), &batch.entries),
+            Some(batch) => files.write(batch.position.clone(), &batch.entries),
             None => Ok(()),
         }
     }
@@ -255,7 +255,7 @@ mod tests {
         for _ in 0..100 {
             capture.write(&[entry(1)], None).await;
         }
-        assert!(started.elapsed() < WRITE_PATIENCE * 2);
+        assert!(started.elapsed() < WRITE_TIMEOUT * 2);
         capture.finish().await;
     }
 
@@ -272,11 +272,11 @@ mod tests {
             member: US,
             retries: &retries,
             files: None,
-            said: String::new(),
+            last_error: String::new(),
         };
         let room = Arc::new(Semaphore::new(1));
         let batch = CaptureBatch {
-            place: Snapshot::default(),
+            position: Snapshot::default(),
             entries: vec![entry(1)],
             _room: room.try_acquire_owned().unwrap(),
         };
@@ -293,9 +293,9 @@ mod tests {
     fn a_capture_file_of_an_older_release_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("primary.log");
-        assert_eq!(folder_of(file.clone()), file);
+        assert_eq!(capture_dir(file.clone()), file);
         std::fs::write(&file, "old").unwrap();
-        assert_eq!(folder_of(file), folder.path().join("primary.log.wal"));
+        assert_eq!(capture_dir(file), folder.path().join("primary.log.wal"));
     }
 
     #[tokio::test(start_paused = true)]
@@ -308,7 +308,7 @@ mod tests {
             room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
             retrying,
             ended,
-            place: Snapshot::default(),
+            position: Snapshot::default(),
             is_late: false,
         };
         let started = tokio::time::Instant::now();
@@ -316,7 +316,7 @@ mod tests {
         for _ in 0..3 {
             capture.write(std::slice::from_ref(&half), None).await;
         }
-        assert!(started.elapsed() < WRITE_PATIENCE * 2);
+        assert!(started.elapsed() < WRITE_TIMEOUT * 2);
         // The third batch did not fit. Once a batch is written, the next batch fits.
         assert!(received.try_recv().is_ok());
         capture.write(&[entry(1)], None).await;

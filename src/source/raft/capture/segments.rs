@@ -37,7 +37,7 @@ pub(super) struct CaptureFiles<'a> {
 struct OpenSegment {
     file: File,
     bytes: u64,
-    release: Option<Version>,
+    version: Option<Version>,
 }
 
 /// The segment size of etcd's own WAL.
@@ -137,7 +137,7 @@ impl<'a> CaptureFiles<'a> {
         let mut open = match self.open.take() {
             Some(open)
                 if place.index == index
-                    && place.release == open.release
+                    && place.etcd_version == open.version
                     && open.bytes < FILE_BYTES =>
             {
                 open
@@ -205,7 +205,7 @@ impl<'a> CaptureFiles<'a> {
         Ok(OpenSegment {
             file,
             bytes: head.len() as u64,
-            release: place.release,
+            version: place.etcd_version,
         })
     }
 
@@ -238,7 +238,7 @@ mod tests {
             index: RaftIndex(index),
             term: Term(term),
             conf_state: None,
-            release: Some(Version::new(3, 6, 14)),
+            etcd_version: Some(Version::new(3, 6, 14)),
         }
     }
 
@@ -310,7 +310,7 @@ mod tests {
         files.write(place(2, 2), &entries(3..=4, 2)).unwrap();
         let newer = Version::parse("3.7.0-rc.1").unwrap();
         let upgraded = Snapshot {
-            release: Some(newer),
+            etcd_version: Some(newer),
             ..place(4, 2)
         };
         files.write(upgraded.clone(), &entries(5..=6, 2)).unwrap();
@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(wal.files().len(), 3);
         assert_eq!((wal.first(), wal.gaps().len()), (RaftIndex(10), 1));
         let older = Some(Version::new(3, 6, 14));
-        let releases = [1, 4, 5, 11].map(|index| wal.release_of(RaftIndex(index)));
+        let releases = [1, 4, 5, 11].map(|index| wal.etcd_version_at(RaftIndex(index)));
         assert_eq!(releases, [older, older, Some(newer), Some(newer)]);
     }
 

@@ -40,7 +40,7 @@ struct Matched {
     /// The highest index at which the local log is known to match this leader's.
     index: RaftIndex,
     /// The highest index acknowledged to this leader.
-    told: RaftIndex,
+    acked: RaftIndex,
 }
 
 impl AckGate {
@@ -85,7 +85,7 @@ impl AckGate {
     }
 
     /// Lowers raft's acknowledgement of `index` to one that may be sent now.
-    pub fn hold(&mut self, leader: MemberId, term: Term, index: RaftIndex) -> Ack {
+    pub fn clamp(&mut self, leader: MemberId, term: Term, index: RaftIndex) -> Ack {
         let limit = self.limit();
         let matched = match &mut self.matched {
             Some(known) if known.leader == leader && known.term == term => known,
@@ -93,7 +93,7 @@ impl AckGate {
                 leader,
                 term,
                 index,
-                told: RaftIndex(0),
+                acked: RaftIndex(0),
             }),
         };
         matched.index = matched.index.max(index);
@@ -102,7 +102,7 @@ impl AckGate {
             term,
             index: index.min(limit),
         };
-        matched.told = matched.told.max(ack.index);
+        matched.acked = matched.acked.max(ack.index);
         self.note(ack)
     }
 
@@ -110,7 +110,7 @@ impl AckGate {
     ///
     /// # Panics
     /// If `index` is below the durable index.
-    pub fn release(&mut self, index: RaftIndex) -> Option<Ack> {
+    pub fn advance_durable(&mut self, index: RaftIndex) -> Option<Ack> {
         assert!(
             index >= self.durable,
             "the durable index fell from {} to {index}",
@@ -125,10 +125,10 @@ impl AckGate {
         let limit = self.limit();
         let matched = self.matched.as_mut()?;
         let free = matched.index.min(limit);
-        if free <= matched.told {
+        if free <= matched.acked {
             return None;
         }
-        matched.told = free;
+        matched.acked = free;
         let ack = Ack {
             to: matched.leader,
             term: matched.term,
@@ -165,23 +165,23 @@ mod tests {
     #[test]
     fn nothing_above_the_durable_index_is_acknowledged() {
         let mut gate = AckGate::new(RaftIndex(5));
-        assert_eq!(gate.hold(A, Term(2), RaftIndex(9)), ack(A, 2, 5));
-        assert_eq!(gate.release(RaftIndex(7)), Some(ack(A, 2, 7)));
+        assert_eq!(gate.clamp(A, Term(2), RaftIndex(9)), ack(A, 2, 5));
+        assert_eq!(gate.advance_durable(RaftIndex(7)), Some(ack(A, 2, 7)));
         assert_eq!(
-            gate.release(RaftIndex(12)),
+            gate.advance_durable(RaftIndex(12)),
             Some(ack(A, 2, 9)),
             "only what the leader has"
         );
-        assert_eq!(gate.release(RaftIndex(13)), None, "said before");
+        assert_eq!(gate.advance_durable(RaftIndex(13)), None, "said before");
         assert_eq!(gate.acknowledged(), RaftIndex(9));
     }
 
     #[test]
     fn new_leader_resets_the_matched_index() {
         let mut gate = AckGate::new(RaftIndex(5));
-        gate.hold(A, Term(2), RaftIndex(9));
-        assert_eq!(gate.hold(B, Term(3), RaftIndex(6)), ack(B, 3, 5));
-        assert_eq!(gate.release(RaftIndex(9)), Some(ack(B, 3, 6)));
+        gate.clamp(A, Term(2), RaftIndex(9));
+        assert_eq!(gate.clamp(B, Term(3), RaftIndex(6)), ack(B, 3, 5));
+        assert_eq!(gate.advance_durable(RaftIndex(9)), Some(ack(B, 3, 6)));
     }
 
     #[test]
@@ -189,21 +189,21 @@ mod tests {
         let mut gate = AckGate::new(RaftIndex(5));
         assert_eq!(gate.open(), None, "no leader was heard");
         let mut gate = AckGate::new(RaftIndex(5));
-        gate.hold(A, Term(2), RaftIndex(9));
+        gate.clamp(A, Term(2), RaftIndex(9));
         assert_eq!(gate.open(), Some(ack(A, 2, 9)));
-        assert_eq!(gate.hold(A, Term(2), RaftIndex(12)), ack(A, 2, 12));
-        assert_eq!(gate.release(RaftIndex(10)), None, "said before");
+        assert_eq!(gate.clamp(A, Term(2), RaftIndex(12)), ack(A, 2, 12));
+        assert_eq!(gate.advance_durable(RaftIndex(10)), None, "said before");
     }
 
     #[test]
     fn no_ack_is_due_without_a_leader() {
         let mut gate = AckGate::new(RaftIndex(0));
-        assert_eq!(gate.release(RaftIndex(3)), None);
+        assert_eq!(gate.advance_durable(RaftIndex(3)), None);
     }
 
     #[test]
     #[should_panic(expected = "the durable index fell")]
     fn decreasing_the_durable_index_panics() {
-        AckGate::new(RaftIndex(5)).release(RaftIndex(4));
+        AckGate::new(RaftIndex(5)).advance_durable(RaftIndex(4));
     }
 }

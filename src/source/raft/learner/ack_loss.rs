@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 use crate::etcd::pb::raftpb::Message;
 
 /// A heartbeat normally confirms an acknowledgement well within this time.
-const HEARD_WITHIN: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tracks the oldest acknowledgement that the leader has not confirmed.
 #[derive(Debug, Default)]
-pub(super) struct Unheard(Option<Waits>);
+pub(super) struct AckLossDetector(Option<PendingAck>);
 
 #[derive(Debug)]
-struct Waits {
+struct PendingAck {
     /// Member id and term.
     leader: (u64, u64),
     index: u64,
@@ -30,11 +30,11 @@ struct Waits {
     is_late: bool,
 }
 
-impl Unheard {
+impl AckLossDetector {
     pub(super) fn note_sent(&mut self, now: Instant, answer: &Message) {
         let leader = (answer.to, answer.term);
         if self.0.as_ref().is_none_or(|waits| waits.leader != leader) {
-            self.0 = Some(Waits {
+            self.0 = Some(PendingAck {
                 leader,
                 index: answer.index,
                 since: now,
@@ -53,7 +53,7 @@ impl Unheard {
             self.0 = None;
             return false;
         }
-        let is_unheard = now - waits.since >= HEARD_WITHIN;
+        let is_unheard = now - waits.since >= CONFIRM_TIMEOUT;
         if is_unheard {
             (waits.since, waits.is_late) = (now, true);
         }
@@ -86,7 +86,7 @@ mod tests {
             commit,
             ..Message::default()
         };
-        let mut unheard = Unheard::default();
+        let mut unheard = AckLossDetector::default();
         assert!(
             !unheard.note_heartbeat(at(0), &beat(3, 0)),
             "nothing was said"

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::memory_log::Cut;
+use super::memory_log::LogStart;
 use crate::peer::snapshot::SpoolFile;
 use crate::pipeline::CommittedEntry;
 
@@ -17,12 +17,12 @@ pub enum Delivery {
     /// this database; entries then continue after its index.
     Snapshot {
         database: Arc<SpoolFile>,
-        at: Cut,
+        at: LogStart,
         installed: Installed,
     },
     /// The standby is not at a consistent index, and the leader is sending its log from the first
     /// entry instead of a snapshot. The standby must be emptied first.
-    Beginning(Installed),
+    LogFromStart(Installed),
 }
 
 /// Notifies the learner that the installation has finished. No entries are delivered until then;
@@ -31,7 +31,7 @@ pub enum Delivery {
 pub struct Installed(pub(super) oneshot::Sender<()>);
 
 impl Installed {
-    pub fn tell(self) {
+    pub fn notify(self) {
         // The learner may have stopped.
         let _stopped = self.0.send(());
     }

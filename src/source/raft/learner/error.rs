@@ -11,7 +11,7 @@ pub enum LearnerError {
     /// The leader's match index is beyond the local log: acknowledged entries were lost (rule H16).
     /// From etcd 3.6 on, the leader does not resend them.
     #[error("{}", self.to_message())]
-    LeaderBelievesMore {
+    AckedEntriesLost {
         leader: MemberId,
         believed: RaftIndex,
         last: RaftIndex,
@@ -20,7 +20,7 @@ pub enum LearnerError {
     #[error("{}", self.to_message())]
     NewHistory(#[from] NewHistory),
     #[error("{}", self.to_message())]
-    SnapshotWithoutUs { leader: MemberId, index: RaftIndex },
+    SnapshotWithoutLearner { leader: MemberId, index: RaftIndex },
     #[error("leader {leader} sends a snapshot at index {index} with impossible members: {why}")]
     SnapshotMembers {
         leader: MemberId,
@@ -28,7 +28,7 @@ pub enum LearnerError {
         why: &'static str,
     },
     #[error("cannot go on from index {index}, whose members are impossible: {why}")]
-    CutMembers { index: RaftIndex, why: &'static str },
+    LogStartMembers { index: RaftIndex, why: &'static str },
     #[error(transparent)]
     Convert(#[from] convert::ConvertError),
     #[error(transparent)]
@@ -40,7 +40,7 @@ pub enum LearnerError {
 impl ToMessage for LearnerError {
     fn to_message(&self) -> Message {
         match self {
-            Self::LeaderBelievesMore {
+            Self::AckedEntriesLost {
                 leader,
                 believed,
                 last,
@@ -59,14 +59,14 @@ impl ToMessage for LearnerError {
                 Command::syncer("resync"),
                 " makes it the copy of the new history"
             ],
-            Self::SnapshotWithoutUs { leader, index } => message![
+            Self::SnapshotWithoutLearner { leader, index } => message![
                 "leader {leader} sends a snapshot at index {index} of a primary that does not have \
                  this member: remove it from the primary, add it again with ",
                 Command::add_learner(),
                 ", and start this process again"
             ],
             Self::SnapshotMembers { .. }
-            | Self::CutMembers { .. }
+            | Self::LogStartMembers { .. }
             | Self::Convert(_)
             | Self::Membership(_)
             | Self::Raft { .. } => Message::plain(self),

@@ -25,18 +25,18 @@ use crate::etcd::pb::raftpb::{Entry, Message};
 use crate::peer::message_kind::MessageKind;
 
 #[derive(Debug)]
-pub(super) struct Overlap {
+pub(super) struct LogMatch {
     /// The last committed entry; `None` if it was only received as part of a snapshot.
     last: Option<(RaftIndex, Fingerprint)>,
     /// The leader whose first append has been seen.
-    met: Option<(MemberId, Term)>,
+    checked_leader: Option<(MemberId, Term)>,
 }
 
-impl Overlap {
+impl LogMatch {
     pub(super) fn new(index: RaftIndex, fingerprint: Option<Fingerprint>) -> Self {
         Self {
             last: fingerprint.map(|fingerprint| (index, fingerprint)),
-            met: None,
+            checked_leader: None,
         }
     }
 
@@ -47,9 +47,9 @@ impl Overlap {
 
     /// Returns a rejection if this is a new leader's first append and it starts after the last
     /// committed entry.
-    pub(super) fn ask(&mut self, us: MemberId, append: &Message) -> Option<Message> {
+    pub(super) fn request_last_entry(&mut self, us: MemberId, append: &Message) -> Option<Message> {
         let leader = Some((MemberId(append.from), Term(append.term)));
-        if std::mem::replace(&mut self.met, leader) == leader {
+        if std::mem::replace(&mut self.checked_leader, leader) == leader {
             return None;
         }
         let (last, _) = self.last.filter(|(last, _)| last.0 <= append.index)?;
@@ -57,7 +57,7 @@ impl Overlap {
             index: append.index,
             reject: true,
             reject_hint: last.0 - 1,
-            ..MessageKind::AppResp.answer(us, append)
+            ..MessageKind::AppResp.response_to(us, append)
         })
     }
 

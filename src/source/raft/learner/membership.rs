@@ -52,7 +52,7 @@ pub struct Membership {
     members: BTreeMap<MemberId, Member>,
     removed: BTreeSet<MemberId>,
     /// Second learners, which etcd may have either added or refused.
-    unsure: BTreeMap<MemberId, Member>,
+    second_learners: BTreeMap<MemberId, Member>,
 }
 
 /// The JSON in a conf change's context, as etcd writes it.
@@ -92,7 +92,7 @@ impl Membership {
 
     /// Records ids that were removed earlier.
     #[must_use]
-    pub fn without(mut self, removed: impl IntoIterator<Item = MemberId>) -> Self {
+    pub fn with_removed(mut self, removed: impl IntoIterator<Item = MemberId>) -> Self {
         self.removed.extend(removed);
         self
     }
@@ -150,7 +150,7 @@ impl Membership {
         }
         if member.is_learner && self.members().any(|other| other.is_learner) {
             let id = member.id;
-            self.unsure.insert(id, member);
+            self.second_learners.insert(id, member);
             return MemberChange::SecondLearner(id);
         }
         self.members.insert(member.id, member.clone());
@@ -158,7 +158,7 @@ impl Membership {
     }
 
     fn promote(&mut self, id: MemberId) -> MemberChange {
-        if let Some(learner) = self.unsure.remove(&id) {
+        if let Some(learner) = self.second_learners.remove(&id) {
             self.members.insert(id, learner);
         }
         match self.members.get_mut(&id) {
@@ -174,7 +174,7 @@ impl Membership {
     }
 
     fn remove(&mut self, id: MemberId) -> MemberChange {
-        let unsure = self.unsure.remove(&id);
+        let unsure = self.second_learners.remove(&id);
         if self.members.remove(&id).or(unsure).is_none() {
             return MemberChange::Refused("no such member");
         }
@@ -186,7 +186,7 @@ impl Membership {
         if self.url_taken(&peer_urls, Some(id)) {
             return MemberChange::Refused("a peer URL belongs to another member");
         }
-        let unsure = self.unsure.get_mut(&id);
+        let unsure = self.second_learners.get_mut(&id);
         match self.members.get_mut(&id).or(unsure) {
             None => MemberChange::Refused("no such member"),
             Some(member) => {

@@ -11,7 +11,7 @@ use crate::etcd::ids::{RaftIndex, Term};
 
 /// The position after which a log starts: that of a checkpoint or a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Cut {
+pub struct LogStart {
     /// 0 for a log that starts with the cluster's first entry.
     pub index: RaftIndex,
     /// The term of the entry at `index`.
@@ -28,13 +28,13 @@ pub struct Cut {
 #[derive(Debug)]
 pub(crate) struct MemoryLog {
     initial: RaftState,
-    cut: RaftIndex,
+    start: RaftIndex,
     terms: TermRuns,
     entries: VecDeque<Entry>,
 }
 
 impl MemoryLog {
-    pub(crate) fn new(cut: Cut) -> Self {
+    pub(crate) fn new(cut: LogStart) -> Self {
         let hard_state = HardState {
             term: cut.term.0,
             commit: cut.index.0,
@@ -42,7 +42,7 @@ impl MemoryLog {
         };
         Self {
             initial: RaftState::new(hard_state, cut.members),
-            cut: cut.index,
+            start: cut.index,
             terms: TermRuns::new(cut.index, cut.term),
             entries: VecDeque::new(),
         }
@@ -76,7 +76,7 @@ impl MemoryLog {
     }
 
     /// Drops the entries up to `index`, which have been delivered.
-    pub(crate) fn release(&mut self, index: RaftIndex) {
+    pub(crate) fn drop_delivered(&mut self, index: RaftIndex) {
         let delivered = self.entries.partition_point(|held| held.index <= index.0);
         self.entries.drain(..delivered);
     }
@@ -112,7 +112,7 @@ impl Storage for MemoryLog {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index < self.cut.0 {
+        if index < self.start.0 {
             return Err(StorageError::Compacted.into());
         }
         let term = self.terms.at(RaftIndex(index));
@@ -121,7 +121,7 @@ impl Storage for MemoryLog {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.cut.next().0)
+        Ok(self.start.next().0)
     }
 
     fn last_index(&self) -> raft::Result<u64> {

@@ -13,9 +13,9 @@ use raft::{Config, RawNode};
 use super::ack_gate::{Ack, AckGate};
 use super::convert;
 use super::error::LearnerError;
-use super::log_match::Overlap;
+use super::log_match::LogMatch;
 use super::membership::{self, MemberChange, Membership};
-use super::memory_log::{Cut, MemoryLog};
+use super::memory_log::{LogStart, MemoryLog};
 use super::restore_check::NewHistory;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::member::Member;
@@ -26,7 +26,7 @@ use crate::pipeline::entry::Committed;
 
 /// How a snapshot relates to the local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Offered {
+pub enum SnapshotOutcome {
     /// The log already covers the snapshot, so there is nothing to install. The leader continues
     /// from the snapshot's index once that index is durable.
     Covered,
@@ -50,9 +50,9 @@ pub struct RaftNode {
     raw: RawNode<MemoryLog>,
     gate: AckGate,
     membership: Membership,
-    overlap: Overlap,
+    overlap: LogMatch,
     /// The last index of the append being processed, which caps the acknowledgement.
-    shown: RaftIndex,
+    append_end: RaftIndex,
     leader: Option<(MemberId, Term)>,
     leader_commit: RaftIndex,
     messages: VecDeque<raftpb::Message>,
@@ -76,7 +76,7 @@ impl RaftNode {
     /// matters only for conf changes that etcd refused because a URL was in use.
     pub fn new(
         us: MemberId,
-        cut: Cut,
+        cut: LogStart,
         members: impl IntoIterator<Item = Member>,
     ) -> Result<Self, LearnerError> {
         let config = Config {
@@ -93,10 +93,10 @@ impl RaftNode {
             && let Err(why) = membership::check(&cut.members)
         {
             let index = cut.index;
-            return Err(LearnerError::CutMembers { index, why });
+            return Err(LearnerError::LogStartMembers { index, why });
         }
         let membership = Membership::new(members, &cut.members);
-        let overlap = Overlap::new(cut.index, cut.fingerprint);
+        let overlap = LogMatch::new(cut.index, cut.fingerprint);
         let raw = RawNode::new(&config, MemoryLog::new(cut), &super::logger::logger())
             .map_err(|error| raft_error("its configuration", &error))?;
         Ok(Self {
@@ -105,7 +105,7 @@ impl RaftNode {
             gate: AckGate::new(durable),
             membership,
             overlap,
-            shown: RaftIndex(0),
+            append_end: RaftIndex(0),
             leader: None,
             leader_commit: durable,
             messages: VecDeque::new(),
@@ -175,13 +175,13 @@ impl RaftNode {
         if message.r#type == MessageKind::Heartbeat.number() {
             self.check_heartbeat(&message)?;
         } else {
-            if let Some(answer) = self.overlap.ask(self.us, &message) {
+            if let Some(answer) = self.overlap.request_last_entry(self.us, &message) {
                 self.messages.push_back(answer);
                 return Ok(true);
             }
             self.check_history(&message)?;
-            self.shown = RaftIndex(message.last_index());
-            cut_below(&mut message, self.committed());
+            self.append_end = RaftIndex(message.last_index());
+            trim_committed(&mut message, self.committed());
         }
         self.leader_commit = self.leader_commit.max(RaftIndex(message.commit));
         self.step(message)?;
@@ -193,22 +193,25 @@ impl RaftNode {
     /// After the installation, pass the same message to the new node, which acknowledges it. The
     /// HTTP 204 alone is not enough: without a `MsgAppResp` the leader does not advance its match
     /// index. After an error, nothing may be sent to the primary.
-    pub fn handle_snapshot(&mut self, message: raftpb::Message) -> Result<Offered, LearnerError> {
+    pub fn handle_snapshot(
+        &mut self,
+        message: raftpb::Message,
+    ) -> Result<SnapshotOutcome, LearnerError> {
         if message.term < self.raw.raft.term {
-            return Ok(Offered::Stale);
+            return Ok(SnapshotOutcome::Stale);
         }
-        let Cut { index, term, .. } = cut_at(&message);
+        let LogStart { index, term, .. } = log_start_of(&message);
         self.check_snapshot(MemberId(message.from), index, term)?;
         if index > self.committed() {
             check_snapshot(self.us, &message)?;
             if self.log().term_at(index) != Some(term) {
-                return Ok(Offered::Needed);
+                return Ok(SnapshotOutcome::Needed);
             }
         }
         self.leader_commit = self.leader_commit.max(index);
-        self.shown = self.committed().max(index);
+        self.append_end = self.committed().max(index);
         self.step(message)?;
-        Ok(Offered::Covered)
+        Ok(SnapshotOutcome::Covered)
     }
 
     fn step(&mut self, message: raftpb::Message) -> Result<(), LearnerError> {
@@ -234,7 +237,7 @@ impl RaftNode {
             index <= self.committed(),
             "durable index {index} is beyond the committed entries"
         );
-        if let Some(ack) = self.gate.release(index) {
+        if let Some(ack) = self.gate.advance_durable(index) {
             self.messages.push_back(self.append_response(ack));
         }
     }
@@ -263,7 +266,7 @@ impl RaftNode {
         if believed <= last {
             return Ok(());
         }
-        Err(LearnerError::LeaderBelievesMore {
+        Err(LearnerError::AckedEntriesLost {
             leader: MemberId(message.from),
             believed,
             last,
@@ -333,14 +336,14 @@ impl RaftNode {
             messages.extend(rest.take_messages());
             committed.extend(rest.take_committed_entries());
             for message in messages {
-                self.answer(message)?;
+                self.queue_response(message)?;
             }
             if let Some(last) = committed.last().map(|entry| entry.index) {
                 for entry in committed {
                     self.commit(entry)?;
                 }
                 self.raw.advance_apply_to(last);
-                self.raw.mut_store().release(RaftIndex(last));
+                self.raw.mut_store().drop_delivered(RaftIndex(last));
             }
         }
         Ok(())
@@ -349,12 +352,12 @@ impl RaftNode {
     /// Queues a response from raft-rs. raft-rs can acknowledge more than the append contained, and
     /// so more than a leader restored from an old data directory has (rule H19). The index is
     /// therefore capped at the end of the append, and then at the durable index (rule H16).
-    fn answer(&mut self, message: eraftpb::Message) -> Result<(), LearnerError> {
+    fn queue_response(&mut self, message: eraftpb::Message) -> Result<(), LearnerError> {
         let message = convert::from_raft(message)?;
         if message.r#type == MessageKind::AppResp.number() && !message.reject {
             let to = MemberId(message.to);
-            let index = RaftIndex(message.index).min(self.shown);
-            let ack = self.gate.hold(to, Term(message.term), index);
+            let index = RaftIndex(message.index).min(self.append_end);
+            let ack = self.gate.clamp(to, Term(message.term), index);
             self.messages.push_back(self.append_response(ack));
         } else {
             self.messages.push_back(message);
@@ -417,21 +420,21 @@ impl RaftNode {
 /// Checks that a node can start at this snapshot. [`RaftNode::handle_snapshot`] does so itself;
 /// without a node, call this before installing the snapshot.
 pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), LearnerError> {
-    let Cut { index, members, .. } = cut_at(message);
+    let LogStart { index, members, .. } = log_start_of(message);
     let leader = MemberId(message.from);
     if let Err(why) = membership::check(&members) {
         return Err(LearnerError::SnapshotMembers { leader, index, why });
     }
     if !members.voters.contains(&us.0) && !members.learners.contains(&us.0) {
-        return Err(LearnerError::SnapshotWithoutUs { leader, index });
+        return Err(LearnerError::SnapshotWithoutLearner { leader, index });
     }
     Ok(())
 }
 
 /// Where the log starts once the snapshot in this message is installed.
-pub(super) fn cut_at(message: &raftpb::Message) -> Cut {
+pub(super) fn log_start_of(message: &raftpb::Message) -> LogStart {
     let metadata = message.snapshot_metadata().cloned().unwrap_or_default();
-    Cut {
+    LogStart {
         index: RaftIndex(metadata.index),
         term: Term(metadata.term),
         fingerprint: None,
@@ -451,7 +454,7 @@ fn raft_error(what: &str, error: &raft::Error) -> LearnerError {
 /// raft ignores an append that starts below the commit index. That is harmless for a member that
 /// acknowledges its whole log, but the durable index can fall in the middle of a message. A probing
 /// leader continues from the acknowledged index, and would not resend the ignored entries.
-fn cut_below(message: &mut raftpb::Message, committed: RaftIndex) {
+fn trim_committed(message: &mut raftpb::Message, committed: RaftIndex) {
     let known = message.entries.partition_point(|e| e.index <= committed.0);
     if known == message.entries.len() {
         return;

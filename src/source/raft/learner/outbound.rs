@@ -3,28 +3,28 @@
 //!
 //! A leader sends almost nothing to a member that does not respond, and compacts its log regardless
 //! of that member's progress. So the learner stops responding while the standby accepts no writes.
-//! Only an open snapshot request makes a leader retain its log; see `LeaderWait` for that limit.
+//! Only an open snapshot request makes a leader retain its log; see `OpenSnapshotRequest` for that limit.
 
 use std::time::{Duration, Instant};
 
-use super::snapshot_deadline::{self, LeaderWait};
+use super::snapshot_deadline::{self, OpenSnapshotRequest};
 use super::task::{Learner, LearnerState};
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::Message;
-use crate::peer::Received;
+use crate::peer::ReceivedSnapshot;
 use crate::peer::message_kind::MessageKind;
 use crate::peer::stats::Channel;
 
 /// How long to withhold responses from a leader whose msgapp stream is not connected. After a
 /// response the leader would POST its backlog, overflow its pipeline queue of 64 messages, and
 /// start over.
-const DETACHED_PATIENCE: Duration = Duration::from_secs(3);
+const STREAM_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// How often open snapshot requests are checked.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Learner {
-    pub(super) fn answer(&mut self, now: Instant) {
+    pub(super) fn send_responses(&mut self, now: Instant) {
         let LearnerState::Following(buffer) = &mut self.state else {
             return;
         };
@@ -40,7 +40,7 @@ impl Learner {
                 .any(|link| link.member == to && link.msgapp_dialled);
             if is_read || is_voter {
                 self.detached.remove(&to);
-            } else if now - *self.detached.entry(to).or_insert(now) < DETACHED_PATIENCE {
+            } else if now - *self.detached.entry(to).or_insert(now) < STREAM_WAIT_MAX {
                 continue;
             }
             self.send(&message);
@@ -54,7 +54,7 @@ impl Learner {
         let to = MemberId(message.to);
         match self.transport.send(to, message) {
             Ok(()) if message.r#type == MessageKind::AppResp.number() && !message.reject => {
-                self.unheard.note_sent(Instant::now(), message);
+                self.ack_loss.note_sent(Instant::now(), message);
             }
             Ok(()) => {}
             Err(refused) => {
@@ -65,24 +65,24 @@ impl Learner {
 
     /// Returns false while the leader's heartbeats show that acknowledgements are not reaching it,
     /// and then switches to a new connection.
-    pub(super) fn is_heard(&mut self, now: Instant, message: &Message) -> bool {
+    pub(super) fn check_ack_delivery(&mut self, now: Instant, message: &Message) -> bool {
         let is_heartbeat = message.r#type == MessageKind::Heartbeat.number();
-        if is_heartbeat && self.unheard.note_heartbeat(now, message) {
+        if is_heartbeat && self.ack_loss.note_heartbeat(now, message) {
             let leader = MemberId(message.from);
             tracing::warn!(%leader, "the leader does not get our answers, trying another connection");
-            self.transport.change_connection(leader);
+            self.transport.close_message_stream(leader);
         }
-        !self.unheard.is_late()
+        !self.ack_loss.is_late()
     }
 
     /// Completes a covered snapshot's request once its index is durable. Any earlier, the leader
     /// would continue from the durable index, which it has compacted, and send the snapshot again.
-    pub(super) fn answer_covered(&mut self) {
+    pub(super) fn complete_covered_snapshot(&mut self) {
         let LearnerState::Following(buffer) = &self.state else {
             return;
         };
         let durable = buffer.node.durable();
-        let is_durable = |snapshot: &mut Received| snapshot.offer().index <= durable;
+        let is_durable = |snapshot: &mut ReceivedSnapshot| snapshot.offer().index <= durable;
         if let Some(snapshot) = self.covered.take_if(is_durable) {
             snapshot.installed();
         }
@@ -111,8 +111,8 @@ impl Learner {
             }
             LearnerState::Waiting(_) | LearnerState::Installing(_) => false,
         };
-        if !keeps_up && !self.is_given_up {
-            self.is_given_up = true;
+        if !keeps_up && !self.is_discarding {
+            self.is_discarding = true;
             tracing::error!(
                 "the standby gets no more entries from this member: the primary counts it as a voter \
                  and cannot wait, so the rest is acknowledged and dropped"
@@ -123,31 +123,33 @@ impl Learner {
 
     /// Tracks whether the standby is stuck, and cancels snapshot requests that last too long.
     pub(super) fn watch_standby(&mut self, now: Instant) {
-        let is_stuck = self.channels.trouble.borrow_and_update().is_some();
+        let is_stuck = self.channels.standby_error.borrow_and_update().is_some();
         self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
         let stuck = self.stuck_since.map(|since| now - since);
         let bytes_per_second = self.bytes_per_second(now);
-        for snapshot in self.waits() {
-            let wait = LeaderWait {
+        for snapshot in self.open_snapshots() {
+            let wait = OpenSnapshotRequest {
                 lasted: now.saturating_duration_since(snapshot.began()),
                 database_bytes: snapshot.database.bytes(),
                 // A leader that receives responses would resend a cancelled snapshot immediately.
                 is_answered: self.covered.as_ref() == Some(snapshot),
             };
-            if let Some(why) = snapshot_deadline::end(wait, stuck, bytes_per_second) {
+            if let Some(why) = snapshot_deadline::cancel_reason(wait, stuck, bytes_per_second) {
                 snapshot.cancel(why);
             }
         }
     }
 
     /// When to check the open snapshot requests next, if there are any.
-    pub(super) fn poll_waits(&self) -> Option<Instant> {
-        let mut waits = self.waits();
-        waits.next().map(|_| Instant::now() + LOOK_PERIOD)
+    pub(super) fn next_snapshot_check(&self) -> Option<Instant> {
+        let mut waits = self.open_snapshots();
+        waits
+            .next()
+            .map(|_| Instant::now() + SNAPSHOT_CHECK_INTERVAL)
     }
 
     /// The snapshots whose leaders are still waiting for a response.
-    fn waits(&self) -> impl Iterator<Item = &Received> {
+    fn open_snapshots(&self) -> impl Iterator<Item = &ReceivedSnapshot> {
         let installing = match &self.state {
             LearnerState::Installing(installing) => [&installing.snapshot, &installing.newer],
             LearnerState::Following(_) | LearnerState::Waiting(_) => [&None, &None],

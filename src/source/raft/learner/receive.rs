@@ -17,9 +17,9 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use super::error::LearnerError;
-use super::node::{Offered, RaftNode};
+use super::node::{RaftNode, SnapshotOutcome};
 use super::reorder::{Reorder, ReorderStep, cost_bytes, entry_cost_bytes};
-use super::restore_check::HistoryDoubts;
+use super::restore_check::RestoreDetector;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb::Message;
 use crate::peer::message_kind::MessageKind;
@@ -36,7 +36,7 @@ pub struct ReceiveBuffer {
     /// An empty append that raft will reject, deferred until all committed entries are durable.
     probe: Option<Message>,
     counts: DiscardCounts,
-    doubts: HistoryDoubts,
+    restore_detector: RestoreDetector,
 }
 
 impl ReceiveBuffer {
@@ -54,7 +54,7 @@ impl ReceiveBuffer {
             undurable,
             probe: None,
             counts: DiscardCounts::default(),
-            doubts: HistoryDoubts::default(),
+            restore_detector: RestoreDetector::default(),
         }
     }
 
@@ -66,8 +66,8 @@ impl ReceiveBuffer {
 
     /// Whether the most recent leader may have a different history.
     #[must_use]
-    pub fn is_in_doubt(&self) -> bool {
-        self.doubts.any()
+    pub fn suspects_new_history(&self) -> bool {
+        self.restore_detector.any()
     }
 
     #[must_use]
@@ -80,18 +80,19 @@ impl ReceiveBuffer {
 
     /// Processes an append or a heartbeat. After an error, nothing may be sent to the primary.
     pub fn handle_message(&mut self, now: Instant, message: Message) -> Result<(), LearnerError> {
-        if !is_sound(&message) {
+        if !is_well_formed(&message) {
             self.counts.malformed += 1;
             return Ok(());
         }
         let ours = (self.node.durable(), self.node.leader().1);
         let has_one_voter = self.node.has_one_voter();
-        self.doubts.note(now, ours, has_one_voter, &message)?;
+        self.restore_detector
+            .note(now, ours, has_one_voter, &message)?;
         if message.r#type != MessageKind::App.number() {
             self.reorder.observe_term(message.term);
             return self.step(now, message);
         }
-        if self.doubts.is_shorter() {
+        if self.restore_detector.is_shorter() {
             return Ok(());
         }
         if let Some(message) = self.reorder.offer(now, message, self.node.last_index().0) {
@@ -100,7 +101,7 @@ impl ReceiveBuffer {
         self.drain(now)
     }
 
-    pub fn handle_snapshot(&mut self, message: Message) -> Result<Offered, LearnerError> {
+    pub fn handle_snapshot(&mut self, message: Message) -> Result<SnapshotOutcome, LearnerError> {
         self.reorder.observe_term(message.term);
         self.node.handle_snapshot(message)
     }
@@ -191,7 +192,7 @@ impl ReceiveBuffer {
 
 /// Whether the entries follow the preceding index without a gap, and their terms neither decrease
 /// nor exceed the message's term.
-fn is_sound(message: &Message) -> bool {
+fn is_well_formed(message: &Message) -> bool {
     let mut index = message.index;
     let mut term = message.log_term;
     for entry in &message.entries {

@@ -33,10 +33,10 @@ use std::time::{Duration, Instant};
 use crate::etcd::pb::raftpb::{Entry, Message};
 
 /// A gap that does not shrink for this long is treated as a lost message.
-const QUIET: Duration = Duration::from_millis(200);
+const GAP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Upper bound on the gap timeout, which grows on a slow connection.
-const QUIET_MAX: Duration = Duration::from_secs(4);
+const GAP_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 
 /// If a probe has no effect, the next one follows after this many gap timeouts.
 const REPEAT_FACTOR: u32 = 5;
@@ -170,7 +170,7 @@ impl Reorder {
         let moved = self.last_index != last_index;
         self.last_index = last_index;
         if moved && !self.held.is_empty() {
-            self.deadline = Some(now + self.quiet_time());
+            self.deadline = Some(now + self.gap_timeout());
         }
     }
 
@@ -203,10 +203,10 @@ impl Reorder {
     fn lowest_fell(&mut self, now: Instant) {
         if let Some(before) = self.lowest_at {
             let interval = now.saturating_duration_since(before);
-            self.pace = self.pace.max(interval).min(QUIET_MAX);
+            self.pace = self.pace.max(interval).min(GAP_TIMEOUT_MAX);
         }
         self.lowest_at = Some(now);
-        self.deadline = Some(now + self.quiet_time());
+        self.deadline = Some(now + self.gap_timeout());
     }
 
     /// Restarts the gap timeout after the lowest buffered message was delivered.
@@ -217,12 +217,12 @@ impl Reorder {
             self.pace /= 2;
             self.deadline = self.dropped.as_ref().map(|_| now);
         } else {
-            self.deadline = Some(now + self.quiet_time());
+            self.deadline = Some(now + self.gap_timeout());
         }
     }
 
-    fn quiet_time(&self) -> Duration {
-        QUIET.max(self.pace * 4).min(QUIET_MAX)
+    fn gap_timeout(&self) -> Duration {
+        GAP_TIMEOUT.max(self.pace * 4).min(GAP_TIMEOUT_MAX)
     }
 
     fn shrink(&mut self, now: Instant) {
@@ -249,12 +249,12 @@ impl Reorder {
             });
         }
         if self.held.is_empty() {
-            self.deadline = Some(now + self.quiet_time());
+            self.deadline = Some(now + self.gap_timeout());
         }
     }
 
     fn probe(&mut self, now: Instant) -> Option<ReorderStep> {
-        self.deadline = Some(now + self.quiet_time() * REPEAT_FACTOR);
+        self.deadline = Some(now + self.gap_timeout() * REPEAT_FACTOR);
         if let Some((_, lowest)) = self.held.first_key_value() {
             return Some(ReorderStep::Probe(probe_for(lowest)));
         }

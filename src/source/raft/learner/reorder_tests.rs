@@ -124,18 +124,18 @@ fn unfilled_gap_is_probed_and_buffered_appends_are_kept() {
     let start = Instant::now();
     let mut buffer = Reorder::new(BIG);
     assert_eq!(buffer.offer(start, append(50, 2, 10), 0), None);
-    assert_eq!(buffer.poll_timeout(), Some(start + QUIET));
-    assert_eq!(buffer.poll(start + QUIET - MS, 0), None);
+    assert_eq!(buffer.poll_timeout(), Some(start + GAP_TIMEOUT));
+    assert_eq!(buffer.poll(start + GAP_TIMEOUT - MS, 0), None);
     let probe = append(50, 0, 0);
     assert_eq!(
-        buffer.poll(start + QUIET, 0),
+        buffer.poll(start + GAP_TIMEOUT, 0),
         Some(ReorderStep::Probe(probe))
     );
-    assert_eq!(buffer.poll(start + QUIET, 0), None);
+    assert_eq!(buffer.poll(start + GAP_TIMEOUT, 0), None);
     // The leader fills the gap, and the buffered append is still used.
     let filler = append(0, 50, 10);
-    assert!(buffer.offer(start + QUIET, filler, 0).is_some());
-    let (delivered, last) = drain(&mut buffer, start + QUIET, 50);
+    assert!(buffer.offer(start + GAP_TIMEOUT, filler, 0).is_some());
+    let (delivered, last) = drain(&mut buffer, start + GAP_TIMEOUT, 50);
     assert_eq!((delivered, last), (vec![(50, 2)], 52));
 }
 
@@ -199,7 +199,7 @@ fn gap_that_is_being_filled_is_not_probed() {
     for index in 0..100 {
         assert_eq!(buffer.poll(now, index), None);
         assert!(buffer.offer(now, append(index, 1, 10), index).is_some());
-        now += QUIET - MS;
+        now += GAP_TIMEOUT - MS;
     }
     assert!(matches!(
         buffer.poll(now, 100),
@@ -224,7 +224,7 @@ fn highest_appends_are_dropped_and_reported_after_draining() {
         buffer.poll(now, 30),
         Some(ReorderStep::Probe(append(45, 0, 0)))
     );
-    assert_eq!(buffer.poll(now + QUIET * 100, 30), None);
+    assert_eq!(buffer.poll(now + GAP_TIMEOUT * 100, 30), None);
     assert_eq!(buffer.poll_timeout(), None);
 }
 
@@ -234,8 +234,8 @@ fn drop_is_not_reported_if_the_entries_arrive_again() {
     let mut buffer = Reorder::new(500);
     assert_eq!(buffer.offer(now, append(20, 5, 150), 10), None);
     assert_eq!((buffer.held.len(), buffer.dropped_count()), (0, 1));
-    assert_eq!(buffer.poll_timeout(), Some(now + QUIET));
-    assert_eq!(buffer.poll(now + QUIET, 25), None);
+    assert_eq!(buffer.poll_timeout(), Some(now + GAP_TIMEOUT));
+    assert_eq!(buffer.poll(now + GAP_TIMEOUT, 25), None);
     assert_eq!(buffer.poll_timeout(), None);
 }
 
@@ -271,7 +271,9 @@ fn a_lower_limit_applies_at_once() {
     assert_eq!((buffer.held.len(), buffer.dropped_count()), (1, 2));
     buffer.set_limit(now, 0);
     assert_eq!((buffer.held.len(), buffer.held_bytes()), (0, 0));
-    assert!(matches!(buffer.poll(now + QUIET, 15), Some(ReorderStep::Probe(p)) if p.index == 45));
+    assert!(
+        matches!(buffer.poll(now + GAP_TIMEOUT, 15), Some(ReorderStep::Probe(p)) if p.index == 45)
+    );
 }
 
 /// A model of an etcd leader's progress for one follower, with the reversed bursts of 3.7.0.

@@ -33,7 +33,7 @@ pub enum NewHistory {
     #[error("a process of this stream found that out at index {index}")]
     FoundBefore { index: RaftIndex },
     #[error("it never had member {former}, as which this stream followed it to index {index}")]
-    NeverOurs { former: MemberId, index: RaftIndex },
+    UnknownMemberId { former: MemberId, index: RaftIndex },
     #[error(
         "leader {leader} has term {theirs} at index {index}, where this stream applied term {ours}"
     )]
@@ -69,13 +69,13 @@ pub enum NewHistory {
 /// Checks the history by member id. `former` is the learner's id in the checkpoint at `index`, and
 /// `known` is the primary's record of that id.
 #[must_use]
-pub fn of_members(
+pub fn check_member_history(
     us: MemberId,
     (former, index): (MemberId, RaftIndex),
     known: MemberHistory,
 ) -> Option<NewHistory> {
     let is_ours = us == former || known != MemberHistory::Never;
-    (!is_ours).then_some(NewHistory::NeverOurs { former, index })
+    (!is_ours).then_some(NewHistory::UnknownMemberId { former, index })
 }
 
 /// How long a leader's older messages may stay in flight.
@@ -86,7 +86,7 @@ const REPLACED_MAX: Duration = Duration::from_secs(100);
 
 /// Tracks signs of a different history that are conclusive only if they persist.
 #[derive(Debug, Default)]
-pub(super) struct HistoryDoubts {
+pub(super) struct RestoreDetector {
     /// The times of the first and the latest message from a leader of an old term.
     lower_term: Option<(Instant, Instant)>,
     is_lower_last: bool,
@@ -94,7 +94,7 @@ pub(super) struct HistoryDoubts {
     shorter_log: Option<Instant>,
 }
 
-impl HistoryDoubts {
+impl RestoreDetector {
     /// Whether the most recent leader may have a different history.
     pub(super) fn any(&self) -> bool {
         self.is_lower_last || self.shorter_log.is_some()
@@ -177,14 +177,14 @@ mod tests {
     #[test]
     fn unknown_former_member_id_means_a_new_history() {
         let (former, us, index) = (MemberId(7), MemberId(8), RaftIndex(5));
-        let other = NewHistory::NeverOurs { former, index };
+        let other = NewHistory::UnknownMemberId { former, index };
         for (us, known, expected) in [
             (former, MemberHistory::Never, None),
             (us, MemberHistory::Present, None),
             (us, MemberHistory::Removed, None),
             (us, MemberHistory::Never, Some(other)),
         ] {
-            assert_eq!(of_members(us, (former, index), known), expected);
+            assert_eq!(check_member_history(us, (former, index), known), expected);
         }
     }
 
@@ -224,7 +224,7 @@ mod tests {
                 Some((100, lower)),
             ),
         ] {
-            let mut doubts = HistoryDoubts::default();
+            let mut doubts = RestoreDetector::default();
             let end = (0..400).find_map(|half| {
                 let now = start + Duration::from_millis(500) * half;
                 let mut heard = heard.iter();
@@ -241,7 +241,7 @@ mod tests {
         let (start, ours) = (Instant::now(), (RaftIndex(100), Term(5)));
         let beat = message(MessageKind::Heartbeat, 4, (0, 0));
         for (has_one_voter, ends) in [(false, false), (true, true)] {
-            let mut doubts = HistoryDoubts::default();
+            let mut doubts = RestoreDetector::default();
             assert_eq!(doubts.note(start, ours, has_one_voter, &beat), Ok(()));
             let end = doubts.note(start + LATE_MAX, ours, has_one_voter, &beat);
             assert_eq!(end.is_err(), ends);

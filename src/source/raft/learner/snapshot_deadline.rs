@@ -24,7 +24,7 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// The state of an open snapshot request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeaderWait {
+pub(super) struct OpenSnapshotRequest {
     pub(super) lasted: Duration,
     pub(super) database_bytes: u64,
     /// Whether the learner responds to heartbeats meanwhile, unless the standby is stuck. The
@@ -34,8 +34,8 @@ pub(super) struct LeaderWait {
 
 /// Returns the reason to cancel the request now, if any. `stuck` is how long the standby has
 /// accepted no writes.
-pub(super) fn end(
-    wait: LeaderWait,
+pub(super) fn cancel_reason(
+    wait: OpenSnapshotRequest,
     stuck: Option<Duration>,
     bytes_per_second: u64,
 ) -> Option<Cancelled> {
@@ -53,8 +53,8 @@ pub(super) fn end(
 mod tests {
     use super::*;
 
-    fn wait(seconds: u64, database_bytes: u64) -> LeaderWait {
-        LeaderWait {
+    fn wait(seconds: u64, database_bytes: u64) -> OpenSnapshotRequest {
+        OpenSnapshotRequest {
             lasted: Duration::from_secs(seconds),
             database_bytes,
             is_answered: false,
@@ -65,7 +65,7 @@ mod tests {
     fn stuck_standby_cancels_the_request_within_seconds() {
         for (stuck, ends) in [(None, false), (Some(2), false), (Some(3), true)] {
             let stuck = stuck.map(Duration::from_secs);
-            let end = end(wait(5, 0), stuck, 0);
+            let end = cancel_reason(wait(5, 0), stuck, 0);
             assert_eq!(end, ends.then_some(Cancelled::StandbyStuck), "{stuck:?}");
         }
     }
@@ -81,13 +81,13 @@ mod tests {
             (200, 8 * gib, 10 * mib, false),
             (205, 8 * gib, 10 * mib, true),
         ] {
-            let end = end(wait(seconds, database), None, rate);
+            let end = cancel_reason(wait(seconds, database), None, rate);
             assert_eq!(end, ends.then_some(Cancelled::TooLong), "{seconds} {rate}");
         }
-        let answered = LeaderWait {
+        let answered = OpenSnapshotRequest {
             is_answered: true,
             ..wait(10_000, 0)
         };
-        assert_eq!(end(answered, None, 0), None);
+        assert_eq!(cancel_reason(answered, None, 0), None);
     }
 }

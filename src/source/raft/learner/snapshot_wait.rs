@@ -23,14 +23,14 @@ use crate::peer::message_kind::MessageKind;
 const ANSWER_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
-    believed: Option<Believed>,
+pub(super) struct SnapshotWait {
+    leader_match: Option<LeaderMatch>,
     answered: Option<Instant>,
 }
 
 /// A leader's match index for the learner.
 #[derive(Clone, Copy, Debug)]
-struct Believed {
+struct LeaderMatch {
     from: u64,
     term: u64,
     index: u64,
@@ -39,12 +39,12 @@ struct Believed {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Reaction {
     Ignore,
-    Answer(Box<Message>),
+    Respond(Box<Message>),
     /// The leader is sending its log from the first entry, so no snapshot will come.
-    Beginning,
+    LogFromStart,
 }
 
-impl Waiting {
+impl SnapshotWait {
     /// Processes an append or a heartbeat.
     pub(super) fn handle_message(
         &mut self,
@@ -53,10 +53,13 @@ impl Waiting {
         message: &Message,
     ) -> Reaction {
         if message.r#type == MessageKind::Heartbeat.number() {
-            if self.believed.is_some_and(|known| message.term < known.term) {
+            if self
+                .leader_match
+                .is_some_and(|known| message.term < known.term)
+            {
                 return Reaction::Ignore;
             }
-            self.believed = Some(Believed {
+            self.leader_match = Some(LeaderMatch {
                 from: message.from,
                 term: message.term,
                 index: message.commit,
@@ -66,27 +69,27 @@ impl Waiting {
                 return Reaction::Ignore;
             }
             self.answered = Some(now);
-            return Reaction::Answer(Box::new(Message {
+            return Reaction::Respond(Box::new(Message {
                 context: message.context.clone(),
-                ..MessageKind::HeartbeatResp.answer(us, message)
+                ..MessageKind::HeartbeatResp.response_to(us, message)
             }));
         }
-        if !self.believes_nothing(message) {
+        if !self.match_index_is_zero(message) {
             return Reaction::Ignore;
         }
         let first = message.entries.first();
         if message.index == 0 && first.is_some_and(|entry| entry.index == 1) {
-            return Reaction::Beginning;
+            return Reaction::LogFromStart;
         }
-        Reaction::Answer(Box::new(Message {
+        Reaction::Respond(Box::new(Message {
             index: message.index,
             reject: true,
-            ..MessageKind::AppResp.answer(us, message)
+            ..MessageKind::AppResp.response_to(us, message)
         }))
     }
 
-    fn believes_nothing(&self, append: &Message) -> bool {
-        self.believed.is_some_and(|known| {
+    fn match_index_is_zero(&self, append: &Message) -> bool {
+        self.leader_match.is_some_and(|known| {
             known.index == 0 && known.term == append.term && known.from == append.from
         })
     }
@@ -126,12 +129,12 @@ mod tests {
 
     fn answer(reaction: Reaction) -> Message {
         match reaction {
-            Reaction::Answer(answer) => *answer,
+            Reaction::Respond(answer) => *answer,
             other => panic!("{other:?}"),
         }
     }
 
-    impl Waiting {
+    impl SnapshotWait {
         fn take(&mut self, message: &Message) -> Reaction {
             self.handle_message(Instant::now(), US, message)
         }
@@ -139,7 +142,7 @@ mod tests {
 
     #[test]
     fn appends_are_ignored_while_the_match_index_is_above_zero() {
-        let mut waiting = Waiting::default();
+        let mut waiting = SnapshotWait::default();
         let early = waiting.take(&append(2, 5));
         assert_eq!(early, Reaction::Ignore, "not heard yet");
         let beat = answer(waiting.take(&heartbeat(2, 5)));
@@ -150,7 +153,7 @@ mod tests {
 
     #[test]
     fn empty_log_is_reported_once_the_match_index_is_zero() {
-        let mut waiting = Waiting::default();
+        let mut waiting = SnapshotWait::default();
         waiting.take(&heartbeat(2, 5));
         waiting.take(&heartbeat(3, 0));
         let old = waiting.take(&heartbeat(2, 5));
@@ -164,13 +167,13 @@ mod tests {
         let old = waiting.take(&append(2, 70));
         assert_eq!(old, Reaction::Ignore);
         let first = waiting.take(&append(3, 0));
-        assert_eq!(first, Reaction::Beginning);
+        assert_eq!(first, Reaction::LogFromStart);
     }
 
     #[test]
     fn heartbeat_responses_are_rare_until_the_match_index_is_zero() {
         let start = Instant::now();
-        let mut waiting = Waiting::default();
+        let mut waiting = SnapshotWait::default();
         let mut is_answered = |seconds, term, commit| {
             let now = start + Duration::from_secs(seconds);
             waiting.handle_message(now, US, &heartbeat(term, commit)) != Reaction::Ignore

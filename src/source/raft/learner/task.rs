@@ -7,20 +7,20 @@ use std::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::ack_loss::Unheard;
+use super::ack_loss::AckLossDetector;
 use super::delivery::{Delivery, Installed};
 use super::error::LearnerError;
 use super::lag::LagClock;
 use super::membership::MemberChange;
-use super::memory_log::Cut;
-use super::node::{Event, Offered, RaftNode, check_snapshot, cut_at};
+use super::memory_log::LogStart;
+use super::node::{Event, RaftNode, SnapshotOutcome, check_snapshot, log_start_of};
 use super::receive::ReceiveBuffer;
-use super::snapshot_wait::{Reaction, Waiting};
+use super::snapshot_wait::{Reaction, SnapshotWait};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::Message;
 use crate::exit::{Exit, Halt};
-use crate::peer::{Inbound, Received, Transport};
-use crate::status::LearnerView;
+use crate::peer::{Inbound, ReceivedSnapshot, Transport};
+use crate::status::LearnerStatus;
 use crate::text::{Command, ToMessage, message};
 
 #[derive(Debug)]
@@ -37,17 +37,17 @@ pub struct Learner {
     /// Since when the standby has accepted no writes.
     pub(super) stuck_since: Option<Instant>,
     /// A snapshot that the local log covers. Its request is completed once its index is durable.
-    pub(super) covered: Option<Received>,
+    pub(super) covered: Option<ReceivedSnapshot>,
     /// Members whose msgapp stream is not connected, and since when responses to them are withheld.
     pub(super) detached: BTreeMap<MemberId, Instant>,
-    pub(super) unheard: Unheard,
+    pub(super) ack_loss: AckLossDetector,
     /// Whether the primary counts this member as a voter.
     pub(super) is_voter: watch::Receiver<bool>,
     /// The number of dropped messages when this member became a voter.
     pub(super) dropped_before: Option<u64>,
     /// Set once a voter has fallen behind. The transport then acknowledges messages itself, and
     /// delivers no more.
-    pub(super) is_given_up: bool,
+    pub(super) is_discarding: bool,
 }
 
 #[derive(Debug)]
@@ -59,16 +59,16 @@ pub struct Channels {
     /// The last delivered index that is durable in the standby.
     pub durable: watch::Receiver<RaftIndex>,
     /// Set while the standby accepts no writes.
-    pub trouble: watch::Receiver<Option<crate::text::Message>>,
+    pub standby_error: watch::Receiver<Option<crate::text::Message>>,
     /// Up to this index, no unwritten entry changes a key, so those entries do not count as lag.
     pub covered: watch::Receiver<RaftIndex>,
-    pub view: watch::Sender<LearnerView>,
+    pub view: watch::Sender<LearnerStatus>,
 }
 
 #[derive(Debug)]
 pub(super) enum LearnerState {
     Following(Box<ReceiveBuffer>),
-    Waiting(Waiting),
+    Waiting(SnapshotWait),
     Installing(Installing),
 }
 
@@ -76,11 +76,11 @@ pub(super) enum LearnerState {
 #[derive(Debug)]
 pub(super) struct Installing {
     done: oneshot::Receiver<()>,
-    at: Cut,
+    at: LogStart,
     /// `None` if the standby is being emptied to replay the log from its first entry.
-    pub(super) snapshot: Option<Received>,
+    pub(super) snapshot: Option<ReceivedSnapshot>,
     /// A snapshot that arrived during the installation.
-    pub(super) newer: Option<Received>,
+    pub(super) newer: Option<ReceivedSnapshot>,
 }
 
 /// Why the learner stopped.
@@ -96,7 +96,7 @@ pub enum LearnerEnd {
     Unknown { from: MemberId, what: String },
     /// The learner's channels were closed.
     #[error("the rest of the process has stopped")]
-    Alone,
+    ChannelsClosed,
 }
 
 impl ToMessage for LearnerEnd {
@@ -108,7 +108,7 @@ impl ToMessage for LearnerEnd {
                 ", then start this process again"
             ],
             Self::Raft(error) => error.to_message(),
-            Self::Stopped | Self::Unknown { .. } | Self::Alone => self.to_string().into(),
+            Self::Stopped | Self::Unknown { .. } | Self::ChannelsClosed => self.to_string().into(),
         }
     }
 }
@@ -118,7 +118,7 @@ impl LearnerEnd {
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
         let exit = match self {
-            Self::Stopped | Self::Alone => return None,
+            Self::Stopped | Self::ChannelsClosed => return None,
             Self::Removed(_) => Exit::Removed,
             Self::Raft(_) | Self::Unknown { .. } => Exit::Halted,
         };
@@ -145,22 +145,22 @@ impl Learner {
             is_voter: transport.is_voter(),
             transport,
             channels,
-            state: LearnerState::Waiting(Waiting::default()),
+            state: LearnerState::Waiting(SnapshotWait::default()),
             lag: LagClock::new(RaftIndex(0)),
             joined_at: None,
             started: Instant::now(),
             stuck_since: None,
             covered: None,
             detached: BTreeMap::new(),
-            unheard: Unheard::default(),
+            ack_loss: AckLossDetector::default(),
             dropped_before: None,
-            is_given_up: false,
+            is_discarding: false,
         }
     }
 
     /// Resumes from the standby's position. The members' URLs are needed because etcd refuses to
     /// add a member whose URL is in use. The current URLs are good enough, as they seldom change.
-    pub fn follow(&mut self, from: Cut) -> Result<(), LearnerError> {
+    pub fn follow(&mut self, from: LogStart) -> Result<(), LearnerError> {
         let index = from.index;
         let mut members = self.transport.members();
         let group = &from.members;
@@ -189,7 +189,7 @@ impl Learner {
     pub async fn run(mut self, stop: CancellationToken) -> LearnerEnd {
         self.publish();
         let end = loop {
-            if let Err(end) = self.turn(&stop).await {
+            if let Err(end) = self.handle_next_event(&stop).await {
                 break end;
             }
         };
@@ -202,8 +202,8 @@ impl Learner {
         end
     }
 
-    async fn turn(&mut self, stop: &CancellationToken) -> Result<(), LearnerEnd> {
-        let timeout = [self.state.poll_timeout(), self.poll_waits()];
+    async fn handle_next_event(&mut self, stop: &CancellationToken) -> Result<(), LearnerEnd> {
+        let timeout = [self.state.poll_timeout(), self.next_snapshot_check()];
         let timeout = timeout.into_iter().flatten().min();
         let channels = &mut self.channels;
         tokio::select! {
@@ -211,22 +211,22 @@ impl Learner {
             // from before an installation belongs to the old log.
             biased;
             changed = channels.durable.changed() => {
-                changed.map_err(|_| LearnerEnd::Alone)?;
+                changed.map_err(|_| LearnerEnd::ChannelsClosed)?;
                 self.take_durable()?;
             }
             () = stop.cancelled() => return Err(LearnerEnd::Stopped),
             installed = self.state.installed() => {
-                installed.map_err(|_| LearnerEnd::Alone)?;
-                self.go_on()?;
+                installed.map_err(|_| LearnerEnd::ChannelsClosed)?;
+                self.finish_installation()?;
             }
             inbound = channels.inbox.recv() => {
-                self.receive(inbound.ok_or(LearnerEnd::Alone)?)?;
+                self.receive(inbound.ok_or(LearnerEnd::ChannelsClosed)?)?;
                 for _ in 1..MESSAGES_PER_TURN {
                     let Ok(inbound) = self.channels.inbox.try_recv() else { break };
                     self.receive(inbound)?;
                 }
             }
-            Ok(()) = channels.trouble.changed() => {}
+            Ok(()) = channels.standby_error.changed() => {}
             Ok(()) = channels.covered.changed() => {}
             Ok(()) = self.is_voter.changed() => {}
             () = at(timeout) => {}
@@ -237,7 +237,7 @@ impl Learner {
         if let LearnerState::Following(buffer) = &mut self.state {
             buffer.handle_timeout(now)?;
         }
-        self.yield_all(now)
+        self.flush_node(now)
     }
 
     fn take_durable(&mut self) -> Result<(), LearnerEnd> {
@@ -267,23 +267,23 @@ impl Learner {
 
     fn receive_message(&mut self, message: Message) -> Result<(), LearnerEnd> {
         let now = Instant::now();
-        let is_heard = self.is_heard(now, &message);
+        let is_heard = self.check_ack_delivery(now, &message);
         match &mut self.state {
             LearnerState::Following(buffer) => {
                 buffer.handle_message(now, message)?;
-                if buffer.is_in_doubt() || !is_heard {
+                if buffer.suspects_new_history() || !is_heard {
                     return Ok(());
                 }
             }
             LearnerState::Waiting(waiting) => {
                 match waiting.handle_message(now, self.us, &message) {
                     Reaction::Ignore => {}
-                    Reaction::Answer(answer) => self.send(&answer),
-                    Reaction::Beginning => {
+                    Reaction::Respond(answer) => self.send(&answer),
+                    Reaction::LogFromStart => {
                         tracing::info!(
                             "the leader sends its log from the first entry: emptying the standby for it"
                         );
-                        self.deliver(Cut::default(), None, Delivery::Beginning)?;
+                        self.deliver(LogStart::default(), None, Delivery::LogFromStart)?;
                     }
                 }
             }
@@ -295,13 +295,13 @@ impl Learner {
         Ok(())
     }
 
-    fn receive_snapshot(&mut self, snapshot: Received) -> Result<(), LearnerEnd> {
+    fn receive_snapshot(&mut self, snapshot: ReceivedSnapshot) -> Result<(), LearnerEnd> {
         let message = Message::clone(&snapshot.message);
         match &mut self.state {
             LearnerState::Following(buffer) => match buffer.handle_snapshot(message)? {
-                Offered::Covered => self.covered = Some(snapshot),
-                Offered::Needed => return self.install(snapshot),
-                Offered::Stale => {
+                SnapshotOutcome::Covered => self.covered = Some(snapshot),
+                SnapshotOutcome::Needed => return self.install(snapshot),
+                SnapshotOutcome::Stale => {
                     let member = snapshot.offer().from;
                     tracing::debug!(%member, "ignored a snapshot of a past term");
                 }
@@ -315,8 +315,8 @@ impl Learner {
         Ok(())
     }
 
-    fn install(&mut self, snapshot: Received) -> Result<(), LearnerEnd> {
-        let (database, at) = (snapshot.database.clone(), cut_at(&snapshot.message));
+    fn install(&mut self, snapshot: ReceivedSnapshot) -> Result<(), LearnerEnd> {
+        let (database, at) = (snapshot.database.clone(), log_start_of(&snapshot.message));
         self.deliver(at.clone(), Some(snapshot), |installed| Delivery::Snapshot {
             database,
             at,
@@ -326,13 +326,13 @@ impl Learner {
 
     fn deliver(
         &mut self,
-        at: Cut,
-        snapshot: Option<Received>,
+        at: LogStart,
+        snapshot: Option<ReceivedSnapshot>,
         delivery: impl FnOnce(Installed) -> Delivery,
     ) -> Result<(), LearnerEnd> {
         let (installed, done) = oneshot::channel();
         // Deliver the earlier entries first.
-        self.yield_all(Instant::now())?;
+        self.flush_node(Instant::now())?;
         self.state = LearnerState::Installing(Installing {
             done,
             at,
@@ -344,11 +344,11 @@ impl Learner {
 
     fn pass(&self, delivery: Delivery) -> Result<(), LearnerEnd> {
         let sent = self.channels.deliveries.send(delivery);
-        sent.map_err(|_| LearnerEnd::Alone)
+        sent.map_err(|_| LearnerEnd::ChannelsClosed)
     }
 
     /// Resumes following the log after an installation.
-    fn go_on(&mut self) -> Result<(), LearnerEnd> {
+    fn finish_installation(&mut self) -> Result<(), LearnerEnd> {
         let LearnerState::Installing(installing) = &mut self.state else {
             return Ok(());
         };
@@ -367,9 +367,9 @@ impl Learner {
 
     /// Drains the node's responses, entries and events. The responses acknowledge only durable
     /// entries, so they can be sent first.
-    fn yield_all(&mut self, now: Instant) -> Result<(), LearnerEnd> {
-        self.answer(now);
-        self.answer_covered();
+    fn flush_node(&mut self, now: Instant) -> Result<(), LearnerEnd> {
+        self.send_responses(now);
+        self.complete_covered_snapshot();
         let LearnerState::Following(buffer) = &mut self.state else {
             return Ok(());
         };

@@ -14,7 +14,7 @@ const LEADER: u64 = 1;
 const OTHER: u64 = 2;
 
 fn node() -> RaftNode {
-    RaftNode::new(US, Cut::default(), []).unwrap()
+    RaftNode::new(US, LogStart::default(), []).unwrap()
 }
 
 fn data(term: u64, index: u64) -> raftpb::Entry {
@@ -202,7 +202,7 @@ fn match_index_beyond_the_local_log_is_an_error() {
     let error = node.handle_message(heartbeat(LEADER, 2, 4)).unwrap_err();
     assert_eq!(
         error,
-        LearnerError::LeaderBelievesMore {
+        LearnerError::AckedEntriesLost {
             leader: MemberId(LEADER),
             believed: RaftIndex(4),
             last: RaftIndex(3)
@@ -316,11 +316,11 @@ fn node_resumes_from_a_checkpoint() {
         learners: vec![US.0],
         ..raft::eraftpb::ConfState::default()
     };
-    let cut = Cut {
+    let cut = LogStart {
         index: RaftIndex(100),
         term: Term(4),
         members,
-        ..Cut::default()
+        ..LogStart::default()
     };
     let mut node = RaftNode::new(US, cut, []).unwrap();
     let probe = append(LEADER, 5, (120, 5), vec![data(5, 121)], 121);
@@ -379,11 +379,11 @@ fn snapshot(
 }
 
 fn node_at(index: u64, term: u64) -> RaftNode {
-    let cut = Cut {
+    let cut = LogStart {
         index: RaftIndex(index),
         term: Term(term),
         members: conf_state_to_raft(&group(&[LEADER, OTHER], &[US.0])),
-        ..Cut::default()
+        ..LogStart::default()
     };
     RaftNode::new(US, cut, []).unwrap()
 }
@@ -393,7 +393,7 @@ fn snapshot_beyond_the_log_is_needed_and_leaves_the_node_unchanged() {
     let mut node = node();
     step(&mut node, append(LEADER, 2, (0, 0), bootstrap(), 3));
     let message = snapshot(LEADER, 4, (285, 4), group(&[LEADER], &[US.0]));
-    assert_eq!(node.handle_snapshot(message), Ok(Offered::Needed));
+    assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Needed));
     assert_eq!(sent(&mut node), []);
     assert_eq!(
         (node.last_index(), node.committed(), node.leader().1),
@@ -409,11 +409,14 @@ fn snapshot_beyond_the_log_is_needed_and_leaves_the_node_unchanged() {
 fn node_started_at_a_snapshot_acknowledges_its_message() {
     let mut node = node_at(285, 4);
     let message = snapshot(LEADER, 5, (285, 4), group(&[LEADER, OTHER], &[US.0]));
-    assert_eq!(node.handle_snapshot(message.clone()), Ok(Offered::Covered));
+    assert_eq!(
+        node.handle_snapshot(message.clone()),
+        Ok(SnapshotOutcome::Covered)
+    );
     assert_eq!(sent(&mut node), [ack(LEADER, 5, 285)]);
     assert_eq!(node.leader(), (Some(MemberId(LEADER)), Term(5)));
     // Handling the message again is harmless.
-    assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
+    assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 5, 285)]);
     let rest = append(LEADER, 5, (285, 4), vec![data(5, 286), data(5, 287)], 287);
     assert_eq!(step(&mut node, rest), [ack(LEADER, 5, 285)]);
@@ -428,14 +431,14 @@ fn old_snapshot_is_acknowledged_with_the_durable_index() {
     let members = || group(&[LEADER, OTHER], &[US.0]);
     for (at, acked) in [((300, 4), 300), ((299, 4), 300), ((1, 1), 300)] {
         let message = snapshot(LEADER, 5, at, members());
-        assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
+        assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Covered));
         assert_eq!(sent(&mut node), [ack(LEADER, 5, acked)]);
     }
     // An old snapshot is covered even if it does not list the learner.
     let old = snapshot(LEADER, 5, (200, 3), group(&[LEADER], &[]));
-    assert_eq!(node.handle_snapshot(old), Ok(Offered::Covered));
+    assert_eq!(node.handle_snapshot(old), Ok(SnapshotOutcome::Covered));
     let next = snapshot(LEADER, 5, (301, 4), members());
-    assert_eq!(node.handle_snapshot(next), Ok(Offered::Needed));
+    assert_eq!(node.handle_snapshot(next), Ok(SnapshotOutcome::Needed));
 }
 
 #[test]
@@ -447,11 +450,11 @@ fn snapshot_within_received_entries_is_covered() {
     let members = || group(&[LEADER, OTHER], &[US.0]);
     // Committed locally, but not durable.
     let message = snapshot(LEADER, 4, (103, 4), members());
-    assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
+    assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 4, 100)]);
     // Received, and shown by the snapshot to be committed.
     let message = snapshot(LEADER, 4, (108, 4), members());
-    assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
+    assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 4, 100)]);
     assert_eq!(committed(&mut node), [106, 107, 108]);
     assert_eq!(node.leader_commit(), RaftIndex(108));
@@ -459,10 +462,10 @@ fn snapshot_within_received_entries_is_covered() {
     assert_eq!(sent(&mut node), [ack(LEADER, 4, 108)]);
     // The snapshot has a different term than the uncommitted local entry, which is thus invalid.
     let message = snapshot(OTHER, 6, (110, 5), members());
-    assert_eq!(node.handle_snapshot(message), Ok(Offered::Needed));
+    assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Needed));
     // A snapshot one entry beyond the local log is needed too.
     let message = snapshot(LEADER, 6, (111, 4), members());
-    assert_eq!(node.handle_snapshot(message), Ok(Offered::Needed));
+    assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Needed));
 }
 
 #[test]
@@ -493,7 +496,10 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
     };
     let (leader, index) = (MemberId(LEADER), RaftIndex(400));
     let without = offer(group(&[LEADER, OTHER], &[7])).unwrap_err();
-    assert_eq!(without, LearnerError::SnapshotWithoutUs { leader, index });
+    assert_eq!(
+        without,
+        LearnerError::SnapshotWithoutLearner { leader, index }
+    );
     assert!(without.to_string().contains("PRIMARY member add --learner"));
     for bad in [
         group(&[], &[US.0]),
@@ -508,17 +514,20 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         );
     }
     // A node also refuses to start with such members, on which raft-rs would abort the process.
-    let cut = Cut {
+    let cut = LogStart {
         members: conf_state_to_raft(&group(&[LEADER, LEADER], &[US.0])),
         index,
         term: Term(4),
-        ..Cut::default()
+        ..LogStart::default()
     };
     let error = RaftNode::new(US, cut, []).unwrap_err();
-    assert!(matches!(error, LearnerError::CutMembers { .. }), "{error}");
+    assert!(
+        matches!(error, LearnerError::LogStartMembers { .. }),
+        "{error}"
+    );
     // A learner that was promoted to a voter is still a member.
     let promoted = offer(group(&[LEADER, US.0], &[]));
-    assert_eq!(promoted, Ok(Offered::Needed));
+    assert_eq!(promoted, Ok(SnapshotOutcome::Needed));
 }
 
 #[test]
@@ -526,7 +535,7 @@ fn snapshot_from_an_old_term_is_ignored() {
     let mut node = node_at(300, 4);
     step(&mut node, heartbeat(LEADER, 6, 0));
     let stale = snapshot(OTHER, 5, (400, 4), group(&[LEADER], &[US.0]));
-    assert_eq!(node.handle_snapshot(stale), Ok(Offered::Stale));
+    assert_eq!(node.handle_snapshot(stale), Ok(SnapshotOutcome::Stale));
     assert_eq!(sent(&mut node), []);
 }
 
@@ -619,7 +628,7 @@ fn new_leader_is_asked_to_resend_the_last_committed_entry() {
 /// After a restart, the fingerprint of the last entry comes from the checkpoint.
 #[test]
 fn leader_that_repeats_its_first_append_is_accepted() {
-    let cut = Cut {
+    let cut = LogStart {
         fingerprint: Some(Fingerprint::of(b"e6")),
         index: RaftIndex(6),
         term: Term(2),

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{assert_says, run};
+use super::{assert_contains_all, run};
 
 const SAMPLE: &str = include_str!("../../../../deploy/etcd-syncer.yaml");
 
@@ -113,7 +113,7 @@ async fn values_are_refused_with_the_cause_and_the_line() -> Result<()> {
     ] {
         let places = ["", "", "s.yaml: line 1"];
         for (outcome, place) in everywhere(name, typed).await?.into_iter().zip(places) {
-            assert_says(&outcome.err().context(typed)?, &[name, cause, place])?;
+            assert_contains_all(&outcome.err().context(typed)?, &[name, cause, place])?;
         }
     }
     Ok(())
@@ -127,7 +127,7 @@ async fn the_address_of_an_ipv6_node_gets_brackets() -> Result<()> {
     for (node, host) in [("fd00::1", "[fd00::1]"), ("10.0.0.1", "10.0.0.1")] {
         let url = template.replace("$(NODE_ADDRESS)", node);
         let printed = config(SAMPLE, &[], &[("ETCD_SYNCER_ADVERTISE_PEER_URL", &url)]).await?;
-        assert_says(
+        assert_contains_all(
             &accepted(printed)?,
             &[&format!("advertise-peer-url: http://{host}:2390")],
         )?;
@@ -145,7 +145,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
     ] {
         let refused = config(SAMPLE, &[], &[(&full(typed), "hunter2")]).await?;
         let meant = format!("did you mean {}?", full(meant));
-        assert_says(&refused.err().context(typed)?, &[&full(typed), &meant])?;
+        assert_contains_all(&refused.err().context(typed)?, &[&full(typed), &meant])?;
     }
     let of_kubernetes = "SERVICE_HOST SERVICE_PORT_PEER PORT PORT_2390_TCP_ADDR STANDBY_PORT";
     let of_ours = "REPLICA_PEER_URLS STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
@@ -158,7 +158,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
         .collect();
     let envs: Vec<_> = names.iter().map(|name| (name.as_str(), "x")).collect();
     let printed = accepted(config(SAMPLE, &["--stream=x"], &envs).await?)?;
-    assert_says(&printed, &["ETCD_SYNCER_OPTS is no option"])
+    assert_contains_all(&printed, &["ETCD_SYNCER_OPTS is no option"])
 }
 
 #[tokio::test]
@@ -203,7 +203,7 @@ async fn config_file_error_is_reported_with_its_line() -> Result<()> {
         ("data-dir: \u{201c}/x\u{201d}".as_bytes(), "curly quotes"),
     ] {
         let refused = config([b"stream: a\n", second, b"\n"].concat(), &[], &[]).await?;
-        assert_says(&refused.err().context(cause)?, &["s.yaml: line 2: ", cause])?;
+        assert_contains_all(&refused.err().context(cause)?, &["s.yaml: line 2: ", cause])?;
     }
     Ok(())
 }
@@ -224,7 +224,7 @@ async fn config_prints_the_source_of_each_setting() -> Result<()> {
         "tls-min-version: TLS1.2 # default",
         "standby-password: (not shown) # ETCD_SYNCER_STANDBY_PASSWORD",
     ];
-    assert_says(&words.join(" "), &lines)?;
+    assert_contains_all(&words.join(" "), &lines)?;
     let printed = accepted(config(&file, &["--json"], &envs).await?)?;
     let report: serde_json::Value = serde_json::from_str(&printed)?;
     let capture = serde_json::json!({

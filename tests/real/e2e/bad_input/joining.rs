@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{SOON, assert_ends, assert_stops, assert_waits, one_member, pair, wait_streaming};
+use super::{SOON, assert_exits, assert_stops, assert_waits, one_member, pair, wait_streaming};
 use crate::harness::{Cluster, Syncer, Version};
 
 #[tokio::test]
@@ -19,7 +19,7 @@ async fn exits_when_client_urls_are_passed_as_peer_urls() -> Result<()> {
         "no member of the primary answers",
         "this looks like a client port; peer URLs usually end in 2380",
     ];
-    assert_ends(&mut syncer, 10, &words).await
+    assert_exits(&mut syncer, 10, &words).await
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn exits_when_peer_urls_belong_to_two_clusters() -> Result<()> {
         &ids[1],
         "name one cluster only",
     ];
-    assert_ends(&mut syncer, 11, &words).await
+    assert_exits(&mut syncer, 11, &words).await
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn exits_when_primary_endpoints_belong_to_another_cluster() -> Result<()> 
         &ids[1],
         "name one cluster only",
     ];
-    assert_ends(&mut syncer, 11, &words).await
+    assert_exits(&mut syncer, 11, &words).await
 }
 
 /// The message contains a command, which must add the learner when run unchanged.

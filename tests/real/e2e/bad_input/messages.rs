@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{SOON, assert_ends, assert_says, one_member, pair, run, wait_streaming};
+use super::{SOON, assert_contains_all, assert_exits, one_member, pair, run, wait_streaming};
 use crate::harness::{Cluster, PASSWORD, Syncer, Version, attach, paste};
 
 /// Waits until the joining instance reports what it is waiting for, and returns that text.
@@ -19,7 +19,7 @@ async fn waits(syncer: &mut Syncer) -> Result<String> {
 
 /// Waits until the instance exits with `code`, and returns the last log line that contains `words`.
 async fn ended(syncer: &mut Syncer, code: i32, words: &str) -> Result<String> {
-    assert_ends(syncer, code, &[]).await?;
+    assert_exits(syncer, code, &[]).await?;
     let log = syncer.log()?;
     let line = log.lines().rfind(|line| line.contains(words));
     Ok(line.with_context(|| log.clone())?.to_owned())
@@ -91,7 +91,7 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
         "add it again with `etcdctl --endpoints={client} member add etcd-syncer-test --learner \
          --peer-urls={ours}`, then start this process again"
     );
-    assert_says(&said, &[&advice])?;
+    assert_contains_all(&said, &[&advice])?;
     paste(&said).await?;
     syncer.respawn()?;
     wait_streaming(&mut syncer).await?;
@@ -161,7 +161,7 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
     let mut syncer = Syncer::builder(&primary, &primary)?.spawn()?;
     let words = "primary and standby are the same cluster";
     let said = ended(&mut syncer, 13, words).await?;
-    assert_says(&said, &["--standby-endpoints must name another one"])
+    assert_contains_all(&said, &["--standby-endpoints must name another one"])
 }
 
 /// Before 3.5.31 and 3.6.12, `member update` turns a learner into a voter.

@@ -4,7 +4,9 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{SOON, assert_ends, assert_says, one_member, pair, run, streaming, wait_streaming};
+use super::{
+    SOON, assert_contains_all, assert_exits, one_member, pair, run, streaming, wait_streaming,
+};
 use crate::harness::{
     Cluster, Login, Syncer, Version, command, free_port, paste, wait_phase,
     wait_same_keys_and_values,
@@ -53,7 +55,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     let replica = format!("http://127.0.0.1:{}", free_port()?);
     let more = format!("--stream=test --include-prefix=wrong/ --replica-peer-urls={replica}");
     let check = learner_check(&primary, &standby, &url, &more).await?;
-    assert_says(&check.to_string(), &["warning", "does not add", &replica])?;
+    assert_contains_all(&check.to_string(), &["warning", "does not add", &replica])?;
     paste(check["remedy"].as_str().context("a remedy")?).await?;
     let members = primary.member_list().await?;
     ensure!(
@@ -65,7 +67,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     syncer.kill()?;
 
     let check = learner_check(&primary, &standby, &url, "--stream=new --include-prefix=a").await?;
-    assert_says(
+    assert_contains_all(
         &check.to_string(),
         &["error", "would halt", "another --stream", &replica],
     )?;
@@ -95,7 +97,7 @@ async fn halted_instance_exits_after_a_promotion() -> Result<()> {
     primary.kill(0)?;
     let promoted = command("promote", &standby, &["--yes"]).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
-    assert_ends(&mut syncer, 18, &["was promoted"]).await
+    assert_exits(&mut syncer, 18, &["was promoted"]).await
 }
 
 #[tokio::test]
@@ -126,7 +128,7 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
             "--standby-password-file=p",
         ];
         let output = run(folder.path(), &args, &[]).await?;
-        assert_says(
+        assert_contains_all(
             &String::from_utf8([output.stdout, output.stderr].concat())?,
             &[words],
         )?;

@@ -8,7 +8,7 @@ use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::scope::Prefixes;
 
-use super::{assert_ends, assert_stops, assert_waits, pair, store_checkpoint};
+use super::{assert_exits, assert_stops, assert_waits, pair, store_checkpoint};
 use crate::harness::{Syncer, read_keys};
 
 #[tokio::test]
@@ -19,7 +19,7 @@ async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
     let taken = TcpListener::bind(&address)?;
     let mut syncer = builder.spawn()?;
     let words = ["--listen-status", &address, "in use", "name another one"];
-    assert_ends(&mut syncer, 20, &words).await?;
+    assert_exits(&mut syncer, 20, &words).await?;
     drop(taken);
 
     let builder = Syncer::builder(&primary, &standby)?;
@@ -28,7 +28,7 @@ async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
     let taken = TcpListener::bind(address)?;
     let mut syncer = builder.spawn()?;
     let words = ["--listen-peer-url", address, "in use", "name another one"];
-    assert_ends(&mut syncer, 20, &words).await?;
+    assert_exits(&mut syncer, 20, &words).await?;
     drop(taken);
 
     let folder = tempfile::tempdir()?;
@@ -43,7 +43,7 @@ async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
     let builder = Syncer::builder(&primary, &standby)?.data_dir(folder.path());
     let mut syncer = builder.spawn()?;
     let words = ["--data-dir", path, "another etcd-syncer", "another folder"];
-    assert_ends(&mut syncer, 21, &words).await?;
+    assert_exits(&mut syncer, 21, &words).await?;
     // The lock on the data directory is released even if its process is killed.
     holder.kill()?;
     syncer.respawn()?;
@@ -63,12 +63,12 @@ async fn primary_is_refused_as_its_own_standby() -> Result<()> {
     let mut syncer = builder.spawn()?;
     let cluster = format!("{:x}", primary.cluster_id().await?);
     let words = ["the same cluster", &cluster, "--standby-endpoints"];
-    assert_ends(&mut syncer, 13, &words).await?;
+    assert_exits(&mut syncer, 13, &words).await?;
     // This is detected from the URLs, without logging in to the cluster.
     let endpoints = primary.client_endpoints().join(",");
     syncer.respawn_with(["--primary-endpoints", &endpoints])?;
     let words = ["the same cluster", "both name", &endpoints];
-    assert_ends(&mut syncer, 13, &words).await?;
+    assert_exits(&mut syncer, 13, &words).await?;
     let (revision, keys) = read_keys(&primary.client().await?).await?;
     ensure!(revision == 1 && keys.is_empty(), "written: {keys:?}");
     Ok(())
@@ -81,7 +81,7 @@ fn checkpoint(primary: u64, member: u64, index: u64) -> Checkpoint {
         term: Term(1),
         writer: 7,
         batch: 1,
-        ..Checkpoint::beginning(ClusterId(primary), [0; 32], Prefixes::default())
+        ..Checkpoint::initial(ClusterId(primary), [0; 32], Prefixes::default())
     }
 }
 
@@ -101,7 +101,7 @@ async fn standby_with_foreign_keys_or_checkpoint_is_not_modified() -> Result<()>
         "Are the two sides exchanged",
         "name an empty cluster",
     ];
-    assert_ends(&mut syncer, 14, &words).await?;
+    assert_exits(&mut syncer, 14, &words).await?;
     client.delete("somebody's", None).await?;
 
     let ours = format!("{cluster:x}");
@@ -121,7 +121,7 @@ async fn standby_with_foreign_keys_or_checkpoint_is_not_modified() -> Result<()>
         store_checkpoint(&mut client, stored).await?;
         let (before, _) = read_keys(&client).await?;
         syncer.respawn()?;
-        assert_ends(&mut syncer, code, words).await?;
+        assert_exits(&mut syncer, code, words).await?;
         let (after, _) = read_keys(&client).await?;
         ensure!(before == after, "revision {before} became {after}");
     }
@@ -165,5 +165,5 @@ async fn wrong_standby_endpoints_are_reported() -> Result<()> {
         &one,
         &another,
     ];
-    assert_ends(&mut syncer, 11, &words).await
+    assert_exits(&mut syncer, 11, &words).await
 }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{SOON, assert_says, one_member, pair, run, streaming};
+use super::{SOON, assert_contains_all, one_member, pair, run, streaming};
 use crate::harness::{
     Syncer, Terminal, attach_pair, command, eventually, free_port, wait_same_keys_and_values,
 };
@@ -33,7 +33,7 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
         "events      ".to_owned(),
     ];
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-    assert_says(&text, &lines)?;
+    assert_contains_all(&text, &lines)?;
     ensure!(!text.contains("WARNING"), "{text}");
 
     // The address can also come from the environment.
@@ -90,7 +90,7 @@ async fn assert_shows(args: &[&str], code: i32, words: &[&str]) -> Result<()> {
         let output = run(folder.path(), &args, &[]).await?;
         ensure!(output.status.code() == Some(code), "{output:?}");
         let said = String::from_utf8([output.stdout, output.stderr].concat())?;
-        assert_says(
+        assert_contains_all(
             &said.split_whitespace().collect::<Vec<_>>().join(" "),
             words,
         )
@@ -178,7 +178,7 @@ async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
         "refused",
         "is etcd-syncer running",
     ];
-    assert_says(&said, &words)?;
+    assert_contains_all(&said, &words)?;
     let output = run(folder.path(), &["status", "--listen-status", "x"], &[]).await?;
     ensure!(output.status.code() == Some(2), "{output:?}");
     Ok(())

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{assert_says, run};
+use super::{assert_contains_all, run};
 
 const USAGE: i32 = 64;
 /// The exit code for a data directory that is a file. It proves that the configuration was
@@ -48,7 +48,7 @@ async fn assert_code(
         found == Some(code),
         "{args:?}: {found:?} for {code}: {said}"
     );
-    assert_says(&said, words).with_context(|| format!("{args:?}"))
+    assert_contains_all(&said, words).with_context(|| format!("{args:?}"))
 }
 
 #[tokio::test]

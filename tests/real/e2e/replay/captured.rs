@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{keys, path, refused, replayed};
+use super::{assert_replay_refused, keys, path, replay_report};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, Syncer, Version, Workload, assert_same_keys_and_values, attach, on,
@@ -48,7 +48,7 @@ async fn captured(version: Version) -> Result<()> {
     let log = syncer.log()?;
     ensure!(code == Some(0) && !log.contains("ERROR"), "{code:?} {log}");
 
-    let report = replayed(&other, &["--data-dir", file, "--dump-state", dump]).await?;
+    let report = replay_report(&other, &["--data-dir", file, "--dump-state", dump]).await?;
     ensure!(report["from_index"] == 0, "{report}");
     assert_same_keys_and_values(&primary, &other).await?;
     assert_same_state(&Dump::read(dump.as_ref())?, &primary).await?;
@@ -66,8 +66,8 @@ async fn captured(version: Version) -> Result<()> {
     syncer.wait_exit(Duration::from_secs(15)).await?;
     let empty = Cluster::builder(Version::V3_7).no_fsync().start().await?;
     let words = ["is in none of the data directories", "install a snapshot"];
-    refused(&empty, &["--data-dir", file], 16, &words).await?;
-    let report = replayed(&other, &["--data-dir", file]).await?;
+    assert_replay_refused(&empty, &["--data-dir", file], 16, &words).await?;
+    let report = replay_report(&other, &["--data-dir", file]).await?;
     ensure!(report["from_index"].as_u64() > Some(0), "{report}");
     let held = keys(&other).await?;
     ensure!(held.iter().any(|key| key == "later/2"), "{held:?}");

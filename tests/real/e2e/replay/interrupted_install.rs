@@ -8,7 +8,7 @@ use etcd_client::{Txn, TxnOp};
 use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer::pipeline::reserved;
 
-use super::{keys, path, refused, replayed};
+use super::{assert_replay_refused, keys, path, replay_report};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, STREAM, Syncer, Version, Workload, assert_same_keys_and_values, eventually, on,
@@ -83,9 +83,9 @@ async fn halfway(version: Version) -> Result<()> {
     let wal = format!("{data_dir}/member/wal");
     let alone = ["--data-dir", &wal, "--primary-version", &release];
     let words = ["between two states", "--data-dir"];
-    refused(&standby, &alone, 16, &words).await?;
+    assert_replay_refused(&standby, &alone, 16, &words).await?;
     let early = [&args[..], &["--until-index", "1"]].concat();
-    refused(
+    assert_replay_refused(
         &standby,
         &early,
         16,
@@ -94,7 +94,7 @@ async fn halfway(version: Version) -> Result<()> {
     .await?;
 
     let with_dump = [&args[..], &["--dump-state", &dump]].concat();
-    let report = replayed(&standby, &with_dump).await?;
+    let report = replay_report(&standby, &with_dump).await?;
     ensure!(report["installed_index"].as_u64() > Some(0), "{report}");
     primary.restart(0).await?;
     assert_same_keys_and_values(&primary, &standby).await?;
@@ -120,8 +120,8 @@ async fn halfway(version: Version) -> Result<()> {
     let done = resync.arg(standby.client_endpoints().join(",")).output()?;
     ensure!(done.status.success(), "{done:?}");
     let words = ["between two states", "--data-dir"];
-    refused(&standby, &alone, 16, &words).await?;
-    replayed(&standby, &with_dump).await?;
+    assert_replay_refused(&standby, &alone, 16, &words).await?;
+    replay_report(&standby, &with_dump).await?;
     primary.restart(0).await?;
     assert_same_keys_and_values(&primary, &standby).await?;
     assert_same_state(&Dump::read(dump.as_ref())?, &primary).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{keys, path, replay, replayed};
+use super::{keys, path, replay, replay_report};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, Version, Workload, assert_same_keys_and_values, attach, on, read_keys,
@@ -38,7 +38,7 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (with_database, log_only) = (folder.path().join("a"), folder.path().join("b"));
     let data_dir = primary.data_dir(0)?;
-    let report = replayed(
+    let report = replay_report(
         &standby,
         &[
             "--data-dir",
@@ -66,12 +66,12 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
             "--primary-version",
             &release,
         ];
-        let same = replayed(&by_log, &args).await?;
+        let same = replay_report(&by_log, &args).await?;
         ensure!(same["to_index"] == report["to_index"], "{same}");
         ensure!(same["revision"] == report["revision"], "{same}");
         ensure!(same["installed_index"].is_null(), "{same}");
         // A second replay has nothing to do.
-        let again = replayed(&by_log, &args).await?;
+        let again = replay_report(&by_log, &args).await?;
         ensure!(again["from_index"] == report["to_index"], "{again}");
         ensure!(again["batches"] == 0, "{again}");
     }
@@ -98,7 +98,7 @@ async fn drained(version: Version) -> Result<()> {
     let release = primary.binaries()?.version.clone();
     let data_dir = path(primary.data_dir(0)?)?.to_owned();
     let args = ["--data-dir", &data_dir, "--primary-version", &release];
-    let report = replayed(&standby, &args).await?;
+    let report = replay_report(&standby, &args).await?;
     let (from, to) = (&report["from_index"], &report["to_index"]);
     ensure!(
         from.as_u64() > Some(0) && from.as_u64() < to.as_u64(),
@@ -151,7 +151,7 @@ async fn acknowledged(version: Version) -> Result<()> {
             "--primary-version",
             &release,
         ];
-        let report = replayed(&standby, &args).await?;
+        let report = replay_report(&standby, &args).await?;
         ensure!(report["undetermined"] == Value::Array(vec![]), "{report}");
         let held = keys(&standby).await?;
         ensure!(held.last() == Some(&key), "round {round}: {held:?}");
@@ -214,7 +214,7 @@ async fn undetermined(version: Version) -> Result<()> {
 
     let mut taking = args.to_vec();
     taking.push("--include-undetermined");
-    let report = replayed(&standby, &taking).await?;
+    let report = replay_report(&standby, &taking).await?;
     ensure!(report["undetermined"][0]["applied"] == true, "{report}");
     ensure!(report["to_index"] == last["index"], "{report}");
     let held = keys(&standby).await?;

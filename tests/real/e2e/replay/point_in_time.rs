@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use etcd_client::DeleteOptions;
 
-use super::{keys, path, refused, replayed};
+use super::{assert_replay_refused, keys, path, replay_report};
 use crate::harness::{Cluster, Version, assert_same_keys_and_values, on};
 
 const KEYS: i64 = 20;
@@ -34,7 +34,7 @@ async fn mistake(version: Version) -> Result<()> {
 
     let until = args("--until-revision", last.to_string());
     let until: Vec<&str> = until.iter().map(String::as_str).collect();
-    let report = replayed(&standby, &until).await?;
+    let report = replay_report(&standby, &until).await?;
     ensure!(report["revision"].as_i64() == Some(last), "{report}");
     let held = keys(&standby).await?;
     ensure!(held.len() as i64 == KEYS, "{held:?}");
@@ -44,7 +44,7 @@ async fn mistake(version: Version) -> Result<()> {
 
     let until = args("--until-index", index.to_string());
     let until: Vec<&str> = until.iter().map(String::as_str).collect();
-    let same = replayed(&by_index, &until).await?;
+    let same = replay_report(&by_index, &until).await?;
     ensure!(
         same["to_index"] == index && same["revision"] == last,
         "{same}"
@@ -54,11 +54,11 @@ async fn mistake(version: Version) -> Result<()> {
     let back = args("--until-index", (index - 1).to_string());
     let back: Vec<&str> = back.iter().map(String::as_str).collect();
     let words = ["nothing is taken back", "--until-index"];
-    refused(&standby, &back, 16, &words).await?;
+    assert_replay_refused(&standby, &back, 16, &words).await?;
 
     // Without a limit, the replay applies the remaining entries.
     for standby in [&standby, &by_index] {
-        let report = replayed(standby, &until[..4]).await?;
+        let report = replay_report(standby, &until[..4]).await?;
         ensure!(report["from_index"] == index, "{report}");
         ensure!(keys(standby).await? == ["after"]);
     }

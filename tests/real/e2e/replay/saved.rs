@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{path, refused, replayed};
+use super::{assert_replay_refused, path, replay_report};
 use crate::harness::{Cluster, Version, Workload, assert_same_keys_and_values, on};
 
 async fn saved(version: Version) -> Result<()> {
@@ -23,14 +23,14 @@ async fn saved(version: Version) -> Result<()> {
     let cluster = format!("{:x}", primary.cluster_id().await?);
 
     let alone = ["--snapshot", file, "--primary-version", &release];
-    refused(&standby, &alone, 64, &["--primary-cluster-id", "--wal"]).await?;
+    assert_replay_refused(&standby, &alone, 64, &["--primary-cluster-id", "--wal"]).await?;
     if version != Version::V3_4 {
         // No WAL is passed, so the replay stops at the snapshot's index.
         let named = [&alone[..], &["--primary-cluster-id", &cluster]].concat();
-        let report = replayed(&standby, &named).await?;
+        let report = replay_report(&standby, &named).await?;
         ensure!(report["to_index"] == report["installed_index"], "{report}");
         assert_same_keys_and_values(&primary, &standby).await?;
-        let again = replayed(&standby, &named).await?;
+        let again = replay_report(&standby, &named).await?;
         ensure!(again["from_index"] == report["to_index"], "{again}");
     }
     Workload::new(7).operations(300).run(&primary).await?;
@@ -39,7 +39,7 @@ async fn saved(version: Version) -> Result<()> {
     let behind = [&alone[..], &["--wal", &wal]].concat();
     let other = Cluster::builder(Version::V3_7).no_fsync().start().await?;
     for standby in [&standby, &other] {
-        let report = replayed(standby, &behind).await?;
+        let report = replay_report(standby, &behind).await?;
         let index = report["to_index"].as_u64().context("an index")?;
         ensure!(report["installed_index"].as_u64() < Some(index), "{report}");
     }

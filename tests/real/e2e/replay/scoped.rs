@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{keys, path, refused, replayed};
+use super::{assert_replay_refused, keys, path, replay_report};
 use crate::harness::{Cluster, Version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -30,17 +30,17 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
         for key in ["app/1", "copy.", "other/2"] {
             theirs.put(key, "theirs", None).await?;
         }
-        refused(standby, &plain, 14, &["holds keys", "app/1"]).await?;
+        assert_replay_refused(standby, &plain, 14, &["holds keys", "app/1"]).await?;
         let scoped = [&plain[..], &scope].concat();
-        replayed(standby, &scoped).await?;
+        replay_report(standby, &scoped).await?;
         let held = keys(standby).await?;
         ensure!(held == ["app/1", "copy.", "copy/1", "other/2"], "{held:?}");
         let value = theirs.get("app/1", None).await?;
         let value = value.kvs().first().map(|kv| kv.value().to_vec());
         ensure!(value.as_deref() == Some(b"theirs"), "{value:?}");
         // A stream's scope cannot change.
-        refused(standby, &plain, 15, &["another scope", "app/tmp/"]).await?;
-        let again = replayed(standby, &scoped).await?;
+        assert_replay_refused(standby, &plain, 15, &["another scope", "app/tmp/"]).await?;
+        let again = replay_report(standby, &scoped).await?;
         ensure!(again["batches"] == 0, "{again}");
     }
     let wrong = [
@@ -50,5 +50,5 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
         "--primary-version",
         &release,
     ];
-    refused(&by_log, &wrong, 64, &["--include-prefix"]).await
+    assert_replay_refused(&by_log, &wrong, 64, &["--include-prefix"]).await
 }

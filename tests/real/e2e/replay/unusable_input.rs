@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{path, refused, replay, replayed};
+use super::{assert_replay_refused, path, replay, replay_report};
 use crate::harness::{Cluster, Version, Workload, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -18,14 +18,14 @@ async fn unusable_data_directories_are_refused() -> Result<()> {
     let (dir, foreign) = (path(primary.data_dir(0)?)?.to_owned(), other.data_dir(0)?);
     let foreign = path(foreign)?.to_owned();
     let of_primary = ["--data-dir", &dir];
-    refused(&standby, &of_primary, 21, &["db", "etcd"]).await?;
+    assert_replay_refused(&standby, &of_primary, 21, &["db", "etcd"]).await?;
     primary.stop(0).await?;
     other.stop(0).await?;
 
     let both = ["--data-dir", &dir, "--data-dir", &foreign];
-    refused(&standby, &both, 11, &["belongs to cluster"]).await?;
+    assert_replay_refused(&standby, &both, 11, &["belongs to cluster"]).await?;
     let none = ["--data-dir", "/nonexistent"];
-    refused(&standby, &none, 1, &["/nonexistent"]).await?;
+    assert_replay_refused(&standby, &none, 1, &["/nonexistent"]).await?;
     // Without the database, nothing records what preceded the WAL, including the etcd version.
     let wal = primary.data_dir(0)?.join("member/wal");
     let folder = tempfile::tempdir()?;
@@ -36,14 +36,14 @@ async fn unusable_data_directories_are_refused() -> Result<()> {
     let names: Vec<_> = std::fs::read_dir(folder.path())?.collect::<Result<_, _>>()?;
     ensure!(!names.is_empty());
     let log_only = ["--data-dir", path(folder.path())?];
-    refused(&standby, &log_only, 64, &["--primary-version", "3.5.33"]).await?;
+    assert_replay_refused(&standby, &log_only, 64, &["--primary-version", "3.5.33"]).await?;
 
-    let report = replayed(&standby, &of_primary).await?;
+    let report = replay_report(&standby, &of_primary).await?;
     ensure!(report["to_index"].as_u64() > Some(0), "{report}");
     let words = ["was made from cluster", "--stream"];
-    refused(&standby, &["--data-dir", &foreign], 15, &words).await?;
+    assert_replay_refused(&standby, &["--data-dir", &foreign], 15, &words).await?;
     let same = ["--data-dir", &dir, "--data-dir", &dir];
-    refused(&standby, &same, 1, &["both belong to member"]).await
+    assert_replay_refused(&standby, &same, 1, &["both belong to member"]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,10 +78,10 @@ async fn wal_with_a_gap_is_refused_without_the_database() -> Result<()> {
     let copy = path(folder.path())?;
     let args = ["--data-dir", copy, "--primary-version", "3.7.1"];
     let words = ["is in none of the data directories", "install"];
-    refused(&standby, &args, 16, &words).await?;
+    assert_replay_refused(&standby, &args, 16, &words).await?;
     // With the member's database, the gap does not matter.
     let dir = path(primary.data_dir(late)?)?;
-    let report = replayed(&standby, &["--data-dir", dir]).await?;
+    let report = replay_report(&standby, &["--data-dir", dir]).await?;
     ensure!(report["installed_index"].as_u64() > Some(0), "{report}");
     Ok(())
 }
@@ -122,7 +122,7 @@ async fn removed_member_is_refused_unless_it_missed_its_removal() -> Result<()> 
             };
             ensure!(entries.is_none_or(has_removal), "{report}");
         } else {
-            refused(&standby, &args, 1, &["it was removed"]).await?;
+            assert_replay_refused(&standby, &args, 1, &["it was removed"]).await?;
         }
         primary.kill(gone)?;
     }

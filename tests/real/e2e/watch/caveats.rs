@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use etcd_client::Permission;
 
-use super::{endpoints, said, watching, work};
+use super::{endpoints, run_subcommand, run_workload, watching};
 use crate::harness::{
     Cluster, Login, SYNCER, Version, attach, halfway, on, put_last, report, wait_in_sync,
 };
@@ -21,10 +21,10 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
         root.user_grant_role(SYNCER, "writer").await?;
         root.user_revoke_role(SYNCER, "root").await?;
         let mut syncer = attach(&primary, &standby, &[]).await?;
-        work(&primary, 1).await?;
+        run_workload(&primary, 1).await?;
         wait_in_sync(&mut syncer, &primary).await?;
         let urls = endpoints(&primary);
-        let (is_ready, text) = said("switch", &standby, &["--dry-run", &urls]).await?;
+        let (is_ready, text) = run_subcommand("switch", &standby, &["--dry-run", &urls]).await?;
         if !is_ready {
             println!("etcd {version}: {text}");
             ensure!(
@@ -37,12 +37,12 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
                 .map(drop);
         }
         drop(halfway("switch", &standby, &["--yes", &urls], "fenced").await?);
-        let (is_done, text) = said("switch", &standby, &["--abort", &urls]).await?;
+        let (is_done, text) = run_subcommand("switch", &standby, &["--abort", &urls]).await?;
         ensure!(is_done, "{text}");
         put_last(&primary.client().await?).await?;
         let done = report("promote", &standby, &["--yes", "--force"]).await?;
         ensure!(done["user"].is_null(), "{done}");
-        let (is_done, text) = said("promote", &standby, &["--yes", "--forget"]).await?;
+        let (is_done, text) = run_subcommand("promote", &standby, &["--yes", "--forget"]).await?;
         ensure!(is_done, "{text}");
         Ok(())
     })
@@ -60,7 +60,7 @@ async fn promotion_of_a_shared_stream_reports_lost_keys_and_auth() -> Result<()>
     client.put("both", "standby", None).await?;
     let _syncer = watching(&primary, &standby, &["--shared"]).await?;
     primary.kill(0)?;
-    let (_, text) = said("promote", &standby, &["--dry-run"]).await?;
+    let (_, text) = run_subcommand("promote", &standby, &["--dry-run"]).await?;
     ensure!(
         text.contains("ARE LOST for 1 key (both)") && text.contains("OPENS WITHOUT AUTH"),
         "{text}"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::{GetOptions, LeaseGrantOptions};
-use etcd_syncer::replica::lock::lease_of;
+use etcd_syncer::replica::lock::lock_lease_id;
 
 use super::{SOON, clusters, fill, wait_logged, watching};
 use crate::harness::{
@@ -18,7 +18,7 @@ use crate::harness::{
 async fn the_lock_of_another_instance_is_not_renewed() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_6).await?;
     let mut syncer = watching(&primary, &standby, &["--lock-ttl=3s"]).await?;
-    let (client, lock) = (standby.client().await?, lease_of(STREAM).0);
+    let (client, lock) = (standby.client().await?, lock_lease_id(STREAM).0);
     syncer.pause()?;
     eventually("the lock expires", SOON, async || {
         let id = Some(LeaseGrantOptions::new().with_id(lock));

@@ -37,7 +37,7 @@ async fn watching(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result
 }
 
 /// Runs a workload that ends with a put, so that no lease stays buffered until the next revision.
-async fn work(primary: &Cluster, seed: u64) -> Result<()> {
+async fn run_workload(primary: &Cluster, seed: u64) -> Result<()> {
     Workload::new(seed).operations(150).run(primary).await?;
     put_last(&primary.client().await?).await
 }
@@ -81,7 +81,7 @@ async fn comparisons(syncer: &mut Syncer, primary: &Cluster) -> Result<Value> {
 }
 
 /// Runs a subcommand. Returns whether it succeeded, and its output joined into one line.
-async fn said(verb: &str, standby: &Cluster, args: &[&str]) -> Result<(bool, String)> {
+async fn run_subcommand(verb: &str, standby: &Cluster, args: &[&str]) -> Result<(bool, String)> {
     let output = command(verb, standby, args).await?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     Ok((
@@ -111,13 +111,13 @@ async fn many_keys_in_few_revisions_are_copied() -> Result<()> {
 async fn watch_resumes_from_events_or_from_a_full_copy() -> Result<()> {
     on(&[Version::V3_4], async |version| {
         let (primary, mut standby) = clusters(version).await?;
-        work(&primary, 1).await?;
+        run_workload(&primary, 1).await?;
         seed(&primary, &mut standby, &["--source=watch"]).await?;
         let mut syncer = watching(&primary, &standby, &[]).await?;
-        work(&primary, 2).await?;
+        run_workload(&primary, 2).await?;
         for (most, compared) in [(10_000, 0), (10, 1)] {
             syncer.kill()?;
-            work(&primary, most).await?;
+            run_workload(&primary, most).await?;
             syncer.respawn_with([format!("--watch-catch-up-max={most}")])?;
             assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
             assert_aligned(&primary, &standby).await?;
@@ -174,7 +174,8 @@ async fn restored_primary_halts_the_watch_without_modifying_the_standby() -> Res
         }
         for args in [&["check"][..], &["switch", "--dry-run"]] {
             let urls = endpoints(&primary);
-            let (is_done, text) = said(args[0], &standby, &[&args[1..], &[&urls]].concat()).await?;
+            let (is_done, text) =
+                run_subcommand(args[0], &standby, &[&args[1..], &[&urls]].concat()).await?;
             ensure!(!is_done && text.contains("another history"), "{text}");
         }
         assert_eq!(
@@ -205,7 +206,7 @@ async fn second_instance_takes_over() -> Result<()> {
     let [mut first, mut second] = attach_both(&primary, [replica()?, replica()?]).await?;
     wait_in_sync(&mut first, &primary).await?;
     first.pause()?;
-    work(&primary, 1).await?;
+    run_workload(&primary, 1).await?;
     wait_in_sync(&mut second, &primary).await?;
     first.resume()?;
     wait_phase(&mut first, "waiting").await?;
@@ -244,7 +245,7 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
         "--advertise-peer-url",
         &ours,
     ];
-    let (is_attached, text) = said("attach", &standby, &args).await?;
+    let (is_attached, text) = run_subcommand("attach", &standby, &args).await?;
     ensure!(
         !is_attached && text.contains("use --source watch"),
         "{text}"
@@ -252,11 +253,11 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
 
     let learner = primary.add_learner(&ours).await?;
     let mut syncer = builder.spawn()?;
-    work(&primary, 1).await?;
+    run_workload(&primary, 1).await?;
     wait_in_sync(&mut syncer, &primary).await?;
     primary.promote(learner).await?;
     assert_eq!(syncer.wait_exit(SOON).await?, Some(17));
-    let (is_ready, text) = said("attach", &standby, &["--source=watch", &urls]).await?;
+    let (is_ready, text) = run_subcommand("attach", &standby, &["--source=watch", &urls]).await?;
     ensure!(is_ready, "{text}");
     syncer.respawn_with(["--source=watch", &urls])?;
     // The voter's last entries may have put the standby ahead. These puts let the primary catch up.
@@ -264,15 +265,15 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
         put_last(&primary.client().await?).await?;
     }
     primary.client().await?.delete("last", None).await?;
-    work(&primary, 2).await?;
+    run_workload(&primary, 2).await?;
     assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
     assert_aligned(&primary, &standby).await?;
 
     syncer.kill()?;
-    work(&primary, 3).await?;
+    run_workload(&primary, 3).await?;
     primary.add_learner(&ours).await?;
     syncer.respawn_with([&urls])?;
     wait_in_sync(&mut syncer, &primary).await?;
-    work(&primary, 4).await?;
+    run_workload(&primary, 4).await?;
     assert_aligned(&primary, &standby).await
 }

@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use etcd_client::{Permission, UserAddOptions};
 
-use super::{SOON, compact, comparisons, endpoints, said, watching, work};
+use super::{SOON, compact, comparisons, endpoints, run_subcommand, run_workload, watching};
 use crate::harness::{
     Cluster, Login, SYNCER, Version, assert_aligned, eventually, key_differences, on, read_keys,
     seed, wait_in_sync, wait_same_keys_and_values,
@@ -24,7 +24,7 @@ async fn limited(version: Version, permission: Permission) -> Result<(Cluster, C
     root.role_grant_permission("reader", permission).await?;
     root.user_grant_role(SYNCER, "reader").await?;
     root.user_revoke_role(SYNCER, "root").await?;
-    work(&primary, 1).await?;
+    run_workload(&primary, 1).await?;
     Ok((primary, standby))
 }
 
@@ -41,7 +41,7 @@ async fn says(
         .map(String::as_str)
         .chain(more.iter().copied())
         .collect();
-    let (is_done, text) = said(verb, standby, &args).await?;
+    let (is_done, text) = run_subcommand(verb, standby, &args).await?;
     ensure!(text.contains(words), "{verb}: {text}");
     Ok(is_done)
 }
@@ -56,7 +56,7 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
         let (primary, mut standby) = limited(version, all_keys()).await?;
         tokio::try_join!(
             seed(&primary, &mut standby, &["--source", "watch"]),
-            work(&primary, 2)
+            run_workload(&primary, 2)
         )?;
         let both = (&primary, &standby);
         ensure!(
@@ -87,15 +87,15 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
         root.user_grant_role(SYNCER, "root").await?;
         let has_user = async || Ok(standby.client().await?.user_get("app").await?);
         eventually("the standby has the user", SOON, has_user).await?;
-        work(&primary, 3).await?;
+        run_workload(&primary, 3).await?;
         wait_in_sync(&mut syncer, &primary).await?;
 
         syncer.kill()?;
         root.user_revoke_role(SYNCER, "root").await?;
-        work(&primary, 4).await?;
+        run_workload(&primary, 4).await?;
         compact(&primary).await?;
         syncer.respawn()?;
-        work(&primary, 5).await?;
+        run_workload(&primary, 5).await?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
         has_user().await?;
         wait_same_keys_and_values(&primary, &standby, SOON).await
@@ -117,9 +117,9 @@ async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Res
         &format!("--primary-cert={}", root.cert.display()),
         &format!("--primary-key={}", root.key.display()),
     ];
-    let (_, text) = said("switch", &standby, &args).await?;
+    let (_, text) = run_subcommand("switch", &standby, &args).await?;
     ensure!(text.contains("THIS REMOVES \"app\""), "{text}");
-    let (_, text) = said("promote", &standby, &["--dry-run", "--force"]).await?;
+    let (_, text) = run_subcommand("promote", &standby, &["--dry-run", "--force"]).await?;
     ensure!(text.contains("OPENS WITHOUT AUTH"), "{text}");
     Ok(())
 }
@@ -149,7 +149,7 @@ async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
         );
         compact(&primary).await?;
         let mut syncer = watching(&primary, &standby, &[prefix]).await?;
-        work(&primary, 2).await?;
+        run_workload(&primary, 2).await?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
         says("check", both, &[], "needs role root there").await?;
         let mut root = primary.client().await?;

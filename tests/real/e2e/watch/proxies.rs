@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use etcd_client::{Client, ConnectOptions, GetOptions, Permission};
 
-use super::{SOON, clusters, comparisons, said, wait_logged};
+use super::{SOON, clusters, comparisons, run_subcommand, wait_logged};
 use crate::harness::{
     Cluster, GrpcProxy, Source, Syncer, Version, connect, put_last, wait_in_sync, wait_phase,
 };
@@ -176,7 +176,8 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
         assert_eq!(names(&standby).await?, ["b"]);
     }
 
-    let (is_done, text) = said("promote", &standby, &["--yes", "--force", &endpoints]).await?;
+    let (is_done, text) =
+        run_subcommand("promote", &standby, &["--yes", "--force", &endpoints]).await?;
     ensure!(is_done && text.contains("--namespace"), "{text}");
     assert_eq!(names(&standby).await?, ["b"]);
     Ok(())
@@ -202,7 +203,7 @@ async fn a_data_directory_is_refused_for_the_standby_of_a_namespace() -> Result<
         all.snapshot().await?.message().await?;
         primary.kill(0)?;
         let directory = format!("--data-dir={}", primary.data_dir(0)?.display());
-        let (is_done, text) = said("promote", &standby, &["--yes", &directory]).await?;
+        let (is_done, text) = run_subcommand("promote", &standby, &["--yes", &directory]).await?;
         ensure!(!is_done && text.contains("--namespace"), "{text}");
         assert_eq!(names(&standby).await?, tenant_keys);
     }

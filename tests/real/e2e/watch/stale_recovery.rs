@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{SOON, clusters, compact, endpoints, said, watching};
+use super::{SOON, clusters, compact, endpoints, run_subcommand, watching};
 use crate::harness::{Version, eventually, put_last, report, wait_in_sync, wait_phase};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -42,14 +42,14 @@ async fn a_restored_primary_deletes_no_key_in_a_promotion() -> Result<()> {
             wait_phase(&mut syncer, "halted").await?;
         }
         let args = ["--dry-run", "--force", &endpoints(&primary)];
-        let (_, text) = said("promote", &standby, &args).await?;
+        let (_, text) = run_subcommand("promote", &standby, &args).await?;
         ensure!(
             text.contains("nothing is brought over"),
             "{restore:?}: {text}"
         );
         primary.stop(0).await?;
         let disk = format!("--data-dir={}", primary.data_dir(0)?.display());
-        let (is_done, text) = said("promote", &standby, &["--yes", &disk]).await?;
+        let (is_done, text) = run_subcommand("promote", &standby, &["--yes", &disk]).await?;
         ensure!(
             !is_done && text.contains("restored from a backup"),
             "{restore:?}: {text}"
@@ -90,7 +90,7 @@ async fn lagging_member_removes_no_user_or_lease_in_a_promotion() -> Result<()> 
     syncer.wait_exit(SOON).await?;
     primary.kill(0)?;
     let disk = format!("--data-dir={}", old.display());
-    let (is_done, text) = said("promote", &standby, &["--yes", &disk]).await?;
+    let (is_done, text) = run_subcommand("promote", &standby, &["--yes", &disk]).await?;
     ensure!(!is_done && text.contains("older users"), "{text}");
     primary.put_back(0, &old)?;
     primary.restart(0).await?;

@@ -5,7 +5,7 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions};
 use etcd_syncer::etcd::ids::ClusterId;
 use etcd_syncer::pipeline::freeze;
 
-use super::{SOON, clusters, endpoints, said, watching, work};
+use super::{SOON, clusters, endpoints, run_subcommand, run_workload, watching};
 use crate::harness::{
     Cluster, Version, assert_aligned, on, read_keys, read_leases, report, seed,
     wait_same_keys_and_values,
@@ -19,10 +19,10 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         let (primary, mut standby) = clusters(version).await?;
         seed(&primary, &mut standby, &["--source=watch"]).await?;
         let urls = endpoints(&primary);
-        let (is_done, text) = said("switch", &standby, &["--yes", &urls]).await?;
+        let (is_done, text) = run_subcommand("switch", &standby, &["--yes", &urls]).await?;
         ensure!(!is_done && text.contains("no syncer watches"), "{text}");
         let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
-        work(&primary, 1).await?;
+        run_workload(&primary, 1).await?;
         assert_aligned(&primary, &standby).await?;
         let mut client = primary.client().await?;
         client.user_add("root", "first", None).await?;
@@ -54,9 +54,9 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         let back = watching(&standby, &primary, &[]).await?;
         // The checkpoint from `switch --back` still has the form of a learner's.
         let (is_ready, text) =
-            said("switch", &primary, &["--dry-run", &endpoints(&standby)]).await?;
+            run_subcommand("switch", &primary, &["--dry-run", &endpoints(&standby)]).await?;
         ensure!(is_ready, "{text}");
-        work(&standby, 2).await?;
+        run_workload(&standby, 2).await?;
         wait_same_keys_and_values(&standby, &primary, SOON).await?;
         drop(back);
         new.auth_enable().await?;
@@ -76,7 +76,7 @@ async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Re
             .start()
     };
     let (mut primary, first, second) = tokio::try_join!(start(2), start(1), start(1))?;
-    work(&primary, 1).await?;
+    run_workload(&primary, 1).await?;
     for standby in [&first, &second] {
         watching(&primary, standby, &[]).await?;
     }
@@ -85,7 +85,7 @@ async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Re
         first.binaries()?.etcd.with_file_name("").display()
     );
     report("drill", &first, &[&programs]).await?;
-    work(&primary, 2).await?;
+    run_workload(&primary, 2).await?;
     let (revision, keys) = read_keys(&primary.client_of(0).await?).await?;
     let disk = format!("--data-dir={}", primary.data_dir(0)?.display());
     for (standby, lost, remains) in [(&first, 1, endpoints(&primary)), (&second, 0, disk)] {

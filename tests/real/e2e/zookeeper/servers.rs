@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use etcd_client::GetOptions;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, RecordedSource};
 use etcd_syncer::pipeline::reserved::checkpoint_key;
-use etcd_syncer::zookeeper::codec::{Aspect, ReadOutcome};
+use etcd_syncer::zookeeper::codec::{NodePart, ReadOutcome};
 
 use crate::harness::zookeeper::{
     Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,
@@ -72,7 +72,7 @@ async fn container_node_as_prefix_may_be_deleted_and_recreated() -> Result<()> {
     syncer.kill()?;
     nodes.send([delete("/jobs/one")]).await?;
     eventually("the container is gone", PATIENCE, async || {
-        ensure!(nodes.read(Aspect::Data, "/jobs").await? == ReadOutcome::Missing);
+        ensure!(nodes.read(NodePart::Data, "/jobs").await? == ReadOutcome::Missing);
         Ok(())
     })
     .await?;

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use etcd_syncer::tls::{Link, Pair, Stream, Target, Tls, TlsSettings};
+use etcd_syncer::tls::{KeyPairPaths, Link, Stream, Target, Tls, TlsSettings};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -31,7 +31,7 @@ pub(super) struct Ends {
     target: Target,
     roots: PathBuf,
     /// A valid certificate, presented by the end that verifies the certificate under test.
-    ordinary: Pair,
+    ordinary: KeyPairPaths,
     folder: TempDir,
 }
 
@@ -40,7 +40,7 @@ impl Ends {
         version: Version,
         flags: &[&str],
         roots: PathBuf,
-        ordinary: Pair,
+        ordinary: KeyPairPaths,
     ) -> Result<Self> {
         let (binaries, folder) = (version.binaries()?, tempfile::tempdir()?);
         serve(&folder, &ordinary)?;
@@ -78,21 +78,21 @@ impl Ends {
         Ok(ends)
     }
 
-    pub(super) async fn as_client(&self, pair: &Pair) -> Result<Verdicts> {
+    pub(super) async fn as_client(&self, pair: &KeyPairPaths) -> Result<Verdicts> {
         Ok(Verdicts {
             etcd: self.call_etcd(pair, &self.ordinary).await?,
             ours: self.answer_etcdctl(&self.ordinary, pair).await?,
         })
     }
 
-    pub(super) async fn as_server(&self, pair: &Pair) -> Result<Verdicts> {
+    pub(super) async fn as_server(&self, pair: &KeyPairPaths) -> Result<Verdicts> {
         Ok(Verdicts {
             etcd: self.answer_etcdctl(pair, &self.ordinary).await?,
             ours: self.call_etcd(&self.ordinary, pair).await?,
         })
     }
 
-    async fn call_etcd(&self, ours: &Pair, theirs: &Pair) -> Result<Verdict> {
+    async fn call_etcd(&self, ours: &KeyPairPaths, theirs: &KeyPairPaths) -> Result<Verdict> {
         serve(&self.folder, theirs)?;
         let tls = self.tls(ours)?;
         let call = async {
@@ -104,7 +104,7 @@ impl Ends {
         Ok(answer.map(drop).map_err(|error| error.to_string()))
     }
 
-    async fn answer_etcdctl(&self, ours: &Pair, theirs: &Pair) -> Result<Verdict> {
+    async fn answer_etcdctl(&self, ours: &KeyPairPaths, theirs: &KeyPairPaths) -> Result<Verdict> {
         let tls = self.tls(ours)?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let mut command = Command::new(&self.etcdctl);
@@ -122,7 +122,7 @@ impl Ends {
         Ok(accepted.map(drop).map_err(|error| error.to_string()))
     }
 
-    fn tls(&self, pair: &Pair) -> Result<Tls> {
+    fn tls(&self, pair: &KeyPairPaths) -> Result<Tls> {
         Ok(Tls::load(TlsSettings {
             pair: Some(pair.clone()),
             trusted_ca: Some(self.roots.clone()),
@@ -132,7 +132,7 @@ impl Ends {
 }
 
 /// Replaces etcd's server certificate. etcd rereads these files for each handshake.
-fn serve(folder: &TempDir, pair: &Pair) -> Result<()> {
+fn serve(folder: &TempDir, pair: &KeyPairPaths) -> Result<()> {
     fs::copy(&pair.cert, folder.path().join("served.crt"))?;
     fs::copy(&pair.key, folder.path().join("served.key"))?;
     Ok(())

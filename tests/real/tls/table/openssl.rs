@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::tls::Pair;
+use etcd_syncer::tls::KeyPairPaths;
 use tempfile::TempDir;
 
 pub(super) const P256: &str = "ecparam -genkey -name prime256v1";
@@ -113,7 +113,7 @@ impl Maker {
     }
 
     /// Returns the leaf's key, and a file with the whole chain.
-    pub(super) fn make(&mut self, row: &Row) -> Result<Pair> {
+    pub(super) fn make(&mut self, row: &Row) -> Result<KeyPairPaths> {
         self.rows += 1;
         let name = |place: usize| format!("row{}-{place}", self.rows);
         let (mut chain, mut signer) = (Vec::new(), None::<(String, String)>);
@@ -134,7 +134,7 @@ impl Maker {
         let (leaf, key) = signer.context("an empty chain")?;
         chain.reverse();
         fs::write(self.path(&leaf), chain.concat())?;
-        Ok(Pair {
+        Ok(KeyPairPaths {
             cert: self.path(&leaf),
             key: self.path(&key),
         })
