@@ -355,7 +355,7 @@ async fn keys_that_appear_after_first_contact_are_not_written_over() {
 async fn error_is_reported_while_a_write_is_retried() {
     let no_space = Failure::NoSpace("told to".to_owned());
     let not_applied = Failure::NotApplied("told to".to_owned());
-    for (failure, changes) in [(no_space, 0), (not_applied, 240)] {
+    for (failure, changes) in [(no_space, 0..1), (not_applied, 240..660)] {
         let faults = (0..1_000).map(|call| (call, Fault::Fails(failure.clone())));
         let standby = FakeStandby::with_faults(faults);
         let (trouble, seen) = watch::channel(None);
@@ -371,7 +371,7 @@ async fn error_is_reported_while_a_write_is_retried() {
         let calls = standby.state().calls;
         // The retry delay grows to at most half a second.
         assert!((240..660).contains(&calls), "{calls} calls");
-        assert!(standby.state().endpoint_changes >= changes);
+        assert!(changes.contains(&standby.state().endpoint_changes));
     }
 }
 

@@ -14,7 +14,7 @@ use etcd_syncer::pipeline::resolve::Permission;
 use etcd_syncer::standby::{Auth, EtcdStandby, Failure, Leases, Standby, read_store};
 use etcd_syncer::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
-use crate::fast::auth_model::{OURS, Word};
+use crate::fast::auth_model::{SYNCER_USER, StoredPassword};
 use crate::fast::fake_auth::FakeAuth;
 use crate::harness::{Cluster, Login, SYNCER, Version, eventually, on, standby};
 
@@ -41,7 +41,7 @@ fn logged_in(cluster: &Cluster, credentials: Option<Credentials>) -> EtcdStandby
 
 fn ours() -> Option<Credentials> {
     Some(Credentials {
-        name: OURS.to_owned(),
+        name: SYNCER_USER.to_owned(),
         password: Secret::new(OUR_WORD),
     })
 }
@@ -82,9 +82,9 @@ impl Bench for FakeAuth {
             .get(name)
             .and_then(|user| user.word.clone())
         {
-            Some(Word::Ours) => Some(OUR_WORD.into()),
-            Some(Word::Hash(hash)) if hash == HASH => Some(WORD.into()),
-            Some(Word::Clear(clear)) => Some(clear),
+            Some(StoredPassword::Ours) => Some(OUR_WORD.into()),
+            Some(StoredPassword::Hash(hash)) if hash == HASH => Some(WORD.into()),
+            Some(StoredPassword::Clear(clear)) => Some(clear),
             _ => None,
         };
         let is_right = expected.is_some_and(|expected: bytes::Bytes| expected == word);
@@ -311,8 +311,8 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
         NewPassword::Clear(secret())
     };
     let calls = [
-        add(OURS, FirstPassword::OwnUser),
-        grant(OURS, "root"),
+        add(SYNCER_USER, FirstPassword::OwnUser),
+        grant(SYNCER_USER, "root"),
         add("root", FirstPassword::Random),
         grant("root", "root"),
         set("root", known.clone()),
@@ -325,14 +325,14 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
     ];
     all_done(&mut standby, &calls).await?;
     ensure!(
-        bench.lets_in(OURS, OUR_WORD).await?.is_none(),
+        bench.lets_in(SYNCER_USER, OUR_WORD).await?.is_none(),
         "no login while disabled"
     );
     all_done(&mut standby, &[AuthCall::Enable]).await?;
     ensure!(standby.is_auth_enabled().await?, "enabled");
     for (name, word, expected) in [
-        (OURS, OUR_WORD, true),
-        (OURS, "", false),
+        (SYNCER_USER, OUR_WORD, true),
+        (SYNCER_USER, "", false),
         ("root", WORD, true),
         ("root", "", false),
         ("random", WORD, false),
@@ -417,8 +417,8 @@ async fn fake_auth_passes_the_auth_suite() -> Result<()> {
 async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     let mut standby = logged_in(cluster, ours());
     for call in [
-        add(OURS, FirstPassword::OwnUser),
-        grant(OURS, "root"),
+        add(SYNCER_USER, FirstPassword::OwnUser),
+        grant(SYNCER_USER, "root"),
         add("root", FirstPassword::Random),
         grant("root", "root"),
     ] {
@@ -433,7 +433,7 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     change(&mut standby, &AuthCall::Enable).await?;
     idle.about().await.context("with an old token")?;
     // Setting a password, even the same one, invalidates the user's tokens.
-    change(&mut standby, &set(OURS, NewPassword::OwnUser)).await?;
+    change(&mut standby, &set(SYNCER_USER, NewPassword::OwnUser)).await?;
     standby
         .about()
         .await
@@ -452,7 +452,7 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
         "{answer:?}"
     );
     let wrong = Credentials {
-        name: OURS.to_owned(),
+        name: SYNCER_USER.to_owned(),
         password: Secret::new("wrong"),
     };
     let mut wrong = logged_in(cluster, Some(wrong));
@@ -461,7 +461,7 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
         matches!(&answer, Err(Failure::Refused(text)) if text.contains("does not let user")),
         "{answer:?}"
     );
-    change(&mut standby, &revoke(OURS, "root")).await?;
+    change(&mut standby, &revoke(SYNCER_USER, "root")).await?;
     let answer = standby.about().await;
     ensure!(
         matches!(&answer, Err(Failure::Refused(text)) if text.contains("needs role root")),
@@ -566,8 +566,8 @@ async fn login_is_repeated_when_a_simple_token_expires() -> Result<()> {
 async fn outlives_its_token(cluster: &Cluster) -> Result<()> {
     let mut standby = logged_in(cluster, ours());
     for call in [
-        add(OURS, FirstPassword::OwnUser),
-        grant(OURS, "root"),
+        add(SYNCER_USER, FirstPassword::OwnUser),
+        grant(SYNCER_USER, "root"),
         add("root", FirstPassword::Random),
         grant("root", "root"),
         AuthCall::Enable,

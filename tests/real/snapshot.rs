@@ -19,7 +19,7 @@ use etcd_syncer::snapshot::{
 };
 
 use crate::fast::snapshot::compare::{assert_equal, elements};
-use crate::fast::snapshot::judge::Judge;
+use crate::fast::snapshot::judge::ReferenceReader;
 use crate::harness::{Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases};
 
 /// The type, key and range end of a permission.
@@ -373,7 +373,7 @@ async fn check(version: Version) -> Result<()> {
         assert_eq!(restored.collect::<Vec<_>>(), reputs);
 
         let bytes = std::fs::read(&path)?;
-        let judge = Judge::read(&bytes);
+        let judge = ReferenceReader::read(&bytes);
         assert_eq!(judge.hash_kv(), answers.hash_kv);
         assert_eq!(elements(&bytes), judge);
         assert_equal(&contents, &bytes, &judge.keyspace());

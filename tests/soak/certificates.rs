@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Result, ensure};
 
 use crate::harness::{
-    Cluster, LEARNER, Login, SYNCER, Security, Syncer, Version, Wanted, attach, eventually,
-    wait_phase,
+    CertificateSpec, Cluster, LEARNER, Login, SYNCER, Security, Syncer, Version, attach,
+    eventually, wait_phase,
 };
 use crate::steady_load::SteadyLoad;
 
@@ -28,10 +28,10 @@ fn security(cluster: &Cluster) -> &Security {
 /// Replaces etcd-syncer's certificates for the primary and the standby with ones that are `valid`
 /// from now. Returns their expiry as a Unix timestamp.
 fn renew(primary: &Cluster, standby: &Cluster, valid: Duration) -> Result<u64> {
-    let wanted = |name| Wanted {
+    let wanted = |name| CertificateSpec {
         from: SystemTime::now() - Duration::from_secs(60),
         until: SystemTime::now() + valid,
-        ..Wanted::new(name, &["127.0.0.1"])
+        ..CertificateSpec::new(name, &["127.0.0.1"])
     };
     security(primary).issue_like(&wanted(LEARNER), LEARNER)?;
     security(standby).issue_like(&wanted(SYNCER), SYNCER)?;

@@ -234,7 +234,7 @@ async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
     }
     anyhow::bail!(
         "etcd {} lost no event: {}",
-        primary.release(0)?,
+        primary.full_version(0)?,
         syncer.log()?
     )
 }

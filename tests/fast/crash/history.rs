@@ -220,7 +220,7 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
         let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
         let mut process = Process::begin_merging(way.clone(), setup(), Duration::ZERO).await;
         process.stream_last(log(puts(keys, keys))).await;
-        let seen = process.checkpoint().revision.0;
+        let seen_revision = process.checkpoint().revision.0;
         let frozen = open_standby::OutgoingPrimary {
             seen_revision,
             can_resume: true,

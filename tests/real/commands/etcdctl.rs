@@ -103,7 +103,7 @@ impl<'a> Scene<'a> {
         self.run(health, &[]).await?;
         let status = "etcdctl --endpoints \"$ETCD\" endpoint status --cluster -w table";
         let shown = self.run(status, &[]).await?;
-        let release = self.cluster.release(0)?;
+        let release = self.cluster.full_version(0)?;
         ensure!(shown.contains(release), "{shown}");
 
         let shown = self.run("etcdctl endpoint status -w json", &[]).await?;

@@ -23,7 +23,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     ),
     (
         "e2e/zookeeper/zk2etcd.rs",
-        "its_flags_work_and_its_keys_are_adopted",
+        "zk2etcd_flags_are_accepted_and_its_keys_are_adopted",
         &[
             "run --zookeeper-servers",
             "check --zookeeper-servers",
@@ -50,7 +50,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     ),
     (
         "e2e/failback.rs",
-        "clients_go_to_the_standby_and_back",
+        "clients_move_to_the_standby_and_fail_back",
         &["promote --forget", "switch --back"],
     ),
     (
@@ -65,17 +65,17 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     ),
     (
         "e2e/check.rs",
-        "what_others_change_is_mended",
+        "writes_of_other_clients_are_repaired",
         &["check --repair"],
     ),
     (
         "e2e/recover_writes.rs",
-        "disks_give_it_too",
+        "missing_writes_are_recovered_from_data_directories",
         &["promote --data-dir"],
     ),
     (
         "e2e/replay/lost.rs",
-        "a_dead_primary_is_drained",
+        "replay_recovers_the_writes_of_a_dead_primary",
         &[
             "replay",
             "replay --data-dir",
@@ -84,7 +84,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     ),
     (
         "e2e/replay/saved.rs",
-        "a_snapshot_and_the_log_after_it",
+        "a_snapshot_and_the_following_log_are_replayed",
         &[
             "replay --primary-cluster-id --snapshot",
             "replay --snapshot --wal",
@@ -92,17 +92,17 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     ),
     (
         "e2e/replay/point_in_time.rs",
-        "before_a_mistake",
+        "replay_stops_at_a_point_in_time",
         &["replay --data-dir --until-revision"],
     ),
     (
         "e2e/runbooks.rs",
-        "a_lost_primary_by_the_book",
+        "the_failover_runbook_works",
         &["drill", "promote", "promote --abort"],
     ),
     (
         "e2e/runbooks.rs",
-        "a_planned_switch_by_the_book",
+        "the_switchover_runbook_works",
         &["switch", "switch --abort", "switch --dry-run"],
     ),
     (

@@ -10,7 +10,8 @@ use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, PASSWORD, Syncer, Version, Wanted, cases, eventually, free_port, wait_phase,
+    CertificateSpec, Cluster, Login, PASSWORD, Syncer, Version, cases, eventually, free_port,
+    wait_phase,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -244,8 +245,8 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
     right.insert("listen-peer-url", ours.clone());
     right.insert("advertise-peer-url", ours.clone());
     right.insert("primary-cacert", security.ca_file());
-    let issue = |name: &'static str, change: fn(&mut Wanted)| {
-        let mut wanted = Wanted::new(name, &["127.0.0.1"]);
+    let issue = |name: &'static str, change: fn(&mut CertificateSpec)| {
+        let mut wanted = CertificateSpec::new(name, &["127.0.0.1"]);
         change(&mut wanted);
         let files = security.ca.issue(&wanted, folder.path(), name)?;
         let (cert, key) = (

@@ -139,7 +139,7 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
 
 /// A running instance compares periodically, by default every hour.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_others_change_is_mended() -> Result<()> {
+async fn writes_of_other_clients_are_repaired() -> Result<()> {
     let (primary, standby, mut syncer) =
         start(Version::V3_5, Version::V3_7, &["--check-every=1s"]).await?;
     let whole = |status: &Value| status["check"]["keys"].as_u64() == Some(KEYS as u64);

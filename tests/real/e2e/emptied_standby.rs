@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, TxnOp};
 
 use crate::harness::{
-    Cluster, Version, attach, command, damage_standby, paste, report, wait_phase,
+    Cluster, Version, attach, command, damage_standby, report, run_quoted_commands, wait_phase,
     wait_same_keys_and_values,
 };
 
@@ -46,7 +46,7 @@ async fn emptied_standby_is_refilled_by_the_suggested_commands() -> Result<()> {
     primary
         .remove_member(u64::from_str_radix(learner, 16)?)
         .await?;
-    paste(reason).await?;
+    run_quoted_commands(reason).await?;
     syncer.respawn()?;
     wait_phase(&mut syncer, "streaming").await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use crate::harness::{
     Cluster, Keys, Login, META_PREFIX, PASSWORD, Syncer, Version, attach, cases, command,
-    eventually, interrupted, read_keys, report, wait_phase, wait_same_keys_and_values,
+    eventually, read_keys, report, run_killed_at_each_step, wait_phase, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -98,7 +98,7 @@ async fn switched(old: &Cluster, new: &Cluster, folder: &Path, from: Version) ->
     there.kv_client().put("old", "1", None).await?;
     let args = primary_args(old, folder).await?;
     let args = &borrowed(&args)[..5];
-    let steps = interrupted("switch", new, args).await?;
+    let steps = run_killed_at_each_step("switch", new, args).await?;
     println!("{steps:#?}");
     ensure!(steps.len() > 8, "{steps:?}");
     alive.abort();
@@ -157,7 +157,7 @@ async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Synce
     here.kv_client().put("lost", "1", None).await?;
     here.kv_client().delete("new", None).await?;
     new.kill(0)?;
-    let steps = interrupted("promote", old, &["--yes"]).await?;
+    let steps = run_killed_at_each_step("promote", old, &["--yes"]).await?;
     println!("{steps:#?}");
     ensure!(steps.len() > 6, "{steps:?}");
     let there = old.client().await?;
@@ -185,7 +185,7 @@ async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Synce
     new.wait_ready().await?;
     let args = primary_args(old, folder).await?;
     let args = [&["--back"], &borrowed(&args)[..]].concat();
-    let steps = interrupted("switch", new, &args).await?;
+    let steps = run_killed_at_each_step("switch", new, &args).await?;
     println!("{steps:#?}");
     ensure!(steps.len() > 6, "{steps:?}");
     Ok(())
@@ -261,7 +261,7 @@ async fn there_and_back(from: Version, to: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_go_to_the_standby_and_back() -> Result<()> {
+async fn clients_move_to_the_standby_and_fail_back() -> Result<()> {
     // etcd 3.4 is left out: it accepts no password hashes, so no user could log in after the move.
     let pairs = [
         (Version::V3_6, Version::V3_7),

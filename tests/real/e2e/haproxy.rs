@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::WatchStream;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::{Cluster, Haproxy, Sites, Version, eventually, halfway, on};
+use crate::harness::{Cluster, Haproxy, Sites, Version, eventually, on, run_until_step};
 
 const SOON: Duration = Duration::from_secs(20);
 /// Long enough for several polls of the routing script.
@@ -98,7 +98,7 @@ async fn switch(sites: &Sites) -> Result<()> {
     let mut session = Session::open(&sites.haproxy).await?;
     let args = sites.args()?;
     let args = Vec::from_iter(args.iter().map(String::as_str));
-    let switching = halfway("switch", &sites.standby, &args, "froze the primary").await?;
+    let switching = run_until_step("switch", &sites.standby, &args, "froze the primary").await?;
     ensure!(!session.closes_within(A_WHILE).await, "closed too early");
     let (is_done, output) = switching.finish().await?;
     ensure!(is_done, "{output}");

@@ -11,8 +11,8 @@ use etcd_client::{
 };
 
 use crate::harness::{
-    Cluster, Syncer, Version, assert_same_leases, attach, cases, eventually, halfway, wait_in_sync,
-    wait_same,
+    Cluster, Syncer, Version, assert_same_leases, attach, cases, eventually, run_until_step,
+    wait_in_sync, wait_same,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -380,7 +380,7 @@ async fn an_id_that_is_granted_again_during_a_switch_gets_its_new_ttl() -> Resul
     put(&pair.client, "first", 0).await?;
     let urls = pair.primary.client_endpoints().join(",");
     let args = ["--yes", "--primary-endpoints", &urls];
-    let switching = halfway("switch", &pair.standby, &args, "granted 1 lease").await?;
+    let switching = run_until_step("switch", &pair.standby, &args, "granted 1 lease").await?;
     revoke(&pair.client, 7).await?;
     grant(&pair.client, 7, TTL).await?;
     put(&pair.client, "k", 7).await?;

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
 use crate::harness::{
-    Cluster, Syncer, Version, attach, cases, command, eventually, halfway, primary_args, read_keys,
-    report, wait_in_sync, wait_phase,
+    Cluster, Syncer, Version, attach, cases, command, eventually, primary_args, read_keys, report,
+    run_until_step, wait_in_sync, wait_phase,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -102,7 +102,7 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
     let last = burst(&primary.client().await?, 400).await?;
     let urls = primary.client_endpoints().join(",");
     let args = ["--yes", "--force", "--primary-endpoints", &urls];
-    drop(halfway("promote", &standby, &args, "fenced").await?);
+    drop(run_until_step("promote", &standby, &args, "fenced").await?);
     primary.kill(0)?;
     let done = report("promote", &standby, &["--yes"]).await?;
     ensure!(done["missing_about"] == last - 2, "{done}");
@@ -113,7 +113,7 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
 async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()> {
     let (primary, standby, mut syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_6, false)).await?;
-    drop(halfway("promote", &standby, &["--yes"], "compacted there").await?);
+    drop(run_until_step("promote", &standby, &["--yes"], "compacted there").await?);
     let aborted = command("promote", &standby, &["--abort"]).await?;
     ensure!(aborted.status.success(), "{aborted:?}");
     syncer.respawn()?;

@@ -8,8 +8,8 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, attach_within, command, eventually, halfway, on,
-    primary_args, report, wait_in_sync, wait_phase, wait_same_keys_and_values,
+    Cluster, Login, Source, Syncer, Version, attach_within, command, eventually, on, primary_args,
+    report, run_until_step, wait_in_sync, wait_phase, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -256,7 +256,7 @@ async fn the_guard_never_freezes_another_cluster() -> Result<()> {
 async fn run_outlives_the_promotion_and_resumes_after_an_abort() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
     let args = pair.args(&[]);
-    drop(halfway("switch", &pair.standby, &args, "fenced").await?);
+    drop(run_until_step("switch", &pair.standby, &args, "fenced").await?);
     wait_phase(&mut pair.syncer, "promoting").await?;
     let aborted = command("switch", &pair.standby, &pair.args(&["--abort"])).await?;
     ensure!(aborted.status.success(), "{aborted:?}");

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::old_primary::Pair;
 use crate::harness::{
     Cluster, Login, PASSWORD, STREAM, SYNCER, Source, Syncer, Version, attach, command, eventually,
-    free_port, halfway, paste, primary_args, report, wait_in_sync,
+    free_port, primary_args, report, run_quoted_commands, run_until_step, wait_in_sync,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -132,14 +132,14 @@ async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()
     let mut syncer = attach(&primary, &standby, &[]).await?;
     wait_in_sync(&mut syncer, &primary).await?;
     let urls = primary_args(&primary)?.concat();
-    drop(halfway("switch", &standby, &["--yes", &urls], "fenced").await?);
+    drop(run_until_step("switch", &standby, &["--yes", &urls], "fenced").await?);
     let damaged = reserved::checkpoint_key(STREAM);
     standby.client().await?.put(damaged, "x", None).await?;
     let refused = command("switch", &standby, &["--abort", &urls]).await?;
     ensure!(!refused.status.success(), "{refused:?}");
     let said = String::from_utf8(refused.stderr)?;
     let (_, remedy) = said.split_once("NEVER OPEN").unwrap_or_default();
-    paste(remedy).await?;
+    run_quoted_commands(remedy).await?;
     primary.client().await?.put("a", "", None).await?;
     Ok(())
 }

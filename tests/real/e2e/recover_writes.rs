@@ -171,7 +171,7 @@ async fn promote_recovers_nothing_from_a_frozen_primary() -> Result<()> {
 
 /// A 3.4 member does not report the raft term of its database, so `promote` needs `--data-dir`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn disks_give_it_too() -> Result<()> {
+async fn missing_writes_are_recovered_from_data_directories() -> Result<()> {
     let (mut primary, standby, revision) = Box::pin(lost(Version::V3_4)).await?;
     let urls = primary.client_endpoints().join(",");
     let args = ["--yes", "--primary-endpoints", &urls];

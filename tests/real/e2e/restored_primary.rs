@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{
-    Cluster, Observer, Syncer, Version, attach, paste, wait_same_keys_and_values,
+    Cluster, Observer, Syncer, Version, attach, run_quoted_commands, wait_same_keys_and_values,
 };
 
 /// Generous, because a removal that shows only in member lists is trusted after ten seconds.
@@ -78,7 +78,7 @@ async fn restored(version: Version, copies: bool, lost: Course, new: Course) -> 
         }
         let held = standby.client().await?.get("lost/0", None).await?;
         ensure!(held.kvs().len() == 1, "the standby did not stay as it was");
-        paste(log.lines().last().unwrap_or_default()).await?;
+        run_quoted_commands(log.lines().last().unwrap_or_default()).await?;
         syncer.respawn()?;
     }
     run(

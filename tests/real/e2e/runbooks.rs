@@ -99,7 +99,7 @@ async fn start() -> Result<(Cluster, Cluster, [Syncer; 2], i64)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_primary_by_the_book() -> Result<()> {
+async fn the_failover_runbook_works() -> Result<()> {
     let (mut primary, standby, _syncers, seen) = Box::pin(start()).await?;
     let mut operator = Operator::new("promote.md", &primary, &standby)?;
     operator.run(EXPORT).await?;
@@ -117,7 +117,7 @@ async fn a_lost_primary_by_the_book() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_planned_switch_by_the_book() -> Result<()> {
+async fn the_switchover_runbook_works() -> Result<()> {
     let (primary, standby, _syncers, _) = Box::pin(start()).await?;
     let mut operator = Operator::new("switch.md", &primary, &standby)?;
     operator.run(EXPORT).await?;

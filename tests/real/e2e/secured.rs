@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{
-    Authority, Cluster, Files, Login, Version, Wanted, attach, cases, eventually, free_port, on,
-    wait_same_keys_and_values,
+    Authority, CertificateSpec, Cluster, Files, Login, Version, attach, cases, eventually,
+    free_port, on, wait_same_keys_and_values,
 };
 
 /// Replicates between two secured three-member clusters, which exercises every kind of connection.
@@ -75,7 +75,7 @@ async fn asked(endpoint: &str, args: &[String]) -> Result<String> {
 }
 
 fn certificate(ca: &Authority, folder: &tempfile::TempDir) -> Result<[String; 2]> {
-    let wanted = Wanted::new("etcd-syncer", &["127.0.0.1"]);
+    let wanted = CertificateSpec::new("etcd-syncer", &["127.0.0.1"]);
     let Files { cert, key } = ca.issue(&wanted, folder.path(), "ours")?;
     let (cert, key) = (cert.display(), key.display());
     Ok([
@@ -151,7 +151,7 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
     let ca = Authority::new("CA of the status")?;
     let ca_file = folder.path().join("ca.crt");
     ca.write(&ca_file)?;
-    let wanted = Wanted::new("status", &["127.0.0.1"]);
+    let wanted = CertificateSpec::new("status", &["127.0.0.1"]);
     let Files { cert, key } = ca.issue(&wanted, folder.path(), "status")?;
     let address = format!("127.0.0.1:{}", free_port()?);
     let program = || tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));

@@ -7,10 +7,10 @@ use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, LeaseGrantOptions};
 use etcd_syncer::ledger::checkpoint::StreamRecord;
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::lock::thaw_lease_id;
+use etcd_syncer::standby::thaw_lease_id;
 
 use crate::harness::{
-    Cluster, STREAM, Syncer, Version, attach, command, eventually, halfway, wait_phase,
+    Cluster, STREAM, Syncer, Version, attach, command, eventually, run_until_step, wait_phase,
     wait_same_keys_and_values,
 };
 
@@ -89,7 +89,7 @@ async fn thaw(client: &Client) -> Result<()> {
 async fn switchover_overtaken_by_a_promotion_leaves_the_primary_frozen() -> Result<()> {
     let world = World::start().await?;
     let args = ["--yes", &world.urls];
-    let switching = halfway("switch", &world.standby, &args, "froze the primary").await?;
+    let switching = run_until_step("switch", &world.standby, &args, "froze the primary").await?;
     let promoted = command("promote", &world.standby, &args).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
     let (is_done, said) = switching.finish().await?;
@@ -103,9 +103,9 @@ async fn switchover_overtaken_by_a_promotion_leaves_the_primary_frozen() -> Resu
 async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
     let mut world = World::start().await?;
     let args = ["--yes", &world.urls];
-    let switching = halfway("switch", &world.standby, &args, "froze the primary").await?;
+    let switching = run_until_step("switch", &world.standby, &args, "froze the primary").await?;
     drop(switching);
-    let promoting = halfway("promote", &world.standby, &args, "stands still").await?;
+    let promoting = run_until_step("promote", &world.standby, &args, "stands still").await?;
     let abort = command("switch", &world.standby, &["--abort", &world.urls]).await?;
     ensure!(abort.status.success(), "{abort:?}");
     let (is_done, said) = promoting.finish().await?;
@@ -121,7 +121,7 @@ async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
 async fn abort_unfreezes_the_primary_even_if_the_standby_is_full() -> Result<()> {
     let world = World::start().await?;
     let args = ["--yes", &world.urls];
-    drop(halfway("switch", &world.standby, &args, "froze the primary").await?);
+    drop(run_until_step("switch", &world.standby, &args, "froze the primary").await?);
     let mut full = AlarmOptions::new();
     full.with_member(world.standby.member_id(0)?);
     let mut standby = world.standby.client().await?.maintenance_client();

@@ -11,8 +11,8 @@ use etcd_syncer::etcd::base64;
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, attach_within, command, eventually, halfway,
-    halfway_with, primary_args, read_keys, report, seed, wait_in_sync,
+    Cluster, Login, Source, Syncer, Version, attach_within, command, eventually, primary_args,
+    read_keys, report, run_until_step, run_until_step_with, seed, wait_in_sync,
 };
 
 const SOON: Duration = Duration::from_secs(20);
@@ -321,7 +321,7 @@ async fn unsaved_stray_writes_are_not_repaired_and_block_a_switchover() -> Resul
 async fn a_switch_repairs_writes_just_before_the_fence() -> Result<()> {
     let pair = Box::pin(Pair::start(Version::V3_6, Setup::default())).await?;
     let args = ["--yes", &pair.primary_endpoints()];
-    let switching = halfway("switch", &pair.standby, &args, "froze the primary").await?;
+    let switching = run_until_step("switch", &pair.standby, &args, "froze the primary").await?;
     write_strays(&pair.standby).await?;
     let (has_succeeded, said) = switching.finish().await?;
     ensure!(has_succeeded, "{said}");
@@ -336,7 +336,7 @@ async fn a_switch_that_cannot_save_late_writes_unfreezes_the_primary() -> Result
     let args = ["--yes", &pair.primary_endpoints()];
     let missing = pair.syncer.data_dir().join("missing");
     let (envs, step) = ([("TMPDIR", missing.as_os_str())], "froze the primary");
-    let switching = halfway_with("switch", &pair.standby, &args, &envs, step).await?;
+    let switching = run_until_step_with("switch", &pair.standby, &args, &envs, step).await?;
     write_strays(&pair.standby).await?;
     let written = app(&pair.standby).await?;
     let (has_succeeded, said) = switching.finish().await?;

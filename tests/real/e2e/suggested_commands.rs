@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Syncer, Version, attach, command, paste, primary_args, put_last, wait_in_sync,
+    Cluster, Login, Syncer, Version, attach, command, primary_args, put_last, run_quoted_commands,
+    wait_in_sync,
 };
 
 const SOON: Duration = Duration::from_secs(45);
@@ -46,13 +47,13 @@ async fn suggested_commands_add_the_learner_and_promote_with_the_hook() -> Resul
         .args(standby.ordered_args()?)
         .args([format!("--config={}", config.display())])
         .spawn()?;
-    paste(&suggested(&mut syncer, "member add").await?).await?;
+    run_quoted_commands(&suggested(&mut syncer, "member add").await?).await?;
     wait_in_sync(&mut syncer, &primary).await?;
 
     primary.kill(0)?;
     let promote = suggested(&mut syncer, "etcd-syncer promote").await?;
     ensure!(promote.contains("--standby-peer-cert-file="), "{promote}");
-    paste(&promote.replace(" promote ", " promote --yes ")).await?;
+    run_quoted_commands(&promote.replace(" promote ", " promote --yes ")).await?;
     ensure!(moved.exists(), "the hook did not run");
     Ok(())
 }

@@ -15,7 +15,7 @@ use etcd_syncer::pipeline::freeze;
 
 use crate::harness::{
     Cluster, Login, META_PREFIX, PASSWORD, STREAM, Syncer, Version, attach, command, eventually,
-    halfway, paste, read_keys, report, wait_same_keys_and_values,
+    read_keys, report, run_quoted_commands, run_until_step, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -158,7 +158,7 @@ async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
     let kept = client.lease_grant(600, None).await?.id();
     client.put("last", "", None).await?;
     wait_same_keys_and_values(&world.primary, &world.standby, SOON).await?;
-    let switching = halfway("switch", &world.standby, &world.args(), "without keys").await?;
+    let switching = run_until_step("switch", &world.standby, &world.args(), "without keys").await?;
     client.lease_revoke(ended).await?;
     let (is_done, said) = switching.finish().await?;
     ensure!(is_done, "{said}");
@@ -172,7 +172,8 @@ async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_failure_during_a_switchover_unfreezes_the_primary() -> Result<()> {
     let mut world = World::start(Version::V3_6, Version::V3_6).await?;
-    let frozen = halfway("switch", &world.standby, &world.args(), "froze the primary").await?;
+    let frozen =
+        run_until_step("switch", &world.standby, &world.args(), "froze the primary").await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
     world.standby.pause(0)?;
     let (is_done, said) = frozen.finish().await?;
@@ -223,7 +224,7 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     let said = refused(&world, &abort, "frozen for another standby").await?;
     let late = client.kv_client().put("late", "", None).await;
     ensure!(late.is_err(), "it was thawed");
-    paste(&said).await?;
+    run_quoted_commands(&said).await?;
     client.kv_client().put("disarmed", "", None).await?;
 
     // Another `switch` has raised only the first of its two alarms: it is in progress or was

@@ -8,8 +8,8 @@ use etcd_client::{PutOptions, Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Syncer, Version, Wanted, attach, command, eventually, paste, primary_args,
-    wait_in_sync, wait_same_keys_and_values,
+    CertificateSpec, Cluster, Login, Syncer, Version, attach, command, eventually, primary_args,
+    run_quoted_commands, wait_in_sync, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -97,7 +97,7 @@ async fn the_promote_command_that_the_status_offers_can_be_pasted() -> Result<()
         let offered = commands.find(|it| it.starts_with("etcd-syncer promote"));
         Ok(offered.context(said.clone())?.to_owned())
     });
-    paste(&format!("`{} --dry-run`", offered.await?)).await
+    run_quoted_commands(&format!("`{} --dry-run`", offered.await?)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,7 +109,7 @@ async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<
     let security = primary.security().context("not secured")?;
     let url = format!("{}/raft/probing", syncer.peer_url());
     let is_accepted = async |host: &str| {
-        let files = security.issue_like(&Wanted::new("peer", &[host]), host)?;
+        let files = security.issue_like(&CertificateSpec::new("peer", &[host]), host)?;
         let mut curl = tokio::process::Command::new("curl");
         curl.args(["-sf", "--http1.1", "--cacert", &security.ca_file(), &url]);
         curl.arg("--cert")

@@ -155,7 +155,7 @@ impl Stage {
         for member in 0..part.members {
             self.cluster.stop(member).await?;
         }
-        let release = self.cluster.release(0)?.to_owned();
+        let release = self.cluster.full_version(0)?.to_owned();
         for member in 0..part.members {
             let dir = self.cluster.data_dir(member)?;
             let log = Log::read(dir)?;

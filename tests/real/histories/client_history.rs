@@ -138,7 +138,7 @@ impl Plan {
             ensure!(matches!(answer, Answer::Done(_)), "{request:?}: {answer:?}");
         }
         shared.send(0, &enable(), None).await?;
-        let mut switches = vec![(0, cluster.release(0)?.to_owned())];
+        let mut switches = vec![(0, cluster.full_version(0)?.to_owned())];
         let mut restarted = vec![false; self.members];
         for phase in 0..=self.upgrades.len() {
             self.work(&mut cluster, &shared, phase, &mut restarted)
@@ -151,7 +151,7 @@ impl Plan {
                     back(&cluster, member).await?;
                 }
                 upgraded(&cluster, *next).await?;
-                switches.push((applied, cluster.release(0)?.to_owned()));
+                switches.push((applied, cluster.full_version(0)?.to_owned()));
             }
         }
         let applied = wait_idle(&cluster, self.members).await?;

@@ -204,7 +204,7 @@ impl Pair {
         if self.joins == Joins::BehindUsers {
             syncer.respawn()?;
         }
-        let release = primary.release(0)?.to_owned();
+        let release = primary.full_version(0)?.to_owned();
         let mut restarted = vec![false; self.history.members];
         let hand_over = self.hand_over(primary.client_endpoints());
         let work = self.history.work(&mut primary, &shared, 0, &mut restarted);

@@ -85,7 +85,7 @@ impl Injector {
     }
 
     pub(crate) fn release(&self) -> Result<&str> {
-        self.cluster.release(0)
+        self.cluster.full_version(0)
     }
 
     /// The entries that every log begins with.

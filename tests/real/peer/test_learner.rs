@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::fast::peer::learner_task::{Delivered, Running};
+use crate::fast::peer::learner_task::{Delivered, LearnerTask};
 use crate::harness::{Cluster, Version, eventually, free_port, http_get};
 
 /// The timeout for anything that is expected to happen.
@@ -136,7 +136,7 @@ impl JoinedTransport {
         let peer = (inbox, self.transport.clone());
         Learning {
             last: from.clone(),
-            running: Running::start(self.found.identity.us, Some(from), peer),
+            running: LearnerTask::start(self.found.identity.us, Some(from), peer),
             snapshot: None,
             put: Vec::new(),
         }
@@ -152,7 +152,7 @@ impl JoinedTransport {
 
 /// A learner task whose deliveries the test checks.
 pub(crate) struct Learning {
-    pub(crate) running: Running,
+    pub(crate) running: LearnerTask,
     /// A snapshot that was delivered instead of entries.
     snapshot: Option<Delivered>,
     /// The position of the last delivery, from which a new learner can resume.

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::harness::{Authority, Files, Wanted};
+use crate::harness::{Authority, CertificateSpec, Files};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const SOON: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ impl World {
     }
 
     /// Issues a certificate, and returns the settings for one end of a peer link that uses it.
-    fn settings(&self, name: &str, wanted: &Wanted) -> TlsSettings {
+    fn settings(&self, name: &str, wanted: &CertificateSpec) -> TlsSettings {
         let files = self.ca.issue(wanted, self.folder(), name).unwrap();
         TlsSettings {
             pair: Some(pair(files)),
@@ -52,7 +52,7 @@ impl World {
         }
     }
 
-    fn tls(&self, name: &str, wanted: &Wanted) -> Tls {
+    fn tls(&self, name: &str, wanted: &CertificateSpec) -> Tls {
         Tls::load(self.settings(name, wanted)).unwrap()
     }
 }
@@ -62,8 +62,8 @@ fn pair(Files { cert, key }: Files) -> KeyPairPaths {
 }
 
 /// A certificate that is valid for both ends of a loopback connection.
-fn good(name: &str) -> Wanted {
-    Wanted::new(name, &["127.0.0.1", "etcd.example"])
+fn good(name: &str) -> CertificateSpec {
+    CertificateSpec::new(name, &["127.0.0.1", "etcd.example"])
 }
 
 fn stamp(time: SystemTime) -> String {

@@ -132,10 +132,10 @@ fn expiry_alarm_is_raised_before_and_after_expiry() {
     let alarm = |after: Duration| tls.view(now + after).alarm;
     assert_eq!(alarm(HOUR * 7), None);
     let text = format!("our certificate {file} expires at {end}: renew it");
-    let is_late = false;
+    let is_expired = false;
     assert_eq!(alarm(HOUR * 8), Some(CertificateAlarm { is_expired, text }));
     let text = format!("our certificate {file} expired at {end}: renew it");
-    let is_late = true;
+    let is_expired = true;
     assert_eq!(
         alarm(HOUR * 10),
         Some(CertificateAlarm { is_expired, text })

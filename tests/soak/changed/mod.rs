@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use crate::harness::{Cluster, ClusterBuilder, End, Scene, Version};
+use crate::harness::{Cluster, ClusterBuilder, Scene, SceneOutcome, Version};
 
 /// The duration of a long outage.
 const MINUTES: Duration = Duration::from_secs(120);
@@ -33,15 +33,18 @@ async fn work_for(seconds: u64) {
 async fn end(name: &str, scene: Scene, halts: Option<&str>) -> Result<()> {
     let end = Box::pin(scene.end()).await?;
     let (how, seen) = match &end {
-        End::Equal(seen) => ("equal", seen),
-        End::Halted(reason, seen) => (reason.as_str(), seen),
+        SceneOutcome::Equal(seen) => ("equal", seen),
+        SceneOutcome::Halted(reason, seen) => (reason.as_str(), seen),
     };
     println!(
         "{name}: {how}\n{}seconds: {} in sync, {} not; {} equal, {} different, {} unknown\n",
         seen.story, seen.in_sync, seen.not_in_sync, seen.equal, seen.different, seen.unknown
     );
     match halts {
-        None => ensure!(matches!(end, End::Equal(_)), "{name} halted: {how}"),
+        None => ensure!(
+            matches!(end, SceneOutcome::Equal(_)),
+            "{name} halted: {how}"
+        ),
         Some(words) => ensure!(how.contains(words), "{name}: no {words:?} in {how:?}"),
     }
     Ok(())

@@ -54,7 +54,7 @@ async fn change_to_another_patch_version_and_back() -> Result<()> {
         scene.syncer.respawn()?;
         scene.wait_in_sync().await?;
     }
-    end("3.5.33 to 3.5.27 and back", scene, None).await
+    end("to 3.5.27 and back", scene, None).await
 }
 
 /// etcd 3.5.28 changed the permission checks for the restricted user's requests.

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::go_client::GoClient;
-use crate::harness::{Cluster, Version, Wanted};
+use crate::harness::{CertificateSpec, Cluster, Version};
 
 pub(super) const JUDGE: &str = "clients/judge";
 
@@ -68,7 +68,7 @@ impl Clients {
         if let Some((ours, theirs)) = primary.security().zip(standby.security()) {
             let both = format!("{}.both", theirs.ca_file());
             std::fs::write(&both, format!("{}{}", ours.ca.pem(), theirs.ca.pem()))?;
-            let root = ours.issue_like(&Wanted::new("root", &[]), "judge")?;
+            let root = ours.issue_like(&CertificateSpec::new("root", &[]), "judge")?;
             standby.add_arg(&format!("--trusted-ca-file={both}"));
             args.push(both);
             args.extend([root.cert, root.key].map(|file| file.display().to_string()));

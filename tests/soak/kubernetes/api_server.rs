@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::go_client::install;
-use crate::harness::{Authority, Fatal, Process, Wanted, eventually, free_port};
+use crate::harness::{Authority, CertificateSpec, Fatal, Process, eventually, free_port};
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const TOKEN: &str = "of-an-administrator";
@@ -41,7 +41,7 @@ impl ApiServer {
         let folder = tempfile::tempdir()?;
         let authority = Authority::new("CA of Kubernetes")?;
         authority.write(&folder.path().join("ca.crt"))?;
-        let wanted = Wanted::new("kube-apiserver", &["127.0.0.1"]);
+        let wanted = CertificateSpec::new("kube-apiserver", &["127.0.0.1"]);
         authority.issue(&wanted, folder.path(), "api")?;
         let user = format!("{TOKEN},admin,admin,system:masters\n");
         std::fs::write(folder.path().join("tokens"), user)?;

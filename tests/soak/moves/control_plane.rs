@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{Move, SOON, TOUR, Writer, perform};
 use crate::go_client::install;
-use crate::harness::{Process, Sites, Version, Wanted, eventually};
+use crate::harness::{CertificateSpec, Process, Sites, Version, eventually};
 use crate::kubernetes::api_server::ApiServer;
 
 /// Longer than the 15 s lease of a leader election, so that a second leader would have time to
@@ -135,7 +135,7 @@ async fn there_is_one_leader_across_moves() -> Result<()> {
     let binaries = install("tests/kubernetes/control-plane.sh").await?;
     let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
     let security = sites.primary.security().context("it is secured")?;
-    let files = security.issue_like(&Wanted::new("root", &[]), "kube-apiserver")?;
+    let files = security.issue_like(&CertificateSpec::new("root", &[]), "kube-apiserver")?;
     let etcd = vec![
         format!("--etcd-servers={}", sites.haproxy.url()),
         format!("--etcd-cafile={}", security.ca_file()),

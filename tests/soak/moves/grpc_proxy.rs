@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
 use super::{SOON, TOUR, perform};
-use crate::harness::{Process, Sites, Version, Wanted, connect, eventually, free_port};
+use crate::harness::{CertificateSpec, Process, Sites, Version, connect, eventually, free_port};
 
 const WATCHERS: usize = 100;
 const PERIOD: Duration = Duration::from_millis(500);
@@ -84,7 +84,7 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
     // The proxy rejects a certificate with a common name, and these watchers do not log in.
     sites.primary.client().await?.auth_disable().await?;
     let security = sites.primary.security().context("it is secured")?;
-    let files = security.issue_like(&Wanted::new("", &[]), "proxy")?;
+    let files = security.issue_like(&CertificateSpec::new("", &[]), "proxy")?;
     let (folder, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
     let mut command = Command::new(&sites.primary.binaries()?.etcd);
     command

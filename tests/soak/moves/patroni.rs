@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::{SOON, TOUR, Writer, perform};
 use crate::go_client::install;
-use crate::harness::{PASSWORD, Process, Sites, Version, Wanted, eventually, free_port};
+use crate::harness::{CertificateSpec, PASSWORD, Process, Sites, Version, eventually, free_port};
 
 /// Patroni's defaults are a TTL of 30 s and a cycle of 10 s.
 const PAST_THE_TTL: Duration = Duration::from_secs(35);
@@ -146,7 +146,7 @@ impl Database {
         client.user_grant_role("patroni", "patroni").await?;
         let security = sites.primary.security().context("it is secured")?;
         // etcd's JSON gateway, which Patroni uses, rejects a certificate with a common name.
-        let files = security.issue_like(&Wanted::new("", &[]), "patroni")?;
+        let files = security.issue_like(&CertificateSpec::new("", &[]), "patroni")?;
         let etcd = |route| {
             json!({
                 "hosts": [sites.haproxy.address()],

@@ -7,39 +7,40 @@ use anyhow::{Result, ensure};
 
 use super::{assert_waits, one_member, wait_streaming};
 use crate::harness::{
-    Authority, Cluster, Files, LEARNER, Login, REVOKED, Security, Syncer, Version, Wanted, on,
+    Authority, CertificateSpec, Cluster, Files, LEARNER, Login, REVOKED, Security, Syncer, Version,
+    on,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn good() -> Wanted {
-    Wanted::new(LEARNER, &["127.0.0.1"])
+fn good() -> CertificateSpec {
+    CertificateSpec::new(LEARNER, &["127.0.0.1"])
 }
 
 /// Invalid certificates from the primary's own CA, each with the expected message.
-fn wrong() -> Vec<(Wanted, &'static str)> {
+fn wrong() -> Vec<(CertificateSpec, &'static str)> {
     let now = SystemTime::now();
-    let expired = Wanted {
+    let expired = CertificateSpec {
         from: now - HOUR * 2,
         until: now - HOUR,
         ..good()
     };
-    let not_client = Wanted {
+    let not_client = CertificateSpec {
         for_clients: false,
         ..good()
     };
-    let not_server = Wanted {
+    let not_server = CertificateSpec {
         for_servers: false,
         ..good()
     };
-    let revoked = Wanted {
+    let revoked = CertificateSpec {
         serial: REVOKED,
         ..good()
     };
     vec![
         (expired, "expired at"),
         (
-            Wanted::new(LEARNER, &["10.0.0.7"]),
+            CertificateSpec::new(LEARNER, &["10.0.0.7"]),
             "is for 10.0.0.7, but we are seen at 127.0.0.1",
         ),
         (not_client, "is not for a client: issue one with clientAuth"),
@@ -63,7 +64,7 @@ async fn name_wrong_certificates(version: Version) -> Result<()> {
     let (primary, standby) = tokio::try_join!(primary.start(), one_member().start())?;
     let security = primary.security().expect("it is secured");
     let builder = Syncer::builder(&primary, &standby)?;
-    let early = Wanted {
+    let early = CertificateSpec {
         from: SystemTime::now() + HOUR,
         ..good()
     };

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::{SOON, assert_contains_all, assert_exits, one_member, pair, run, wait_streaming};
-use crate::harness::{Cluster, PASSWORD, Syncer, Version, attach, paste};
+use crate::harness::{Cluster, PASSWORD, Syncer, Version, attach, run_quoted_commands};
 
 /// Waits until the joining instance reports what it is waiting for, and returns that text.
 async fn waits(syncer: &mut Syncer) -> Result<String> {
@@ -81,7 +81,7 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
     let whole = format!("{expected}{for_two}");
     let known = |status: &serde_json::Value| status["waiting_for"] == whole.as_str();
     syncer.wait_status(&expected, SOON, known).await?;
-    paste(&expected).await?;
+    run_quoted_commands(&expected).await?;
     wait_streaming(&mut syncer).await?;
 
     primary.remove_member(learner).await?;
@@ -92,7 +92,7 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
          --peer-urls={ours}`, then start this process again"
     );
     assert_contains_all(&said, &[&advice])?;
-    paste(&said).await?;
+    run_quoted_commands(&said).await?;
     syncer.respawn()?;
     wait_streaming(&mut syncer).await?;
     Ok(())
@@ -123,7 +123,7 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
     for words in [expected, &delete] {
         ensure!(said.contains(words), "{said}\nfor\n{words}");
     }
-    paste(&said).await?;
+    run_quoted_commands(&said).await?;
     let mut client = standby.client().await?;
     let left = client
         .get("-etcd-syncer-meta-/test/checkpoint", None)
@@ -153,7 +153,7 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
          --peer-urls={ours}`"
     );
     ensure!(why.ends_with(&command), "{why}");
-    paste(&why).await?;
+    run_quoted_commands(&why).await?;
     wait_streaming(&mut syncer).await?;
     syncer.kill()?;
 
@@ -180,7 +180,7 @@ async fn remove_and_add_is_suggested_where_member_update_is_unsafe() -> Result<(
     let status = syncer.wait_status(&remove, SOON, known).await?;
     let why = status["waiting_for"].as_str().unwrap_or_default();
     let (this_one, _) = why.split_once("if it is another").unwrap_or_default();
-    paste(this_one).await?;
+    run_quoted_commands(this_one).await?;
     wait_streaming(&mut syncer).await?;
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::{
     SOON, assert_contains_all, assert_exits, one_member, pair, run, streaming, wait_streaming,
 };
 use crate::harness::{
-    Cluster, Login, Syncer, Version, command, free_port, paste, wait_phase,
+    Cluster, Login, Syncer, Version, command, free_port, run_quoted_commands, wait_phase,
     wait_same_keys_and_values,
 };
 
@@ -56,7 +56,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     let more = format!("--stream=test --include-prefix=wrong/ --replica-peer-urls={replica}");
     let check = learner_check(&primary, &standby, &url, &more).await?;
     assert_contains_all(&check.to_string(), &["warning", "does not add", &replica])?;
-    paste(check["remedy"].as_str().context("a remedy")?).await?;
+    run_quoted_commands(check["remedy"].as_str().context("a remedy")?).await?;
     let members = primary.member_list().await?;
     ensure!(
         members
@@ -73,7 +73,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     )?;
     let builder = Syncer::builder(&primary, &standby)?.stream("new");
     let remedy = check["remedy"].as_str().context("a remedy")?;
-    paste(&remedy.replace(&replica, &builder.peer_url())).await?;
+    run_quoted_commands(&remedy.replace(&replica, &builder.peer_url())).await?;
     let mut syncer = builder.args(["--include-prefix=a"]).spawn()?;
     wait_streaming(&mut syncer).await?;
     primary.client().await?.put("a", "", None).await?;

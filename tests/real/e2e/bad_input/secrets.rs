@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::run;
-use crate::harness::{Authority, LEARNER, Wanted};
+use crate::harness::{Authority, CertificateSpec, LEARNER};
 
 /// The canary. It uses only characters that are valid in every file format under test.
 const SECRET: &str = "c4naryc4nary";
@@ -102,7 +102,11 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
     let folder = folder.path();
     let ca = Authority::new("a CA")?;
     ca.write(&folder.join("ca.crt"))?;
-    let good = ca.issue(&Wanted::new(LEARNER, &["127.0.0.1"]), folder, "good")?;
+    let good = ca.issue(
+        &CertificateSpec::new(LEARNER, &["127.0.0.1"]),
+        folder,
+        "good",
+    )?;
     let (cert, key) = (good.cert.display(), good.key.display());
     for (number, text) in malformed().iter().enumerate() {
         std::fs::write(folder.join("bad.pem"), text)?;

@@ -237,7 +237,7 @@ async fn compacted_log_is_replayed_on_top_of_the_database() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_primary_is_drained() -> Result<()> {
+async fn replay_recovers_the_writes_of_a_dead_primary() -> Result<()> {
     on(&RELEASES, drained).await
 }
 

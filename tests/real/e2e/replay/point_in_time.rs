@@ -67,6 +67,6 @@ async fn mistake(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn before_a_mistake() -> Result<()> {
+async fn replay_stops_at_a_point_in_time() -> Result<()> {
     on(&[Version::V3_4], mistake).await
 }

@@ -49,6 +49,6 @@ async fn saved(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_snapshot_and_the_log_after_it() -> Result<()> {
+async fn a_snapshot_and_the_following_log_are_replayed() -> Result<()> {
     on(&[Version::V3_7], saved).await
 }

@@ -5,7 +5,7 @@ use etcd_client::Permission;
 
 use super::{endpoints, run_subcommand, run_workload, watching};
 use crate::harness::{
-    Cluster, Login, SYNCER, Version, attach, halfway, on, put_last, report, wait_in_sync,
+    Cluster, Login, SYNCER, Version, attach, on, put_last, report, run_until_step, wait_in_sync,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
                 .await
                 .map(drop);
         }
-        drop(halfway("switch", &standby, &["--yes", &urls], "fenced").await?);
+        drop(run_until_step("switch", &standby, &["--yes", &urls], "fenced").await?);
         let (is_done, text) = run_subcommand("switch", &standby, &["--abort", &urls]).await?;
         ensure!(is_done, "{text}");
         put_last(&primary.client().await?).await?;

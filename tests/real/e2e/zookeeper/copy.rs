@@ -11,7 +11,9 @@ use crate::harness::zookeeper::{
     Kind, Nodes, PATIENCE, Relay, Tree, ZooKeeper, create, delete, etcd, keys, restrict, set,
     stream, wait_in_sync, wait_keys, wait_reason,
 };
-use crate::harness::{Authority, Cluster, Login, Version, Wanted, cases, free_port, report};
+use crate::harness::{
+    Authority, CertificateSpec, Cluster, Login, Version, cases, free_port, report,
+};
 
 async fn change(nodes: &mut Nodes, round: usize) -> Result<Tree> {
     let [new, old] = [round + 1, round].map(|round| format!("/dubbo/{round}"));
@@ -139,7 +141,11 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
         authority.write(&folder.path().join("ca.pem"))?,
         folder.path().join("store.pem"),
     );
-    let pair = authority.issue(&Wanted::new("both", &["127.0.0.1"]), folder.path(), "both")?;
+    let pair = authority.issue(
+        &CertificateSpec::new("both", &["127.0.0.1"]),
+        folder.path(),
+        "both",
+    )?;
     std::fs::write(
         &store,
         [std::fs::read(&pair.key)?, std::fs::read(&pair.cert)?].concat(),

@@ -9,7 +9,7 @@ use crate::harness::zookeeper::{
     Kind, Nodes, PATIENCE, Relay, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync,
     wait_keys, wait_reason,
 };
-use crate::harness::{Terminal, Version, eventually, paste};
+use crate::harness::{Terminal, Version, eventually, run_quoted_commands};
 
 async fn register(zookeeper: &ZooKeeper) -> Result<Nodes> {
     let mut session = zookeeper.client().await?;
@@ -79,7 +79,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     ensure!(waiting.wait_exit(PATIENCE).await?.code() == Some(1) && requests().await?.is_empty());
     name.lead_to(Some(&other.connect_string()));
     wait_keys(&etcd, &tree).await?;
-    paste(&reason.replace("allow-deletions", "allow-deletions --yes")).await?;
+    run_quoted_commands(&reason.replace("allow-deletions", "allow-deletions --yes")).await?;
     wait_keys(&etcd, &strangers.tree("/dubbo").await?).await?;
     wait_in_sync(&mut syncer).await.map(drop)
 }

@@ -12,7 +12,7 @@ use crate::harness::zookeeper::{
 use crate::harness::{Syncer, Terminal, Version, eventually, free_port, read_keys, report};
 
 #[tokio::test]
-async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
+async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
     let (mut nodes, mut client) = (zookeeper.client().await?, etcd.client().await?);
     let paths = ["/dubbo", "/dubbo/same", "/dubbo/stale", "/dubbo/leased"];
