@@ -10,6 +10,15 @@ use super::help::EXIT_CODES;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
+const DOCUMENTS: [&str; 6] = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "deploy",
+    "docs",
+    "fixtures",
+    "tests",
+];
+
 fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
 }
@@ -68,7 +77,7 @@ fn links_lead_to_files_and_headings() {
             .replace(' ', "-");
         heading.replace(|c: char| !c.is_alphanumeric() && c != '-', "")
     };
-    for (page, text) in files(&["README.md", "deploy", "fixtures", "tests"], "md") {
+    for (page, text) in files(&DOCUMENTS, "md") {
         let links = text
             .split("](")
             .skip(1)
@@ -95,8 +104,8 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn paths_in_pages_and_comments_exist() {
-    let pages = files(&["README.md", "deploy", "fixtures", "tests"], "md");
-    let folders = ["src/", "tests/", "deploy/", "fixtures/", "proto/"];
+    let pages = files(&DOCUMENTS, "md");
+    let folders = ["src/", "tests/", "deploy/", "docs/", "fixtures/", "proto/"];
     let mut missing = Vec::new();
     for (file, text) in [pages, files(&["src", "tests"], "rs")].concat() {
         // A path with a capital letter or an asterisk is a placeholder.
