@@ -1,5 +1,5 @@
 //! Identifies a raft entry by its content, so that the checkpoint's entry can be recognized in the
-//! primary's log.
+//! primary's log. Pure.
 
 /// The length and CRC-32C of an entry's data. etcd gives each request a unique id, so only entries
 /// without data have the same content.

@@ -1,4 +1,4 @@
-//! Newtypes for raft indexes, terms, revisions and ids, so that they cannot be mixed up.
+//! Newtypes for raft indexes, terms, revisions and ids, so that they cannot be mixed up. Pure.
 
 use std::fmt;
 

@@ -1,5 +1,6 @@
 //! Filters the raft messages between the primary and the learner, and lists the hard rules of the
 //! peer protocol. The transport passes every message through it. Pure; the time is an argument.
+//! Pure.
 //!
 //! A learner has no vote, but etcd's peer port trusts it completely. Each row is a way in which a
 //! learner can damage real members. Tests of rule Hn are named `hNN_...`, except for H17.

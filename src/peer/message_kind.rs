@@ -1,4 +1,4 @@
-//! The raft message types and their wire numbers, used by the transport and the learner.
+//! The raft message types and their wire numbers, used by the transport and the learner. Pure.
 
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::{Message, SnapshotMetadata};

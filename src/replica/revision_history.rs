@@ -1,5 +1,5 @@
 //! Verifies that the replicated entries produce the same revisions as the primary's members report,
-//! which is the evidence for "in sync". The raft source supplies the members' readings.
+//! which is the evidence for "in sync". The raft source supplies the members' readings. Pure.
 //!
 //! Pure; the time is an argument.
 //!

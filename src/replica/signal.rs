@@ -3,8 +3,8 @@
 //! A signal is a lease with a fixed id and no keys. It creates no revision, and expires if its
 //! sender dies. Correctness never depends on a signal.
 
-use super::lock::lock_lease_id;
 use crate::etcd::ids::LeaseId;
+use crate::standby::lock_lease_id;
 use crate::standby::{Failure, Leases};
 
 /// A signal's TTL in seconds.

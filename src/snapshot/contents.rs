@@ -1,5 +1,5 @@
 //! The result of reading a database: raft position, members, keys, leases, auth and alarms, but no
-//! values.
+//! values. Pure.
 
 use super::bbolt::Meta;
 use super::keys::{LiveKeys, Reputs};

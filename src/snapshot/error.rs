@@ -1,4 +1,4 @@
-//! Errors from reading an etcd database.
+//! Errors from reading an etcd database. Pure.
 
 use super::{bbolt, store};
 

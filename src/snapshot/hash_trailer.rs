@@ -1,4 +1,5 @@
 //! Detects and verifies the hash at the end of a saved snapshot, read through a [`PageSource`].
+//! Pure.
 //!
 //! `etcdctl snapshot save` appends a SHA-256 hash to the database. The file in a data directory and
 //! the snapshot that members send to each other have no hash.

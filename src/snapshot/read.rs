@@ -1,4 +1,5 @@
 //! Reads a database's buckets into `Contents`, or only its raft position, members or auth data.
+//! Pure.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Reads the values of live keys from their offsets in a [`PageSource`], singly or in bulk, and
-//! computes their digests.
+//! computes their digests. Pure.
 
 use bytes::Bytes;
 

@@ -8,6 +8,7 @@
 
 mod auth;
 mod etcd;
+mod lease_ids;
 mod leases;
 mod ordered;
 mod pages;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 
 pub use auth::{Auth, read_store, read_users};
 pub use etcd::EtcdStandby;
+pub use lease_ids::{lock_lease_id, thaw_lease_id};
 pub use leases::Leases;
 pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
 pub use pages::{Pages, read_all_revisions};

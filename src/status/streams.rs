@@ -13,9 +13,9 @@ use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::url::canonical;
 use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
-use crate::replica::lock::lock_lease_id;
 use crate::replica::read_record;
 use crate::standby::EtcdStandby;
+use crate::standby::lock_lease_id;
 use crate::standby::shared::stream_names;
 
 #[derive(Debug, Serialize)]

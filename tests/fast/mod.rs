@@ -13,6 +13,7 @@ mod fake_leases;
 pub(crate) mod fake_standby;
 mod first_contact;
 mod harness_checks;
+mod import_graph;
 pub(crate) mod peer;
 mod real_entries;
 pub(crate) mod requests;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// A source file.
 pub(crate) struct Source {
     pub(crate) path: PathBuf,
-    /// Below `src`, without the ending.
+    /// The path below the directory, without the extension.
     pub(crate) name: String,
     pub(crate) text: String,
 }
@@ -15,13 +15,13 @@ impl Source {
         (1..).zip(self.text.lines())
     }
 
-    /// Whole files of tests, and what only they use.
+    /// True for files of tests and their helpers.
     pub(crate) fn is_test(&self) -> bool {
         let last = self.name.rsplit('/').next().unwrap_or_default();
         last == "tests" || last.ends_with("_tests") || self.name.contains("tests/")
     }
 
-    /// What is compiled into the program: without tests and comments.
+    /// The lines that are compiled into the program, without tests and comments.
     pub(crate) fn program(&self) -> Vec<(usize, &str)> {
         let mut program = Vec::new();
         if self.is_test() {
@@ -30,7 +30,7 @@ impl Source {
         let mut lines = self.lines();
         while let Some((number, line)) = lines.next() {
             if line == "#[cfg(test)]" {
-                // One item: it ends where it began, or with a brace at the margin.
+                // Skips one item, which ends on its first line or with an unindented brace.
                 let mut item = lines.by_ref().map(|(_, line)| line);
                 let begin = item.find(|line| !line.starts_with("#["));
                 if begin.is_some_and(|line| !line.ends_with(';')) {
@@ -43,25 +43,21 @@ impl Source {
         program
     }
 
-    pub(crate) fn module(&self) -> &str {
-        self.name.split('/').next().unwrap_or_default()
-    }
-
     pub(crate) fn at(&self, line: usize) -> String {
         format!("{}:{line}", self.path.display())
     }
 }
 
-pub(crate) fn sources(folder: &str) -> Vec<Source> {
+pub(crate) fn sources(directory: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let base = root.join(folder);
-    let mut folders = vec![base.clone()];
+    let base = root.join(directory);
+    let mut directories = vec![base.clone()];
     let mut found = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|ending| ending == "rs") {
                 let name = path.strip_prefix(&base).unwrap().with_extension("");
                 found.push(Source {
@@ -73,6 +69,6 @@ pub(crate) fn sources(folder: &str) -> Vec<Source> {
         }
     }
     found.sort_by(|a, b| a.path.cmp(&b.path));
-    assert!(!found.is_empty(), "no sources in {folder}");
+    assert!(!found.is_empty(), "no sources in {directory}");
     found
 }

@@ -1,14 +1,11 @@
-//! Rules of the tree that a compiler does not know: who may import whom, what pure modules keep away
-//! from, how long files, functions and lines may be.
+//! Rules for the source tree that the compiler does not check: the direction of imports, the purity
+//! of modules, and the length of files, functions and lines.
 
-use std::collections::BTreeSet;
-
+use super::import_graph::{ImportGraph, cycles};
 use super::sources::{Source, sources};
 
-/// Each folder with what it may import. A folder imports only what stands above it here, so nothing
-/// runs in circles, and nothing but the command line knows the whole.
-const IMPORTS: &[(&str, &str)] = &[
-    // Every module may import it.
+/// Each top-level module, bottom up, with the modules that it may import besides `text`.
+const LAYERS: &[(&str, &str)] = &[
     ("text", ""),
     ("tls", ""),
     ("etcd", "tls"),
@@ -18,152 +15,51 @@ const IMPORTS: &[(&str, &str)] = &[
     ("ledger", "etcd exit pipeline"),
     ("snapshot", "etcd pipeline"),
     ("peer", "etcd exit tls"),
-    ("learner", "etcd exit peer pipeline"),
+    ("zookeeper", "etcd tls"),
+    ("standby", "client etcd exit peer pipeline tls"),
     (
         "replica",
-        "client etcd exit ledger peer pipeline snapshot tls",
+        "client etcd exit ledger pipeline snapshot standby tls",
     ),
-    ("zookeeper", "client etcd exit ledger pipeline replica tls"),
-    ("config", "client etcd exit pipeline replica tls zookeeper"),
+    (
+        "config",
+        "client etcd exit ledger pipeline replica standby tls zookeeper",
+    ),
     (
         "status",
-        "client etcd exit learner ledger peer pipeline replica tls zookeeper",
+        "client etcd exit ledger peer pipeline replica standby tls zookeeper",
     ),
     (
-        "replay",
-        "etcd exit learner ledger peer pipeline replica snapshot",
+        "source",
+        "client config etcd exit ledger peer pipeline replica snapshot standby status tls \
+         zookeeper",
     ),
     (
-        "watch",
-        "client config etcd exit ledger pipeline replica snapshot",
-    ),
-    (
-        "switchover",
-        "client config etcd exit ledger pipeline replay replica snapshot tls watch",
+        "command",
+        "client config etcd exit ledger peer pipeline replica snapshot source standby tls",
     ),
     (
         "daemon",
-        "client config etcd exit learner ledger peer pipeline replay replica status \
-         switchover tls watch zookeeper",
-    ),
-    (
-        "attach",
-        "client config etcd exit peer pipeline replica switchover tls watch",
+        "client command config etcd exit ledger pipeline replica source standby status",
     ),
     (
         "cli",
-        "attach client config daemon etcd exit learner pipeline replay replica snapshot status \
-         switchover tls zookeeper",
+        "client command config daemon etcd exit ledger pipeline replica snapshot source status \
+         tls zookeeper",
     ),
-    ("main", "cli"),
-    ("lib", ""),
 ];
 
-/// Modules in which there is no clock, no socket, no file, no task and no chance, in addition to
-/// every file whose first comment says "Pure."
-const PURE: &[&str] = &[
-    "attach/judge",
-    "attach/report",
-    "cli/status/lines",
-    "daemon/guard/duties",
-    "daemon/guard/renewals",
-    "daemon/raft/advice",
-    "etcd/base64",
-    "etcd/commands",
-    "etcd/fingerprint",
-    "etcd/ids",
-    "etcd/member",
+/// Directories in which every file is pure. Any other pure file says "Pure." in its first comment.
+const PURE_DIRECTORIES: [&str; 7] = [
     "etcd/pager/",
-    "etcd/range",
-    "etcd/range_set",
-    "etcd/schema",
-    "etcd/secret",
-    "etcd/version",
-    "etcd/wal/remainder",
-    "etcd/wal/decoder",
-    "etcd/wal/entries",
-    "etcd/wal/error",
-    "etcd/wal/frame",
-    "etcd/wal/log",
-    "etcd/wal/name",
-    "etcd/wal/reading",
-    "etcd/wal/record",
-    "etcd/wal/survey",
-    "etcd/wal/writer",
-    "etcd/wire",
-    "learner/ack",
-    "learner/convert",
-    "learner/history",
-    "learner/lag",
-    "learner/log",
-    "learner/membership",
-    "learner/node",
-    "learner/overlap",
-    "learner/patience",
-    "learner/receive",
-    "learner/reorder",
-    "learner/unheard",
-    "learner/waiting",
     "ledger/",
     "peer/codec/",
-    "peer/filter",
-    "peer/handshake",
-    "peer/kind",
-    "peer/pause",
-    "peer/snapshot/progress",
-    "peer/voter",
     "pipeline/",
-    "replay/offline/committed",
-    "replay/offline/effects",
-    "replay/offline/election",
-    "replay/offline/recovery",
-    "replay/offline/snap",
-    "replay/offline/store",
-    "replay/report",
-    "replica/compare",
-    "replica/events",
-    "replica/install/diff",
-    "replica/install/past",
-    "replica/leased",
-    "replica/lock/state",
-    "replica/merging",
-    "replica/pace",
-    "replica/proof",
-    "replica/standby/ordered/proposal",
-    "replica/standby/ordered/validation",
-    "replica/standby/request",
-    "replica/standby/shared/rule",
-    "replica/stray/suspects",
-    "replica/stray/watermark",
     "snapshot/bbolt/",
-    "snapshot/compose",
-    "snapshot/contents",
-    "snapshot/error",
     "snapshot/keys/",
-    "snapshot/read",
-    "snapshot/saved",
-    "snapshot/seed",
-    "snapshot/state",
     "snapshot/store/",
-    "snapshot/values",
-    "status/pace",
-    "status/sync",
-    "switchover/advice",
-    "watch/events",
-    "watch/leases",
-    "watch/mirror",
-    "watch/overlay",
-    "watch/packed",
-    "watch/progress",
-    "switchover/check/difference",
-    "zookeeper/client/codec",
-    "zookeeper/hold",
-    "zookeeper/identity",
-    "zookeeper/mirror",
-    "zookeeper/path",
-    "zookeeper/view",
-    "zookeeper/walk",
 ];
+/// A pure file has no clock, socket, file, task or randomness.
 const IMPURE: [&str; 11] = [
     "tokio",
     "Instant::now",
@@ -186,10 +82,7 @@ impl Source {
     fn is_pure(&self) -> bool {
         let mut head = self.text.lines().take_while(|line| line.starts_with("//!"));
         head.any(|line| line.ends_with(" Pure."))
-            || PURE.iter().any(|pure| match pure.strip_suffix('/') {
-                Some(_) => self.name.starts_with(pure),
-                None => self.name == *pure,
-            })
+            || PURE_DIRECTORIES.iter().any(|it| self.name.starts_with(it))
     }
 }
 
@@ -201,97 +94,66 @@ fn assert_none(violations: &[String], rule: &str) {
     );
 }
 
-/// The modules of this crate that a text names.
-fn imports(text: &str) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    for root in ["crate::", "etcd_syncer::"] {
-        for (at, _) in text.match_indices(root) {
-            let whole = text[..at]
-                .chars()
-                .next_back()
-                .is_none_or(|before| !before.is_alphanumeric() && before != '_' && before != '$');
-            if whole {
-                found.extend(heads(&text[at + root.len()..]));
-            }
-        }
-    }
-    found
-}
-
-/// The first names of a path: one, or those of a list in braces.
-fn heads(path: &str) -> Vec<String> {
-    let Some(list) = path.strip_prefix('{') else {
-        return vec![head(path)];
-    };
-    let mut depth = 0;
-    let mut starts = vec![0];
-    for (at, byte) in list.bytes().enumerate() {
-        match byte {
-            b'{' => depth += 1,
-            b'}' if depth == 0 => break,
-            b'}' => depth -= 1,
-            b',' if depth == 0 => starts.push(at + 1),
-            _ => {}
-        }
-    }
-    let heads = starts.iter().map(|start| head(list[*start..].trim_start()));
-    heads.filter(|name| !name.is_empty()).collect()
-}
-
-fn head(path: &str) -> String {
-    path.chars()
-        .take_while(|c| c.is_alphanumeric() || *c == '_')
-        .collect()
-}
-
 #[test]
-fn modules_import_only_what_stands_below_them() {
-    for (place, (module, allowed)) in IMPORTS.iter().enumerate() {
+fn modules_import_only_lower_layers() {
+    for (position, (module, allowed)) in LAYERS.iter().enumerate() {
         for import in allowed.split_whitespace() {
-            let below = IMPORTS[..place].iter().any(|(name, _)| *name == import);
-            assert!(below, "the table: {import} does not stand above {module}");
+            let is_lower = LAYERS[..position].iter().any(|(name, _)| *name == import);
+            assert!(is_lower, "the table: {import} is not below {module}");
         }
     }
     let mut violations = Vec::new();
-    for source in sources("src") {
-        let module = source.module();
-        let row = IMPORTS.iter().find(|(name, _)| *name == module);
-        let Some((_, allowed)) = row else {
-            violations.push(format!(
-                "{}: {module} is not in the table",
-                source.path.display()
-            ));
-            continue;
-        };
-        let lines: Vec<&str> = source.program().iter().map(|(_, line)| *line).collect();
-        for import in imports(&lines.join("\n")) {
-            let known = IMPORTS.iter().any(|(name, _)| *name == import);
-            let is_allowed = allowed.split_whitespace().any(|name| name == import);
-            if known && import != module && import != "text" && !is_allowed {
-                violations.push(format!("{} imports {import}", source.path.display()));
-            }
+    for (from, to) in ImportGraph::of(&sources("src")).between_siblings() {
+        let allowed = LAYERS.iter().find(|(name, _)| *name == from);
+        let is_allowed = allowed.is_some_and(|(_, it)| it.split_whitespace().any(|it| it == to));
+        if !from.contains('/') && to != "text" && !is_allowed {
+            violations.push(format!("{from} imports {to}"));
         }
     }
     assert_none(&violations, "imports that the table does not allow");
 }
 
 #[test]
-fn imports_are_found_in_every_form() {
-    let text = "use crate::a::B;\nuse crate::{c, d::{e, f}, g::*};\nlet x: crate::h::I = 1;\n\
-                $crate::no::J; mycrate::no::K; etcd_syncer::l::m();\n";
-    let found: Vec<String> = imports(text).into_iter().collect();
-    assert_eq!(found, ["a", "c", "d", "g", "h", "l"]);
+fn no_directory_has_an_import_cycle() {
+    let imports = ImportGraph::of(&sources("src")).between_siblings();
+    assert!(
+        imports.len() > 500,
+        "only {} imports were found",
+        imports.len()
+    );
+    assert_none(&cycles(&imports), "imports that are part of a cycle");
+}
+
+#[test]
+fn sources_do_not_import_each_other() {
+    let exceptions = [
+        // A learner takes over a standby that the watch source wrote.
+        ("source/raft", "source/watch"),
+        // Replayed logs contain membership changes.
+        ("source/files", "source/raft"),
+    ];
+    let is_source = |name: &str| {
+        name.starts_with("source/")
+            && name.matches('/').count() == 1
+            && std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("src")
+                .join(name)
+                .is_dir()
+    };
+    let imports = ImportGraph::of(&sources("src")).between_siblings();
+    let imports = imports
+        .iter()
+        .map(|(from, to)| (from.as_str(), to.as_str()));
+    let found = imports.filter(|(from, to)| is_source(from) && is_source(to));
+    assert_eq!(found.rev().collect::<Vec<_>>(), exceptions);
 }
 
 #[test]
 fn pure_modules_are_pure() {
     let sources = sources("src");
-    for name in PURE {
-        let exists = sources.iter().any(|source| match name.strip_suffix('/') {
-            Some(folder) => source.module() == folder || source.name.starts_with(name),
-            None => source.name == *name,
-        });
-        assert!(exists, "the list: there is no {name}");
+    for directory in PURE_DIRECTORIES {
+        let exists = sources.iter().any(|it| it.name.starts_with(directory));
+        assert!(exists, "the list: there is no {directory}");
     }
     let mut violations = Vec::new();
     for source in sources.iter().filter(|source| source.is_pure()) {
@@ -303,7 +165,7 @@ fn pure_modules_are_pure() {
     }
     assert_none(
         &violations,
-        "pure modules with a clock, IO, tasks or chance",
+        "pure modules with a clock, IO, tasks or randomness",
     );
 }
 
@@ -357,16 +219,24 @@ fn files_are_short() {
     );
 }
 
-/// Where functions begin, and how many lines they have; as the formatter lays them out, a body ends
-/// with a brace under the function's first letter.
+/// The first line and the length of each function. rustfmt puts the closing brace at the indentation
+/// of the signature.
 fn functions(lines: &[(usize, &str)]) -> Vec<(usize, usize)> {
     let mut found = Vec::new();
     for (at, (first, line)) in lines.iter().enumerate() {
         let code = line.trim_start();
         let indent = line.len() - code.len();
         let starts = code.split_whitespace().take_while(|word| {
-            let qualifiers = ["pub", "pub(super)", "pub(crate)", "async", "const", "fn"];
-            qualifiers.contains(word)
+            let qualifiers = [
+                "pub",
+                "pub(super)",
+                "pub(crate)",
+                "pub(in",
+                "async",
+                "const",
+                "fn",
+            ];
+            qualifiers.contains(word) || word.starts_with("crate::")
         });
         if starts.last() != Some("fn") || code.ends_with('}') {
             continue;
@@ -401,8 +271,8 @@ fn functions_are_short() {
 }
 
 #[test]
-fn lines_are_short_and_nothing_is_left_over() {
-    // In pieces, as this file is read too.
+fn lines_are_short_and_have_no_leftover_markers() {
+    // Split, because this file is checked too.
     let markers = [
         ["TO", "DO"],
         ["FIX", "ME"],
@@ -416,7 +286,7 @@ fn lines_are_short_and_nothing_is_left_over() {
     for source in ["src", "tests", "proto"].into_iter().flat_map(sources) {
         for (number, line) in source.lines() {
             let chars = line.chars().count();
-            // A text that cannot be broken is left as it is by the formatter too.
+            // rustfmt does not break string literals either.
             if chars > LINE_CHARS_MAX && source.path.starts_with("src") && !is_text(line) {
                 violations.push(format!("{}: {chars} characters", source.at(number)));
             }
@@ -428,13 +298,13 @@ fn lines_are_short_and_nothing_is_left_over() {
     assert_none(&violations, "long lines and leftovers");
 }
 
-/// True in the middle of a text that goes on in the next line, and for one that ends a line.
+/// True if the line contains or continues a string literal.
 fn is_text(line: &str) -> bool {
     line.ends_with('\\') || line.contains('"')
 }
 
 #[test]
-fn every_module_says_what_it_is() {
+fn every_module_has_a_header_comment() {
     let sources = sources("src");
     let silent = sources
         .iter()
@@ -442,5 +312,5 @@ fn every_module_says_what_it_is() {
     let silent: Vec<String> = silent
         .map(|source| source.path.display().to_string())
         .collect();
-    assert_none(&silent, "modules without a word about them at the top");
+    assert_none(&silent, "modules without a header comment");
 }

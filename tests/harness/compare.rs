@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, LeaseTimeToLiveOptions};
 use etcd_syncer::pipeline::liveness_probe;
 use etcd_syncer::replica::Signal;
-use etcd_syncer::replica::lock::lock_lease_id;
+use etcd_syncer::standby::lock_lease_id;
 
 use super::cluster::Cluster;
 use super::ledger::ledger;

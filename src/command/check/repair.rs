@@ -17,8 +17,9 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
-use crate::replica::lock::{self, EarlyTakeover, Lock, lock_lease_id};
+use crate::replica::lock::{self, EarlyTakeover, Lock};
 use crate::replica::{Claimable, ReplicaStatus, temporary_stray_file};
+use crate::standby::lock_lease_id;
 use crate::standby::shared::Copies;
 use crate::standby::{EtcdStandby, Leases, Standby};
 

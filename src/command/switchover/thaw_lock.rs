@@ -17,7 +17,7 @@ use super::clusters::Clusters;
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
-use crate::replica::lock::thaw_lease_id;
+use crate::standby::thaw_lease_id;
 use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
 use crate::text::{Command, message};
 

@@ -17,12 +17,12 @@ use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::{AuthState, Change, Rules};
 use crate::pipeline::scope::Scope;
-use crate::replica::lock::lock_lease_id;
 use crate::replica::{self, LedgerParts, Replica, ReplicaStatus, Signal};
 use crate::source::watch::leases::{self, UNKNOWN_TTL};
 use crate::source::watch::{
     UserPoller, WatchedPrimary, adopt_checkpoint, next_update, split_change, target, users_change,
 };
+use crate::standby::lock_lease_id;
 use crate::standby::{EtcdStandby, Failure, Leases as _};
 
 const POLLED_WITHIN: Duration = Duration::from_secs(60);

@@ -31,8 +31,8 @@ use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
-use crate::replica::{Signal, lock, read_guard_policy, read_record};
-use crate::standby::{EtcdStandby, Guard, Leases as _};
+use crate::replica::{Signal, read_guard_policy, read_record};
+use crate::standby::{EtcdStandby, Guard, Leases as _, lock_lease_id};
 use crate::status::{OldPrimaryState, Phase, PromotionPage};
 use crate::text::Message;
 
@@ -96,7 +96,7 @@ impl NewPrimary {
             None => None,
         };
         let policy = read_guard_policy(&mut etcd, stream).await?;
-        let is_locked = etcd.is_granted(lock::lock_lease_id(stream)).await?;
+        let is_locked = etcd.is_granted(lock_lease_id(stream)).await?;
         self.session = Some((client, etcd, id));
         Ok(Records {
             record,

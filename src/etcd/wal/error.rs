@@ -1,4 +1,4 @@
-//! Errors from reading a WAL.
+//! Errors from reading a WAL. Pure.
 
 use crate::etcd::ids::{RaftIndex, Term};
 

@@ -1,5 +1,5 @@
 //! Encodes records in etcd's WAL format, for `run --capture`. The caller writes the bytes to a
-//! file.
+//! file. Pure.
 
 use prost::Message as _;
 

@@ -91,7 +91,10 @@ pub(super) async fn handle(
         tracing::debug!(%from, %index, "refused a snapshot: an earlier one is installed");
         return Err(AbortConnection);
     }
-    match shared.transfers.begin(shared, link, envelope.offer) {
+    match shared
+        .transfers
+        .begin(&shared.config, &shared.stats, link, envelope.offer)
+    {
         Ok(transfer) => {
             tracing::debug!(%from, %index, "receiving a snapshot");
             run_transfer(shared, body, envelope, transfer, link).await

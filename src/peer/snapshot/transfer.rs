@@ -16,7 +16,6 @@ use super::spool::SpoolName;
 use crate::etcd::ids::{MemberId, Term};
 use crate::peer::config::TransportConfig;
 use crate::peer::member_link::{MemberLink, lock};
-use crate::peer::state::TransportState;
 use crate::peer::stats::Stats;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +47,8 @@ impl Transfers {
 
     pub(crate) fn begin(
         &self,
-        shared: &TransportState,
+        config: &Arc<TransportConfig>,
+        stats: &Arc<Stats>,
         link: &Arc<MemberLink>,
         offer: SnapshotOffer,
     ) -> Result<Arc<Transfer>, OfferRefused> {
@@ -82,10 +82,10 @@ impl Transfers {
                 is_latest: true,
             }),
             link: Arc::clone(link),
-            config: Arc::clone(&shared.config),
-            stats: Arc::clone(&shared.stats),
+            config: Arc::clone(config),
+            stats: Arc::clone(stats),
         });
-        shared.stats.snapshots_begun.increment();
+        stats.snapshots_begun.increment();
         Ok(Arc::clone(latest.insert(transfer)))
     }
 }

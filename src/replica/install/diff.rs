@@ -1,5 +1,5 @@
 //! Computes the difference between a snapshot and the standby, in parts of bounded size and in key
-//! order. Pure over a [`PageSource`].
+//! order. Pure over a [`PageSource`]. Pure.
 
 use bytes::Bytes;
 use itertools::EitherOrBoth::{Both, Left, Right};

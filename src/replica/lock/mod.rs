@@ -26,11 +26,11 @@ use super::commit::unix_now;
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
-use crate::standby::{EtcdStandby, Failure, Leases, Standby};
+use crate::standby::{EtcdStandby, Failure, Leases, Standby, lock_lease_id};
 use port_probe::PortProbe;
 use state::{HeldLock, LockWaiter, WaiterAction, has_missed_renewal};
 
-pub use state::{Lost, lock_lease_id, thaw_lease_id};
+pub use state::Lost;
 
 /// Polling interval while another instance holds the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

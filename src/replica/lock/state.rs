@@ -1,27 +1,8 @@
-//! The lock's lease ids, and the rules for when the lock counts as held and when a waiting instance
-//! may take it. Pure.
+//! The rules for when the lock counts as held, and when a waiting instance may take it. Pure.
 
 use std::time::{Duration, Instant};
 
-use xxhash_rust::xxh3::xxh3_64;
-
-use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::{Checkpoint, Holder};
-
-/// The id of the lease that serves as a stream's lock.
-#[must_use]
-pub fn lock_lease_id(stream: &str) -> LeaseId {
-    // etcd accepts any positive id. 0 would make it choose one.
-    LeaseId((xxh3_64(stream.as_bytes()) >> 1).max(1).cast_signed())
-}
-
-/// The id of a lease that prevents the standby from being opened for clients while the primary is
-/// being unfrozen.
-#[must_use]
-pub fn thaw_lease_id(stream: &str) -> LeaseId {
-    // Stream names contain no NUL, so this id does not collide with a stream's lock.
-    lock_lease_id(&format!("{stream}\0thaw"))
-}
 
 /// Whether a lock with this many whole seconds left has missed a renewal. A holder renews after a
 /// third of the TTL, so at least half of it always remains.
@@ -320,12 +301,5 @@ mod tests {
             let ended = seen.position(|seen| line.has_holder_exited(last.as_ref(), *seen));
             assert_eq!(ended, *expected, "{name}");
         }
-    }
-
-    #[test]
-    fn each_stream_has_a_lock_of_its_own() {
-        assert_eq!(lock_lease_id("default"), lock_lease_id("default"));
-        assert_ne!(lock_lease_id("default"), lock_lease_id("other"));
-        assert!(lock_lease_id("").0 > 0);
     }
 }

@@ -14,9 +14,9 @@ use crate::pipeline::scope::Prefixes;
 use crate::replica::Signal;
 use crate::replica::WriteError;
 use crate::replica::lease_attach::LeaseAttacher;
-use crate::replica::lock::{lock_lease_id, thaw_lease_id};
 use crate::replica::promotion::lease_keeper::LeaseKeeper;
 use crate::standby::{Failure, Leases, Standby};
+use crate::standby::{lock_lease_id, thaw_lease_id};
 
 impl<S: Standby> Promoting<S> {
     #[must_use]

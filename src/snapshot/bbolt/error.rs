@@ -2,8 +2,7 @@
 
 use std::io;
 
-use super::reader::PAGE_BYTES_MAX;
-use super::tree::DEPTH_MAX;
+use super::limits::{DEPTH_MAX, PAGE_BYTES_MAX};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BboltError {

@@ -21,6 +21,7 @@
 //! bbolt `internal/common/{page,meta,bucket,inode}.go`, `db.go`, `tx_check.go`, 1.3 to 1.5.
 
 mod error;
+mod limits;
 mod meta;
 mod page;
 mod reader;
@@ -31,8 +32,8 @@ mod writer;
 use std::io;
 
 pub use error::{BboltError, PageCorruption};
+pub use limits::PAGE_BYTES_MAX;
 pub use meta::Meta;
-pub use reader::PAGE_BYTES_MAX;
 pub use tree::{Bucket, Database, Element, NamedBucket, Order, Walker};
 pub use writer::{BboltWriter, BucketWriter};
 

@@ -1,12 +1,9 @@
 //! Reads pages for the tree walk, and combines the reads of pages that are close together in the
 //! file.
 
+use super::limits::PAGE_BYTES_MAX;
 use super::page::{HEADER_BYTES, PageHeader};
 use super::{BboltError, PageCorruption, PageSource};
-
-/// The largest accepted logical page, which is a page with its overflow pages. It must fit four
-/// values of the primary's maximum request size, 1.5 MiB by default.
-pub const PAGE_BYTES_MAX: u64 = 512 << 20;
 
 /// Reads pages through one buffer.
 #[derive(Debug)]

@@ -1,12 +1,10 @@
 //! Opens a bbolt database, lists its buckets, and walks each bucket's B+tree level by level.
 
+use super::limits::DEPTH_MAX;
 use super::page::{Bounds, HEADER_BYTES, PageHeader, PageItem, PageItems, PageKind};
 use super::reader::PageReader;
 use super::visited::Visited;
 use super::{BboltError, Meta, PageCorruption, PageSource, u64_at};
-
-/// Deeper than any real tree, since bbolt gives every branch page at least two children.
-pub(super) const DEPTH_MAX: usize = 32;
 
 #[derive(Debug)]
 pub struct Database<S> {

@@ -250,7 +250,10 @@ impl<'a> Follower<'a> {
     /// Returns no TTLs if the primary does not respond in time. The keys are replicated anyway, as
     /// they may be the last writes of a lost primary.
     async fn ttls(&self, revisions: &[RevisionEvents]) -> Ttls {
-        let leases = leases::possibly_keyless(&self.mirror(), revisions);
+        let leases = {
+            let mirror = self.mirror();
+            leases::possibly_keyless(&mirror.keys, &mirror.leases, revisions)
+        };
         if leases.is_empty() {
             return Ttls::new();
         }

@@ -14,19 +14,19 @@ use std::path::Path;
 use bytes::Bytes;
 use etcd_client::{GetOptions, ResponseHeader};
 use prost::Message as _;
-use tokio::task::{block_in_place, spawn_blocking};
+use tokio::task::block_in_place;
 
 use super::leases::UNKNOWN_TTL;
 use super::namespace_check::{sample, verify};
 use super::page_merge::PageMerge;
+use super::read_snapshot::{contents_of, unreadable};
 use super::{Interruption, Reader, WatchedPrimary};
 use crate::client::{Cluster, Failure, SnapshotError, to_stored_key_value};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb::KeyValue;
-use crate::exit::with_causes;
 use crate::replica::install::SnapshotFile;
-use crate::snapshot::{self, Contents, DbFile};
+use crate::snapshot::{self, DbFile};
 
 /// The lowest index of a copy: 0 and 1 denote a standby that has never replicated anything.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);
@@ -219,21 +219,6 @@ pub(super) async fn save(
     let database = DbFile::of(file.try_clone()?)?;
     block_in_place(|| snapshot::check_hash(&database)).map_err(|error| unreadable(&error))?;
     Ok(database)
-}
-
-/// Verifies the hash of a saved snapshot and reads its contents.
-pub(super) async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {
-    let database = DbFile::of(file.try_clone()?)?;
-    let reading = spawn_blocking(move || {
-        snapshot::check_hash(&database)?;
-        snapshot::read(&database)
-    });
-    let read = reading.await.map_err(|error| unreadable(&error))?;
-    read.map_err(|error| unreadable(&error))
-}
-
-fn unreadable(error: &dyn std::error::Error) -> SnapshotError {
-    SnapshotError::Failed(with_causes(error))
 }
 
 /// Describes a copy for installation. `index` is the stream's current update counter, which takes

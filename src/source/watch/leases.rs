@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Mirror;
 use super::events::RevisionEvents;
+use super::packed_keys::PackedKeys;
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::resolve::{Change, Lease, PrimaryState};
 
@@ -50,25 +50,22 @@ pub(super) fn is_keyless(known: &KnownLeases, id: LeaseId) -> bool {
 
 /// Returns the leases that may have no keys at some point in these revisions, and so may be new,
 /// gone, or granted again with a different TTL.
-pub(super) fn possibly_keyless(mirror: &Mirror, revisions: &[RevisionEvents]) -> Vec<LeaseId> {
+pub(super) fn possibly_keyless(
+    keys: &PackedKeys,
+    leases: &KnownLeases,
+    revisions: &[RevisionEvents],
+) -> Vec<LeaseId> {
     let mut lost = BTreeMap::<LeaseId, usize>::new();
     for event in revisions.iter().flat_map(|revised| &revised.events) {
         lost.entry(LeaseId(event.lease)).or_default();
-        if let Some(known) = mirror
-            .keys
+        if let Some(known) = keys
             .get(&event.key)
             .filter(|known| known.lease.0 != event.lease)
         {
             *lost.entry(known.lease).or_default() += 1;
         }
     }
-    lost.retain(|id, lost| {
-        id.0 != 0
-            && mirror
-                .leases
-                .get(id)
-                .is_none_or(|lease| lease.keys <= *lost)
-    });
+    lost.retain(|id, lost| id.0 != 0 && leases.get(id).is_none_or(|lease| lease.keys <= *lost));
     lost.into_keys().collect()
 }
 

@@ -394,9 +394,15 @@ mod tests {
             &[(LEASE, Some(10))].into(),
             true,
         );
-        assert_eq!(possibly_keyless(&mirror, &[revised(3, "b", Some("v"))]), []);
+        assert_eq!(
+            possibly_keyless(&mirror.keys, &mirror.leases, &[revised(3, "b", Some("v"))]),
+            []
+        );
         let again = [revised(3, "a", None), revised(4, "a", Some("v"))];
-        assert_eq!(possibly_keyless(&mirror, &again), [LEASE]);
+        assert_eq!(
+            possibly_keyless(&mirror.keys, &mirror.leases, &again),
+            [LEASE]
+        );
         for revised in &again {
             mirror.advance(revised, &[(LEASE, Some(20))].into(), true);
         }

@@ -29,6 +29,7 @@ mod page_merge;
 mod poll_and_audit;
 mod primary;
 mod progress;
+mod read_snapshot;
 mod reader;
 pub mod replicate;
 mod restore_check;

@@ -9,8 +9,8 @@ use std::fs::File;
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, KeyValue};
 
-use super::full_copy::contents_of;
 use super::primary::all_keys;
+use super::read_snapshot::contents_of;
 use super::{Interruption, WatchedPrimary};
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::Revision;

@@ -16,7 +16,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::{Mode, Scope};
-use crate::replica::lock::lock_lease_id;
+use crate::standby::lock_lease_id;
 use crate::standby::shared::stream_names;
 
 const TTL_SECONDS: i64 = 3;

@@ -1,6 +1,6 @@
 //! Guards against mass deletion: decides when the mirror may delete the keys of missing nodes. A
 //! "hold" postpones deletions after more than half of the nodes vanish within a minute. Pure; the
-//! time is an argument.
+//! time is an argument. Pure.
 //!
 //! The guard counts the remaining nodes, not the deleted ones: a rolling deployment replaces every
 //! Dubbo provider within a minute and is harmless.

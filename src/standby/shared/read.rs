@@ -13,7 +13,7 @@ use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
-use crate::replica::lock::lock_lease_id;
+use crate::standby::lock_lease_id;
 
 /// Two reads per key fit etcd's default `--max-txn-ops` of 128. Nesting is avoided, because etcd
 /// sends a nested transaction through raft even if it only reads.

@@ -1,5 +1,5 @@
 //! Combines the data directories of one cluster, decides which entries are committed, and iterates
-//! over them for a replay. Does no IO other than reading the logs.
+//! over them for a replay. Does no IO other than reading the logs. Pure.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Detects, for the learner's task, that acknowledgements are not reaching the leader. Pure; the
-//! time is an argument.
+//! time is an argument. Pure.
 //!
 //! Acknowledgements use their own connection. If only its packets towards the leader are lost, for
 //! example after a firewall restart, neither side may notice for minutes, because members can read

@@ -1,5 +1,6 @@
 //! The raft-rs `Storage` behind `RaftNode`: entries that are received but not yet delivered, and
 //! the terms of all others. It is in memory only, because the standby acts as the learner's disk.
+//! Pure.
 
 use std::collections::VecDeque;
 

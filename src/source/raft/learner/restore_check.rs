@@ -1,6 +1,6 @@
 //! Detects that the primary no longer has the history that the standby was replicated from. Used by
 //! `ReceiveBuffer` for each message, and by the raft source at start-up. Pure; the time is an
-//! argument.
+//! argument. Pure.
 //!
 //! A primary that was restored from a backup, or rebuilt from one member, often keeps its cluster
 //! id, while its log restarts or continues from an earlier entry. Entries of that log must not be

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::{GetOptions, LeaseGrantOptions};
-use etcd_syncer::replica::lock::lock_lease_id;
+use etcd_syncer::standby::lock_lease_id;
 
 use super::{SOON, clusters, fill, wait_logged, watching};
 use crate::harness::{

@@ -1,0 +1,32 @@
+//! The fixed ids of the leases that serve as a stream's locks in the standby. Pure.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::etcd::ids::LeaseId;
+
+/// The id of the lease that serves as a stream's lock.
+#[must_use]
+pub fn lock_lease_id(stream: &str) -> LeaseId {
+    // etcd accepts any positive id. 0 would make it choose one.
+    LeaseId((xxh3_64(stream.as_bytes()) >> 1).max(1).cast_signed())
+}
+
+/// The id of a lease that prevents the standby from being opened for clients while the primary is
+/// being unfrozen.
+#[must_use]
+pub fn thaw_lease_id(stream: &str) -> LeaseId {
+    // Stream names contain no NUL, so this id does not collide with a stream's lock.
+    lock_lease_id(&format!("{stream}\0thaw"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stream_has_a_lock_of_its_own() {
+        assert_eq!(lock_lease_id("default"), lock_lease_id("default"));
+        assert_ne!(lock_lease_id("default"), lock_lease_id("other"));
+        assert!(lock_lease_id("").0 > 0);
+    }
+}
