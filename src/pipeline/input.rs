@@ -1,10 +1,20 @@
 //! The two kinds of input that `Pipeline::push` accepts: raft entries, and updates from a source
 //! that already knows their effects, such as a watch. Pure.
 
+use raft::eraftpb::ConfState;
+
+use super::entry::Committed;
 use super::plan::Update;
 use super::resolve::{DisplayKey, PrimaryState};
-use super::{CommittedEntry, Pipeline, PipelineError};
+use super::{Pipeline, PipelineError};
 use crate::etcd::range::KeyRange;
+
+#[derive(Clone, Debug)]
+pub struct CommittedEntry {
+    pub entry: Committed,
+    /// The voters and learners after the entry, if it changed the membership.
+    pub members: Option<ConfState>,
+}
 
 /// An input of the pipeline. A stream uses only one of the two implementations.
 pub trait Feed {

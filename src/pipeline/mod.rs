@@ -20,26 +20,28 @@ pub mod reserved;
 pub mod resolve;
 mod resolver;
 pub mod scope;
+mod version_range;
 mod version_tracking;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::etcd::ids::{MemberId, Revision};
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
-use resolve::{Change, PrimaryState};
+use resolve::{Change, Disagreement, Evidence, PrimaryState};
+use resolver::Resolver;
 use scope::Scope;
+use version_tracking::VersionTracker;
 
 pub use alignment::Alignment;
 pub use error::PipelineError;
-pub use input::Feed;
-pub use resolver::{CommittedEntry, Resolver, Tally};
-pub use version_tracking::{
-    ApplyRules, MemberVersions, PendingVersion, VersionRange, VersionResponse,
-};
+pub use input::{CommittedEntry, Feed};
+pub use resolver::Tally;
+pub use version_range::VersionRange;
+pub use version_tracking::{ApplyRules, MemberVersions, PendingVersion, VersionResponse};
 
 /// Whether a batch may skip the intermediate states of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +62,11 @@ pub enum Polled {
     /// revision that the primary does not have. If a timeout is given, call [`Pipeline::request_flush`]
     /// when it expires.
     Hold(Option<Duration>),
-    /// Read these keys from the standby and call [`Resolver::provide_values`]. The keys have their standby
+    /// Read these keys from the standby and call [`Pipeline::provide_values`]. The keys have their standby
     /// names, and the standby contains every write before the entry that needs them.
     Read(Vec<Bytes>),
     /// Check whether the primary contains this write at the state's next revision, and call
-    /// [`Resolver::provide_evidence`].
+    /// [`Pipeline::provide_evidence`].
     LookUp(Box<Change>),
     Idle,
 }
@@ -74,7 +76,7 @@ const CATCH_UP_THRESHOLD_ENTRIES: usize = 2_000;
 
 #[derive(Debug)]
 pub struct Pipeline {
-    pub resolver: Resolver,
+    resolver: Resolver,
     updates: VecDeque<Update>,
     /// The state after the last dequeued update.
     state: PrimaryState,
@@ -206,6 +208,46 @@ impl Pipeline {
         items.into_iter().for_each(|item| item.feed(self));
     }
 
+    /// Provides the values for [`Polled::Read`]; `None` for a key that does not exist in the
+    /// standby.
+    pub fn provide_values(&mut self, values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
+        self.resolver.provide_values(values);
+    }
+
+    /// Provides the result of [`Polled::LookUp`]. After an error, the entry halts the stream.
+    pub fn provide_evidence(&mut self, evidence: Result<Evidence, String>) {
+        self.resolver.lookup.provide_evidence(evidence);
+    }
+
+    /// The versions that may have applied the next entry; `None` if the rules are fixed.
+    #[must_use]
+    pub fn version_range(&self) -> Option<VersionRange> {
+        self.resolver.version_range()
+    }
+
+    /// The members whose version must be queried.
+    #[must_use]
+    pub fn unknown_members(&self) -> BTreeMap<MemberId, PendingVersion> {
+        let versions = self.resolver.versions.as_ref();
+        versions.map_or_else(BTreeMap::new, VersionTracker::unknown)
+    }
+
+    /// The number of resolved entries of each kind.
+    #[must_use]
+    pub fn tallies(&self) -> &BTreeMap<&'static str, Tally> {
+        &self.resolver.tallies
+    }
+
+    /// Takes the liveness probes of a switchover that must be acknowledged on an aligned standby.
+    pub fn take_liveness_probes(&mut self) -> Vec<MemberId> {
+        std::mem::take(&mut self.resolver.liveness_probes)
+    }
+
+    /// Takes the disagreements between members that have not been reported yet.
+    pub fn take_disagreements(&mut self) -> Vec<(RaftIndex, Disagreement)> {
+        std::mem::take(&mut self.resolver.disagreements)
+    }
+
     /// Returns the next step. If a batch changes users or roles, [`Pipeline::state`] reflects them
     /// until the next call. After an error the stream must halt; all earlier entries have been
     /// returned.
@@ -270,8 +312,8 @@ impl Pipeline {
                 HistoryPolicy::Last => HistoryMode::Last,
             };
             let pushed = self.planner.push(update, history);
-            if let Some(held) = pushed.map_err(|error| self.refuse(error.into()))? {
-                self.next = Next::Deferred(Box::new(held));
+            if let Some(deferred) = pushed.map_err(|error| self.refuse(error.into()))? {
+                self.next = Next::Deferred(Box::new(deferred));
                 break;
             }
         }

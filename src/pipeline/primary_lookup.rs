@@ -1,10 +1,12 @@
 //! Queries the primary about an entry that the possible etcd versions would apply differently. The
 //! resolver makes the request through `Polled::LookUp`, and the replica performs the lookup. Pure.
 
+use std::collections::VecDeque;
+
 use super::entry::{self, Entry};
-use super::resolve::{self, Change, Evidence, LookupVerdict, PrimaryState, Resolution};
+use super::resolve::{self, Change, Evidence, LookupVerdict, PrimaryState, Resolution, Values};
 use super::version_tracking::LOOK_AHEAD_BYTES_MAX;
-use super::{PipelineError, Resolver};
+use super::{CommittedEntry, PipelineError};
 
 #[derive(Debug, Default)]
 pub(super) struct PrimaryLookup {
@@ -16,41 +18,42 @@ pub(super) struct PrimaryLookup {
     pub(super) evidence: Vec<Evidence>,
 }
 
-impl Resolver {
-    /// Provides the result of [`Polled::LookUp`](super::Polled::LookUp). After an error, the entry halts
-    /// the stream.
-    pub fn provide_evidence(&mut self, evidence: Result<Evidence, String>) {
-        self.lookup.pending_write = None;
+impl PrimaryLookup {
+    pub(super) fn provide_evidence(&mut self, evidence: Result<Evidence, String>) {
+        self.pending_write = None;
         match evidence {
-            Ok(evidence) => self.lookup.evidence.push(evidence),
-            Err(why) => self.lookup.failure = Some(why),
+            Ok(evidence) => self.evidence.push(evidence),
+            Err(why) => self.failure = Some(why),
         }
     }
 
-    /// Returns `None` while waiting for a lookup or for later entries.
-    pub(super) fn resolve_by_lookup(
+    /// Resolves `entry`, the first of `queue`. Returns `None` while waiting for a lookup or for
+    /// later entries.
+    pub(super) fn resolve(
         &mut self,
         state: &mut PrimaryState,
         entry: &Entry,
+        queue: &VecDeque<CommittedEntry>,
+        values: &Values,
         halt: resolve::ResolveError,
     ) -> Result<Option<Resolution>, PipelineError> {
         let halt = |why: &str| Err(PipelineError::Ambiguous(halt, why.to_owned()));
-        if let Some(why) = &self.lookup.failure {
+        if let Some(why) = &self.failure {
             return halt(why);
         }
         let mut bytes = 0;
-        let later = self.queue.iter().skip(1).map(|next| {
+        let later = queue.iter().skip(1).map(|next| {
             bytes += next.entry.data.len();
             let decoded = entry::decode(&next.entry).ok()?;
             let keeps_rules = next.members.is_none() && decoded.op.started_member().is_none();
             (keeps_rules && bytes <= LOOK_AHEAD_BYTES_MAX).then_some(decoded)
         });
         Ok(
-            match state.infer_rules(entry, later, &self.values, &self.lookup.evidence) {
-                LookupVerdict::By(rules) => Some(state.resolve_by(rules, entry, &self.values)?),
+            match state.infer_rules(entry, later, values, &self.evidence) {
+                LookupVerdict::By(rules) => Some(state.resolve_by(rules, entry, values)?),
                 LookupVerdict::NeedsValues(keys) => Some(Resolution::NeedsValues(keys)),
                 LookupVerdict::NeedsEvidence(write) => {
-                    self.lookup.pending_write = Some(write);
+                    self.pending_write = Some(write);
                     None
                 }
                 LookupVerdict::NeedsEntries => None,

@@ -5,26 +5,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft::eraftpb::ConfState;
 
-use super::entry::{self, Committed, Entry, Op};
+use super::entry::{self, Entry, Op};
 use super::plan::{Update, UpdateOrigin};
 use super::primary_lookup::PrimaryLookup;
 use super::resolve::{
     self, Disagreement, DisplayKey, EntryOutcome, PrimaryState, Resolution, Resolved, Values,
 };
 use super::scope::Scope;
-use super::version_tracking::VersionTracker;
-use super::{PipelineError, liveness_probe};
+use super::version_tracking::{LookAhead, VersionTracker};
+use super::{CommittedEntry, PipelineError, VersionRange, liveness_probe};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex};
-
-#[derive(Clone, Debug)]
-pub struct CommittedEntry {
-    pub entry: Committed,
-    /// The voters and learners after the entry, if it changed the membership.
-    pub members: Option<ConfState>,
-}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Tally {
@@ -36,12 +28,12 @@ pub struct Tally {
 const VALUES_AT_ONCE: usize = 256;
 
 #[derive(Debug, Default)]
-pub struct Resolver {
+pub(super) struct Resolver {
     pub(super) queue: VecDeque<CommittedEntry>,
     scope: Arc<Scope>,
     /// The standby names of the keys whose values the next entry needs.
     pub(super) needed_keys: Vec<Bytes>,
-    pub(super) values: Values,
+    values: Values,
     pub(super) lookup: PrimaryLookup,
     /// `None` if the apply rules are fixed instead of derived from the members' versions.
     pub(super) versions: Option<VersionTracker>,
@@ -50,10 +42,10 @@ pub struct Resolver {
     /// The total size of the entries resolved since the last batch.
     pub(super) open_bytes: usize,
     /// The liveness probes of a switchover that must be acknowledged on an aligned standby.
-    pub liveness_probes: Vec<MemberId>,
-    pub tallies: BTreeMap<&'static str, Tally>,
+    pub(super) liveness_probes: Vec<MemberId>,
+    pub(super) tallies: BTreeMap<&'static str, Tally>,
     /// Disagreements between members that have not been reported yet.
-    pub disagreements: Vec<(RaftIndex, Disagreement)>,
+    pub(super) disagreements: Vec<(RaftIndex, Disagreement)>,
 }
 
 impl Resolver {
@@ -64,8 +56,15 @@ impl Resolver {
         }
     }
 
-    /// Provides the requested values; `None` for a key that does not exist in the standby.
-    pub fn provide_values(&mut self, values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
+    /// The versions that may have applied the next entry; `None` if the rules are fixed.
+    pub(super) fn version_range(&self) -> Option<VersionRange> {
+        self.versions.as_ref().map(VersionTracker::span)
+    }
+
+    pub(super) fn provide_values(
+        &mut self,
+        values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
+    ) {
         self.needed_keys.clear();
         for (name, value) in values {
             if let Some(key) = self.scope.to_primary(&name) {
@@ -107,6 +106,37 @@ impl Resolver {
         Ok(None)
     }
 
+    /// Resolves the next entry, using the values that were read for it. Returns `None` if the entry
+    /// must wait until its version or its outcome on the primary is known.
+    fn resolve(
+        &mut self,
+        state: &mut PrimaryState,
+        entry: &Entry,
+    ) -> Result<Option<Resolution>, PipelineError> {
+        loop {
+            if let Some(versions) = &mut self.versions {
+                versions.select(state, entry.index)?;
+            }
+            let error = match state.resolve_with(entry, &self.values) {
+                Err(error) if error.is_version_ambiguity() => error,
+                resolution => {
+                    if let Some(versions) = &mut self.versions {
+                        versions.note_entry(entry);
+                    }
+                    return Ok(Some(resolution?));
+                }
+            };
+            let (queue, values) = (&self.queue, &self.values);
+            match self.versions.as_mut().map(|it| it.look_ahead(queue)) {
+                Some(LookAhead::Settled) => {}
+                Some(LookAhead::Later) => return Ok(None),
+                Some(LookAhead::Never) | None => {
+                    return self.lookup.resolve(state, entry, queue, values, error);
+                }
+            }
+        }
+    }
+
     fn finish(
         &mut self,
         state: &mut PrimaryState,
@@ -125,8 +155,8 @@ impl Resolver {
         }
         if let Some(members) = &members {
             state.set_voters(members.voters.len());
-            if let Some(releases) = &mut self.versions {
-                releases.set_voters(&members.voters);
+            if let Some(versions) = &mut self.versions {
+                versions.set_voters(&members.voters);
             }
         }
         if let Some(disagreement) = resolved.disagreement {

@@ -166,7 +166,7 @@ fn queued_entries_form_one_batch() {
         (RaftIndex(2), Revision(3))
     );
     assert_eq!(
-        pipeline.resolver.tallies["put"],
+        pipeline.tallies()["put"],
         Tally {
             with_effect: 2,
             without_effect: 0
@@ -205,9 +205,7 @@ fn ordering_compare_reads_the_standby_after_earlier_writes() {
             matches!(asked, Polled::Read(ref keys) if *keys == ["a"]),
             "{asked:?}"
         );
-        pipeline
-            .resolver
-            .provide_values([("a".into(), Some(Bytes::from(value)))]);
+        pipeline.provide_values([("a".into(), Some(Bytes::from(value)))]);
         let mut expected = vec![written("c", "3")];
         if outcome {
             expected.insert(0, written("b", "v"));
@@ -242,7 +240,7 @@ fn values_are_read_in_growing_chunks() {
                         let value = value(&name);
                         (name, Some(value.into()))
                     });
-                    pipeline.resolver.provide_values(found);
+                    pipeline.provide_values(found);
                 }
                 Polled::Batch(batch) if pipeline.queued() == 0 => return (read, batch.size().ops),
                 Polled::Batch(_) => {}
@@ -264,9 +262,7 @@ fn wrong_value_in_the_standby_is_detected() {
     ]);
     batch(&mut pipeline);
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
-    pipeline
-        .resolver
-        .provide_values([("a".into(), Some(Bytes::from("x")))]);
+    pipeline.provide_values([("a".into(), Some(Bytes::from("x")))]);
     let error = pipeline.poll().unwrap_err();
     assert!(matches!(error, PipelineError::Resolve(_)), "{error}");
 }
@@ -411,7 +407,7 @@ fn value_is_read_under_its_standby_key() {
         "{asked:?}"
     );
     let found = [("copy/1".into(), Some(Bytes::from("m")))];
-    pipeline.resolver.provide_values(found);
+    pipeline.provide_values(found);
     let expected = (vec![2], vec![written("copy/2", "v")]);
     assert_eq!(batch(&mut pipeline), expected);
 }
@@ -453,9 +449,7 @@ fn failed_compare_in_scope_decides_the_txn() {
             matches!(asked, Polled::Read(ref names) if *names == ["copy/1"]),
             "{asked:?}"
         );
-        pipeline
-            .resolver
-            .provide_values([("copy/1".into(), Some(Bytes::from(value)))]);
+        pipeline.provide_values([("copy/1".into(), Some(Bytes::from(value)))]);
         if decides {
             assert_eq!(batch(&mut pipeline), (vec![3], vec![]));
         } else {
@@ -537,9 +531,7 @@ fn a_value_is_read_while_entries_wait_for_a_revision() {
         committed(3, put_if_greater("a", "k", "b")),
     ]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
-    pipeline
-        .resolver
-        .provide_values([("a".into(), Some("m".into()))]);
+    pipeline.provide_values([("a".into(), Some("m".into()))]);
     assert_eq!(batch(&mut pipeline).0, [2, 3]);
 }
 
@@ -578,11 +570,8 @@ fn liveness_probe_is_recognized_by_its_member_id() {
     let get = |member| alarm(0, member, 0);
     pipeline.push([committed(1, get(question)), committed(2, get(MemberId(7)))]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Hold(None))));
-    assert_eq!(
-        std::mem::take(&mut pipeline.resolver.liveness_probes),
-        [question]
-    );
-    assert_eq!(std::mem::take(&mut pipeline.resolver.liveness_probes), []);
+    assert_eq!(pipeline.take_liveness_probes(), [question]);
+    assert_eq!(pipeline.take_liveness_probes(), []);
 }
 
 /// The state already includes the entry, which the standby will never receive.

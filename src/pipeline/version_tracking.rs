@@ -6,40 +6,13 @@
 //! response applies to the last start that was committed before the query. Entries rarely wait for
 //! a response, because all candidate versions usually agree on the result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::version::Version;
 use crate::pipeline::entry::Entry;
-use crate::pipeline::resolve::{
-    LAST_KNOWN, PrimaryState, Resolution, Rules, UnknownVersion, known_versions,
-};
-use crate::pipeline::{CommittedEntry, Pipeline, PipelineError, Resolver, entry};
-
-/// An inclusive range of etcd versions that members run or ran.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VersionRange {
-    pub lowest: Version,
-    pub highest: Version,
-}
-
-impl VersionRange {
-    #[must_use]
-    pub fn exactly(version: Version) -> Self {
-        Self {
-            lowest: version,
-            highest: version,
-        }
-    }
-
-    #[must_use]
-    pub fn union(self, other: Self) -> Self {
-        Self {
-            lowest: self.lowest.min(other.lowest),
-            highest: self.highest.max(other.highest),
-        }
-    }
-}
+use crate::pipeline::resolve::{LAST_KNOWN, PrimaryState, Rules, UnknownVersion, known_versions};
+use crate::pipeline::{CommittedEntry, Pipeline, VersionRange, entry};
 
 /// The result of querying one member for its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +97,7 @@ impl CandidateVersions {
 }
 
 /// Whether the version that applied an entry can be determined.
-enum LookAhead {
+pub(super) enum LookAhead {
     Settled,
     Later,
     Never,
@@ -149,120 +122,20 @@ impl Pipeline {
     /// entry.
     pub fn set_apply_rules(
         &mut self,
-        judge: ApplyRules,
+        rules: ApplyRules,
         before: Option<VersionRange>,
         voters: &[MemberId],
     ) {
-        let seen = match judge {
+        let seen = match rules {
             ApplyRules::Fixed(rules) => return self.state.set_rules(rules),
             ApplyRules::ByMemberVersions(seen) => seen,
         };
         let index = self.state.position().index;
-        let releases = self.resolver.versions.get_or_insert_with(|| {
+        let tracker = self.resolver.versions.get_or_insert_with(|| {
             let span = before.unwrap_or(seen.running);
             VersionTracker::new(span, voters, index)
         });
-        releases.responses = seen.responses;
-    }
-}
-
-impl Resolver {
-    /// The versions that may have applied the next entry; `None` if the rules are fixed.
-    #[must_use]
-    pub fn version_range(&self) -> Option<VersionRange> {
-        self.versions.as_ref().map(VersionTracker::span)
-    }
-
-    /// The members whose version must be queried.
-    #[must_use]
-    pub fn unknown_members(&self) -> BTreeMap<MemberId, PendingVersion> {
-        let releases = self.versions.as_ref();
-        releases.map_or_else(BTreeMap::new, VersionTracker::unknown)
-    }
-
-    /// Resolves the next entry, using the values that were read for it. Returns `None` if the entry
-    /// must wait until its version or its outcome on the primary is known.
-    pub(super) fn resolve(
-        &mut self,
-        state: &mut PrimaryState,
-        entry: &Entry,
-    ) -> Result<Option<Resolution>, PipelineError> {
-        loop {
-            let is_open = self.select_versions(state, entry.index)?;
-            match state.resolve_with(entry, &self.values) {
-                Err(error) if error.is_version_ambiguity() => match self.look_ahead(is_open) {
-                    LookAhead::Settled => {}
-                    LookAhead::Later => return Ok(None),
-                    LookAhead::Never => return self.resolve_by_lookup(state, entry, error),
-                },
-                resolution => {
-                    if let Some(releases) = &mut self.versions {
-                        if let Some(member) = entry.op.started_member() {
-                            releases.note_start(member, entry.index);
-                        }
-                        if let Some(version) = entry.op.cluster_version() {
-                            releases.note_cluster_version(version);
-                        }
-                    }
-                    return Ok(Some(resolution?));
-                }
-            }
-        }
-    }
-
-    /// Configures `state` with all versions that may have applied the entry at `index`. Returns
-    /// true if a pending query will narrow them down.
-    fn select_versions(
-        &mut self,
-        state: &mut PrimaryState,
-        index: RaftIndex,
-    ) -> Result<bool, UnknownVersion> {
-        let Some(releases) = &mut self.versions else {
-            return Ok(false);
-        };
-        let judges = releases.candidates_at(index);
-        if releases.in_force != Some(judges) {
-            state.set_candidate_versions(&judges.versions())?;
-            releases.in_force = Some(judges);
-        }
-        Ok(judges.is_query_pending)
-    }
-
-    /// Scans the queued entries for another restart of the queried members. If there is none before
-    /// the query, the responses also apply to the next entry.
-    fn look_ahead(&mut self, is_open: bool) -> LookAhead {
-        let Some(releases) = &mut self.versions else {
-            return LookAhead::Never;
-        };
-        if is_open {
-            return LookAhead::Later;
-        }
-        let doubtful = releases.unconfirmed();
-        let Some(last) = doubtful.values().max() else {
-            return LookAhead::Never;
-        };
-        let mut bytes = 0;
-        for CommittedEntry { entry, .. } in self.queue.iter().skip(1) {
-            bytes += entry.data.len();
-            if entry.index > *last {
-                break;
-            }
-            let started = entry::decode(entry).map(|entry| entry.op.started_member());
-            let asked_at = started.ok().flatten().and_then(|id| doubtful.get(&id));
-            let starts_again = asked_at.is_some_and(|asked_at| entry.index <= *asked_at);
-            if starts_again || bytes > LOOK_AHEAD_BYTES_MAX {
-                return LookAhead::Never;
-            }
-        }
-        if self
-            .queue
-            .back()
-            .is_none_or(|back| back.entry.index < *last)
-        {
-            return LookAhead::Later;
-        }
-        releases.confirm_all();
-        LookAhead::Settled
+        tracker.responses = seen.responses;
     }
 }
 
@@ -290,15 +163,16 @@ struct Member {
 
 impl Member {
     /// The first response to a query that was made after the member's last start.
-    fn response(&self, id: MemberId, answers: &[VersionResponse]) -> Option<VersionResponse> {
+    fn response(&self, id: MemberId, responses: &[VersionResponse]) -> Option<VersionResponse> {
         let started = self.started?;
-        let mut answers = answers.iter();
-        let answer = answers.find(|answer| answer.member == id && started <= answer.queried_at);
-        answer.copied()
+        let mut responses = responses.iter();
+        let response =
+            responses.find(|response| response.member == id && started <= response.queried_at);
+        response.copied()
     }
 
-    fn settle(&mut self, answer: VersionResponse) {
-        self.runs = answer.runs.map(VersionRange::exactly);
+    fn settle(&mut self, response: VersionResponse) {
+        self.runs = response.runs.map(VersionRange::exactly);
         self.started = None;
     }
 }
@@ -329,15 +203,72 @@ impl VersionTracker {
         self.voters = voters.iter().copied().map(MemberId).collect();
     }
 
+    /// Configures `state` with all versions that may have applied the entry at `index`.
+    pub(super) fn select(
+        &mut self,
+        state: &mut PrimaryState,
+        index: RaftIndex,
+    ) -> Result<(), UnknownVersion> {
+        let candidates = self.candidates_at(index);
+        if self.in_force != Some(candidates) {
+            state.set_candidate_versions(&candidates.versions())?;
+            self.in_force = Some(candidates);
+        }
+        Ok(())
+    }
+
+    /// Scans the queued entries for another restart of the queried members. If there is none before
+    /// the query, the responses also apply to the next entry. Call after [`Self::select`].
+    pub(super) fn look_ahead(&mut self, queue: &VecDeque<CommittedEntry>) -> LookAhead {
+        if self
+            .in_force
+            .is_some_and(|selected| selected.is_query_pending)
+        {
+            return LookAhead::Later;
+        }
+        let unconfirmed = self.unconfirmed();
+        let Some(last) = unconfirmed.values().max() else {
+            return LookAhead::Never;
+        };
+        let mut bytes = 0;
+        for CommittedEntry { entry, .. } in queue.iter().skip(1) {
+            bytes += entry.data.len();
+            if entry.index > *last {
+                break;
+            }
+            let started = entry::decode(entry).map(|entry| entry.op.started_member());
+            let queried_at = started.ok().flatten().and_then(|id| unconfirmed.get(&id));
+            let starts_again = queried_at.is_some_and(|queried_at| entry.index <= *queried_at);
+            if starts_again || bytes > LOOK_AHEAD_BYTES_MAX {
+                return LookAhead::Never;
+            }
+        }
+        if queue.back().is_none_or(|back| back.entry.index < *last) {
+            return LookAhead::Later;
+        }
+        self.confirm_all();
+        LookAhead::Settled
+    }
+
+    /// Records what a resolved entry shows about the members' versions.
+    pub(super) fn note_entry(&mut self, entry: &Entry) {
+        if let Some(member) = entry.op.started_member() {
+            self.note_start(member, entry.index);
+        }
+        if let Some(version) = entry.op.cluster_version() {
+            self.note_cluster_version(version);
+        }
+    }
+
     /// Records that the entry at `index` announces a start of member `id`.
     fn note_start(&mut self, id: MemberId, index: RaftIndex) {
         let runs = self.members.get(&id).and_then(|member| {
             // If the last response was never confirmed, the member may have run either version.
-            let answer = member.response(id, &self.responses);
+            let response = member.response(id, &self.responses);
             union_of(
                 member.runs,
-                answer
-                    .and_then(|answer| answer.runs)
+                response
+                    .and_then(|response| response.runs)
                     .map(VersionRange::exactly),
             )
         });
@@ -372,7 +303,7 @@ impl VersionTracker {
             .map(|(id, member)| (*id, member))
     }
 
-    fn unknown(&self) -> BTreeMap<MemberId, PendingVersion> {
+    pub(super) fn unknown(&self) -> BTreeMap<MemberId, PendingVersion> {
         let members = self.members.iter();
         let unknown =
             members.filter(|(id, member)| member.response(**id, &self.responses).is_none());
@@ -390,11 +321,11 @@ impl VersionTracker {
     /// The voters that may have restarted again before they responded, each with the index at which
     /// it was queried.
     fn unconfirmed(&self) -> BTreeMap<MemberId, RaftIndex> {
-        let answers = self
+        let responses = self
             .voting_members()
             .filter_map(|(id, member)| member.response(id, &self.responses));
-        answers
-            .map(|answer| (answer.member, answer.queried_at))
+        responses
+            .map(|response| (response.member, response.queried_at))
             .collect()
     }
 
@@ -402,8 +333,8 @@ impl VersionTracker {
     /// query.
     fn confirm_all(&mut self) {
         for (id, member) in &mut self.members {
-            if let Some(answer) = member.response(*id, &self.responses) {
-                member.settle(answer);
+            if let Some(response) = member.response(*id, &self.responses) {
+                member.settle(response);
             }
         }
     }
@@ -416,10 +347,10 @@ impl VersionTracker {
             .voting_members()
             .all(|(_, member)| member.runs.is_none());
         let spans = self.voting_members().filter_map(|(id, member)| {
-            let answer = member.response(id, &self.responses);
-            let now = match (member.started, answer) {
+            let response = member.response(id, &self.responses);
+            let now = match (member.started, response) {
                 (None, _) => None,
-                (Some(_), Some(answer)) => answer.runs.map(VersionRange::exactly),
+                (Some(_), Some(response)) => response.runs.map(VersionRange::exactly),
                 (Some(_), None) if is_beginning => Some(self.before),
                 (Some(_), None) => Some(ANY),
             };
@@ -430,27 +361,27 @@ impl VersionTracker {
 
     /// The versions that may have applied the entry at `index`. Must be called in log order.
     fn candidates_at(&mut self, index: RaftIndex) -> CandidateVersions {
-        let (mut span, mut is_open) = (None, false);
+        let (mut span, mut is_query_pending) = (None, false);
         for (id, member) in &mut self.members {
             let mut runs = member.runs;
-            if let Some(answer) = member.response(*id, &self.responses) {
-                let now = answer.runs.map(VersionRange::exactly);
-                if answer.queried_at <= index || now == runs || now.is_none() {
-                    member.settle(answer);
+            if let Some(response) = member.response(*id, &self.responses) {
+                let now = response.runs.map(VersionRange::exactly);
+                if response.queried_at <= index || now == runs || now.is_none() {
+                    member.settle(response);
                     runs = now;
                 } else {
                     runs = union_of(runs, now);
                 }
             }
             if self.voters.contains(id) {
-                is_open |=
+                is_query_pending |=
                     member.started.is_some() && member.response(*id, &self.responses).is_none();
                 span = union_of(span, runs);
             }
         }
         CandidateVersions {
             span: span.unwrap_or(self.before),
-            is_query_pending: is_open,
+            is_query_pending,
         }
     }
 }
@@ -473,55 +404,55 @@ mod tests {
     }
 
     /// The version range of an entry; `None` while a query is pending.
-    fn of(releases: &mut VersionTracker, index: u64) -> Option<VersionRange> {
-        let judges = releases.candidates_at(RaftIndex(index));
-        (!judges.is_query_pending).then_some(judges.span)
+    fn of(tracker: &mut VersionTracker, index: u64) -> Option<VersionRange> {
+        let candidates = tracker.candidates_at(RaftIndex(index));
+        (!candidates.is_query_pending).then_some(candidates.span)
     }
 
     /// For example 3.5.27, which allows some requests that the latest patch of every minor version
     /// rejects.
     #[test]
     fn restarted_member_may_run_any_patch_version() {
-        let judges = CandidateVersions {
+        let candidates = CandidateVersions {
             span: VersionRange::exactly(NEW),
             is_query_pending: true,
         };
         let rules = |version: &Version| Rules::of(*version).unwrap();
-        let judged_by: Vec<Rules> = judges.versions().iter().map(rules).collect();
+        let judged_by: Vec<Rules> = candidates.versions().iter().map(rules).collect();
         for version in ["3.4.23", "3.5.0", "3.5.27", "3.5.29", "3.6.8", "3.7.0"] {
             let version = Version::parse(version).unwrap();
             assert!(judged_by.contains(&rules(&version)), "{version}");
         }
     }
 
-    fn answer(releases: &mut VersionTracker, member: MemberId, runs: Version, asked_at: u64) {
-        releases.responses.push(VersionResponse {
+    fn respond(tracker: &mut VersionTracker, member: MemberId, runs: Version, queried_at: u64) {
+        tracker.responses.push(VersionResponse {
             member,
             runs: Some(runs),
-            queried_at: RaftIndex(asked_at),
+            queried_at: RaftIndex(queried_at),
         });
     }
 
-    fn asked(releases: &VersionTracker) -> Vec<(MemberId, u64)> {
-        let unknown = releases.unknown().into_iter();
+    fn pending(tracker: &VersionTracker) -> Vec<(MemberId, u64)> {
+        let unknown = tracker.unknown().into_iter();
         unknown.map(|(id, started)| (id, started.at.0)).collect()
     }
 
     #[test]
     fn version_is_unknown_after_a_restart_until_the_member_responds() {
-        let mut releases = VersionTracker::new(VersionRange::exactly(OLD), &[A, B], RaftIndex(10));
-        assert_eq!(of(&mut releases, 11), one(OLD));
-        assert_eq!(asked(&releases), []);
-        releases.note_start(A, RaftIndex(15));
-        assert_eq!(of(&mut releases, 16), None);
-        assert_eq!(asked(&releases), [(A, 15)]);
-        answer(&mut releases, A, NEW, 14);
-        answer(&mut releases, B, OLD, 15);
-        assert_eq!(of(&mut releases, 16), None, "asked before it started");
-        answer(&mut releases, A, OLD, 15);
-        assert_eq!(of(&mut releases, 16), one(OLD), "it runs what it ran");
+        let mut tracker = VersionTracker::new(VersionRange::exactly(OLD), &[A, B], RaftIndex(10));
+        assert_eq!(of(&mut tracker, 11), one(OLD));
+        assert_eq!(pending(&tracker), []);
+        tracker.note_start(A, RaftIndex(15));
+        assert_eq!(of(&mut tracker, 16), None);
+        assert_eq!(pending(&tracker), [(A, 15)]);
+        respond(&mut tracker, A, NEW, 14);
+        respond(&mut tracker, B, OLD, 15);
+        assert_eq!(of(&mut tracker, 16), None, "asked before it started");
+        respond(&mut tracker, A, OLD, 15);
+        assert_eq!(of(&mut tracker, 16), one(OLD), "it runs what it ran");
         assert_eq!(
-            (asked(&releases), releases.span()),
+            (pending(&tracker), tracker.span()),
             (vec![], VersionRange::exactly(OLD))
         );
     }
@@ -534,9 +465,9 @@ mod tests {
         last.note_start(A, RaftIndex(12));
         let mut next = VersionTracker::new(last.span(), &[A, B], RaftIndex(12));
         assert_eq!(of(&mut next, 13), None);
-        assert_eq!(asked(&next), [(A, 12), (B, 12)]);
-        answer(&mut next, A, after, 13);
-        answer(&mut next, B, before, 13);
+        assert_eq!(pending(&next), [(A, 12), (B, 12)]);
+        respond(&mut next, A, after, 13);
+        respond(&mut next, B, before, 13);
         let now = VersionRange {
             lowest: after,
             highest: before,
@@ -546,41 +477,41 @@ mod tests {
 
     #[test]
     fn version_found_at_join_is_kept_at_the_start_of_the_log() {
-        let mut releases = VersionTracker::new(VersionRange::exactly(NEW), &[], RaftIndex(0));
-        releases.set_voters(&[A.0]);
-        releases.note_start(A, RaftIndex(3));
-        assert_eq!(releases.span(), VersionRange::exactly(NEW));
-        assert_eq!(releases.unknown()[&A].before, one(NEW));
+        let mut tracker = VersionTracker::new(VersionRange::exactly(NEW), &[], RaftIndex(0));
+        tracker.set_voters(&[A.0]);
+        tracker.note_start(A, RaftIndex(3));
+        assert_eq!(tracker.span(), VersionRange::exactly(NEW));
+        assert_eq!(tracker.unknown()[&A].before, one(NEW));
     }
 
     #[test]
     fn log_from_before_an_upgrade_also_uses_the_older_version() {
-        let mut releases = VersionTracker::new(VersionRange::exactly(NEW), &[], RaftIndex(0));
-        releases.set_voters(&[A.0]);
-        releases.note_start(A, RaftIndex(3));
-        answer(&mut releases, A, NEW, 20);
-        releases.note_cluster_version(Version::new(3, 0, 0));
-        assert_eq!(of(&mut releases, 4), one(NEW));
-        releases.note_cluster_version(OLD);
-        assert_eq!(of(&mut releases, 5), Some(BOTH));
-        releases.note_start(A, RaftIndex(10));
-        assert_eq!(of(&mut releases, 20), one(NEW));
+        let mut tracker = VersionTracker::new(VersionRange::exactly(NEW), &[], RaftIndex(0));
+        tracker.set_voters(&[A.0]);
+        tracker.note_start(A, RaftIndex(3));
+        respond(&mut tracker, A, NEW, 20);
+        tracker.note_cluster_version(Version::new(3, 0, 0));
+        assert_eq!(of(&mut tracker, 4), one(NEW));
+        tracker.note_cluster_version(OLD);
+        assert_eq!(of(&mut tracker, 5), Some(BOTH));
+        tracker.note_start(A, RaftIndex(10));
+        assert_eq!(of(&mut tracker, 20), one(NEW));
     }
 
     #[test]
     fn new_version_applies_from_the_restart_unless_another_follows() {
-        let mut releases = VersionTracker::new(VersionRange::exactly(OLD), &[A], RaftIndex(10));
-        releases.note_start(A, RaftIndex(12));
-        answer(&mut releases, A, NEW, 20);
-        assert_eq!(of(&mut releases, 13), Some(BOTH));
-        assert_eq!(releases.unconfirmed(), BTreeMap::from([(A, RaftIndex(20))]));
-        let mut again = releases.clone();
-        assert_eq!(of(&mut releases, 20), one(NEW));
-        assert_eq!(releases.unconfirmed(), BTreeMap::new());
+        let mut tracker = VersionTracker::new(VersionRange::exactly(OLD), &[A], RaftIndex(10));
+        tracker.note_start(A, RaftIndex(12));
+        respond(&mut tracker, A, NEW, 20);
+        assert_eq!(of(&mut tracker, 13), Some(BOTH));
+        assert_eq!(tracker.unconfirmed(), BTreeMap::from([(A, RaftIndex(20))]));
+        let mut again = tracker.clone();
+        assert_eq!(of(&mut tracker, 20), one(NEW));
+        assert_eq!(tracker.unconfirmed(), BTreeMap::new());
 
         again.note_start(A, RaftIndex(14));
         assert_eq!(of(&mut again, 15), Some(BOTH));
-        answer(&mut again, A, NEW, 21);
+        respond(&mut again, A, NEW, 21);
         assert_eq!(of(&mut again, 21), one(NEW));
     }
 
@@ -588,41 +519,41 @@ mod tests {
     /// the log yet.
     #[test]
     fn response_does_not_apply_to_entries_before_the_restart() {
-        let mut releases = VersionTracker::new(VersionRange::exactly(OLD), &[A], RaftIndex(10));
-        answer(&mut releases, A, NEW, 40);
-        assert_eq!(of(&mut releases, 20), one(OLD));
-        releases.note_start(A, RaftIndex(30));
-        assert_eq!(of(&mut releases, 41), one(NEW));
+        let mut tracker = VersionTracker::new(VersionRange::exactly(OLD), &[A], RaftIndex(10));
+        respond(&mut tracker, A, NEW, 40);
+        assert_eq!(of(&mut tracker, 20), one(OLD));
+        tracker.note_start(A, RaftIndex(30));
+        assert_eq!(of(&mut tracker, 41), one(NEW));
     }
 
     #[test]
     fn versions_stay_mixed_until_the_last_member_is_upgraded() {
-        let mut releases = VersionTracker::new(BOTH, &[A, B], RaftIndex(10));
-        assert_eq!(of(&mut releases, 11), None);
-        assert_eq!(asked(&releases), [(A, 10), (B, 10)]);
-        answer(&mut releases, A, OLD, 15);
-        answer(&mut releases, B, NEW, 15);
-        assert_eq!(of(&mut releases, 16), Some(BOTH));
-        releases.note_start(A, RaftIndex(20));
-        answer(&mut releases, A, NEW, 21);
-        assert_eq!(of(&mut releases, 21), one(NEW));
+        let mut tracker = VersionTracker::new(BOTH, &[A, B], RaftIndex(10));
+        assert_eq!(of(&mut tracker, 11), None);
+        assert_eq!(pending(&tracker), [(A, 10), (B, 10)]);
+        respond(&mut tracker, A, OLD, 15);
+        respond(&mut tracker, B, NEW, 15);
+        assert_eq!(of(&mut tracker, 16), Some(BOTH));
+        tracker.note_start(A, RaftIndex(20));
+        respond(&mut tracker, A, NEW, 21);
+        assert_eq!(of(&mut tracker, 21), one(NEW));
     }
 
     #[test]
     fn unresponsive_members_and_learners_are_ignored() {
-        let mut releases = VersionTracker::new(BOTH, &[A, B], RaftIndex(10));
-        answer(&mut releases, A, NEW, 15);
-        releases.responses.push(VersionResponse {
+        let mut tracker = VersionTracker::new(BOTH, &[A, B], RaftIndex(10));
+        respond(&mut tracker, A, NEW, 15);
+        tracker.responses.push(VersionResponse {
             member: B,
             runs: None,
             queried_at: RaftIndex(15),
         });
-        assert_eq!(of(&mut releases, 16), one(NEW));
-        releases.note_start(MemberId(3), RaftIndex(17));
-        assert_eq!(of(&mut releases, 18), one(NEW), "a learner");
-        assert_eq!(asked(&releases), [(MemberId(3), 17)]);
-        answer(&mut releases, MemberId(3), OLD, 18);
-        releases.set_voters(&[1, 3]);
-        assert_eq!(of(&mut releases, 19), Some(BOTH));
+        assert_eq!(of(&mut tracker, 16), one(NEW));
+        tracker.note_start(MemberId(3), RaftIndex(17));
+        assert_eq!(of(&mut tracker, 18), one(NEW), "a learner");
+        assert_eq!(pending(&tracker), [(MemberId(3), 17)]);
+        respond(&mut tracker, MemberId(3), OLD, 18);
+        tracker.set_voters(&[1, 3]);
+        assert_eq!(of(&mut tracker, 19), Some(BOTH));
     }
 }

@@ -5,16 +5,11 @@ use std::time::Instant;
 
 use super::install::state_from_keys;
 use super::{BatchStats, CommitError, Replica, WriteError};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::standby::{Auth, Leases, Standby};
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Lets a source change its fields of the checkpoint. The next transaction stores the change.
-    pub fn checkpoint_mut(&mut self) -> &mut Checkpoint {
-        &mut self.checkpoint
-    }
-
     /// Makes [`Self::state`] describe the keys in the standby, and drops queued updates. If the
     /// ledger is not valid, the keys are read from the standby and get revision 0, so each needs a
     /// new ledger row.
@@ -51,7 +46,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
             UpdateOrigin::Installed(_) => {
                 state.restore_position(position);
-                self.reset_revision_map();
+                self.reset_compactor();
             }
             UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Correction => {}
         }
@@ -63,5 +58,19 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         };
         self.publish_written(&[view], written);
         Ok(())
+    }
+
+    /// Like [`Self::apply`], and stores the source's progress in the same transaction.
+    pub async fn apply_with_source(
+        &mut self,
+        update: Update,
+        source: RecordedSource,
+    ) -> Result<(), CommitError> {
+        let previous = std::mem::replace(&mut self.checkpoint.source, source);
+        let applied = self.apply(update).await;
+        if matches!(applied, Err(CommitError::TooLarge(_))) {
+            self.checkpoint.source = previous;
+        }
+        applied
     }
 }

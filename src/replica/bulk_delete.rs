@@ -17,10 +17,9 @@
 
 use bytes::Bytes;
 
-use super::commit::unix_now;
 use super::lease_attach::LeaseAttacher;
 use super::writer::{LeaseCall, StreamWriter, Written};
-use super::{CommitError, Replica, ReplicaOptions, WriteError};
+use super::{CommitError, Replica, ReplicaOptions, WriteError, unix_now};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range_set::RangeSet;
 use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
@@ -204,10 +203,8 @@ impl<S: Standby + Leases> Replica<S> {
         }
         self.ledger.mark_written(record);
         let before = std::mem::replace(&mut self.checkpoint, checkpoint);
-        self.report_merged(&before);
-        // The preceding revisions belong to this deletion, and must not count as foreign writes.
-        self.standby_revision = self.standby_revision.max(written.revision - 1);
-        self.note_revision(written.revision);
+        self.aligner
+            .note_bulk_delete(&before, &mut self.checkpoint, written.revision);
         Ok(written)
     }
 }

@@ -2,58 +2,15 @@
 //! and splits oversized batches. Following, snapshot installation and repairs all write through
 //! here.
 
-use std::time::SystemTime;
-
 use super::align::exactness::is_exact;
 use super::writer::Written;
-use super::{Replica, WriteError};
-use crate::etcd::ids::RaftIndex;
-use crate::exit::Exit;
+use super::{CommitError, Replica, WriteError, unix_now};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::ledger::{Group, Ledger, LedgerWrites};
 use crate::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
 use crate::standby::{Failure, Leases, Link, Standby};
-use crate::text::{Message, ToMessage};
-
-#[derive(Debug, thiserror::Error)]
-pub enum CommitError {
-    #[error(transparent)]
-    Standby(#[from] WriteError),
-    /// The batch cannot be split further, and still exceeds the standby's request limits.
-    #[error("{0}")]
-    TooLarge(Failure),
-    #[error(
-        "write the ledger: {0}; raise --max-request-bytes and --max-txn-ops on the standby to \
-         etcd's defaults or more"
-    )]
-    Ledger(Failure),
-    #[error(
-        "the records of entry {0} in the ledger were damaged while its keys were deleted; the next \
-         process compares a snapshot of the primary with the standby"
-    )]
-    Unfinished(RaftIndex),
-}
-
-impl ToMessage for CommitError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Standby(error) => error.to_message(),
-            Self::TooLarge(_) | Self::Ledger(_) | Self::Unfinished(_) => Message::plain(self),
-        }
-    }
-}
-
-impl CommitError {
-    #[must_use]
-    pub fn exit(&self) -> Exit {
-        match self {
-            Self::Standby(error) => error.exit(),
-            Self::TooLarge(_) | Self::Ledger(_) | Self::Unfinished(_) => Exit::Halted,
-        }
-    }
-}
 
 impl<S: Standby + Leases> Replica<S> {
     /// Writes batches in order, applying each write exactly once, and retries transient failures
@@ -71,7 +28,10 @@ impl<S: Standby + Leases> Replica<S> {
             let Some(mut batch) = batches.pop() else {
                 return Ok(all);
             };
-            self.pad_before(&batch).await?;
+            let (writer, stream) = (&mut self.writer, &self.options.stream);
+            self.aligner
+                .pad_before(writer, stream, &self.checkpoint, &batch)
+                .await?;
             match self.commit_unsplit(&batch).await? {
                 Ok(written) => all.add(written),
                 Err(failure) => match batch.split_first() {
@@ -111,7 +71,11 @@ impl<S: Standby + Leases> Replica<S> {
         let mut takes_step = self.is_streaming();
         let mut chunk_refused = None;
         loop {
-            let before = (&self.checkpoint, &self.ledger, self.standby_revision);
+            let before = (
+                &self.checkpoint,
+                &self.ledger,
+                self.aligner.standby_revision(),
+            );
             let (link, record, next) = match self.prepare(batch, before, takes_step, None) {
                 Ok(prepared) => prepared,
                 Err(failure) => return Ok(Err(failure)),
@@ -149,8 +113,8 @@ impl<S: Standby + Leases> Replica<S> {
         group: Option<&Group>,
     ) -> Result<(Link, LedgerWrites, Checkpoint), Failure> {
         let mut checkpoint = before.clone();
-        let releases = batch.versions.or(self.pipeline.resolver.version_range());
-        checkpoint.etcd_versions = releases.or(checkpoint.etcd_versions);
+        let versions = batch.versions.or(self.pipeline.version_range());
+        checkpoint.etcd_versions = versions.or(checkpoint.etcd_versions);
         for update in batch.updates() {
             checkpoint.advance(update);
         }
@@ -168,7 +132,7 @@ impl<S: Standby + Leases> Replica<S> {
         if let Some(verified) = self
             .stray_repair
             .to_store()
-            .filter(|_| at == self.standby_revision)
+            .filter(|_| at == self.aligner.standby_revision())
             && ops < capacity(list_max(self.txn_ops_max))
         {
             writes.push(verified.to_write(&self.options.stream));
@@ -201,22 +165,34 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Updates the in-memory state after a transaction was applied at standby revision `at`.
     pub(super) fn advance(&mut self, batch: &Batch, next: Checkpoint, at: i64) {
-        self.count_misaligned_keys(batch.change(), at);
+        let scope = &self.options.scope;
+        self.aligner
+            .count_misaligned_keys(&self.checkpoint, scope, batch.change(), at);
         let before = std::mem::replace(&mut self.checkpoint, next);
         // In a chain, `next` was built before the previous transaction's revision was known, so it
         // may be missing merged revisions.
-        if let Some(known) = before.merged() {
-            self.checkpoint.add_merged(known);
+        if let Some(merged) = before.merged() {
+            self.checkpoint.add_merged(merged);
         }
         self.checkpoint.note_committed_at(at);
-        self.report_merged(&before);
-        self.note_revision(at);
+        self.aligner.note_commit(&before, &mut self.checkpoint, at);
         self.stray_repair.note_stored();
     }
-}
 
-/// Unix time in seconds, the format of timestamps in a stream's records.
-pub(crate) fn unix_now() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_secs())
+    /// Replicates a compaction of the primary. A failed one is retried after the next batch.
+    pub(super) async fn compact(&mut self) {
+        let written_at = self.writer.written_at();
+        let Some(compaction) = self.compactor.plan(&self.checkpoint, written_at) else {
+            return;
+        };
+        let (standby, revision) = (self.writer.standby(), compaction.standby);
+        let checking = self
+            .stray_repair
+            .may_compact(standby.client(), &self.options, revision);
+        if Box::pin(checking).await && self.compactor.compact(standby, compaction).await {
+            self.status
+                .follow
+                .send_modify(|view| view.compacted = revision);
+        }
+    }
 }

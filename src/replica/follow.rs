@@ -20,13 +20,14 @@ use tokio_util::sync::CancellationToken;
 use super::align::backlog::UNAPPLIED_CHECK_EVERY;
 use super::align::chain::Chain;
 use super::align::merge_policy::Decision;
+use super::lookup::ambiguous_write::look_up_write;
 use super::revision_history::RevisionHistory;
 use super::status::BatchStats;
 use super::{CommitError, FollowEnd, Replica, writer};
 use crate::client::MemberClients;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::plan::{Batch, Update};
-use crate::pipeline::resolve::UnknownVersion;
+use crate::pipeline::resolve::{Change, UnknownVersion};
 use crate::pipeline::{self, Alignment, ApplyRules, CommittedEntry, Feed, Polled};
 use crate::standby::{Auth, Leases, Standby};
 
@@ -58,14 +59,14 @@ struct Deadlines {
     /// When to verify the checkpoint next.
     fence: Instant,
     /// When to write the deferred updates, if there are any.
-    held: Option<Instant>,
+    flush: Option<Instant>,
 }
 
 impl Deadlines {
     fn after_write() -> Self {
         Self {
             fence: Instant::now() + FENCE_PERIOD,
-            held: None,
+            flush: None,
         }
     }
 }
@@ -91,12 +92,16 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let leases = self.pipeline.state().leases();
         self.ttl_checks
             .add(leases.map(|(id, lease)| (id, lease.ttl())));
-        stop.run_until_cancelled(self.find_legacy_leases()).await;
+        let (standby, scope) = (self.writer.standby(), &self.options.scope);
+        let finding = self
+            .legacy_leases
+            .find(standby, scope, self.pipeline.state());
+        stop.run_until_cancelled(finding).await;
         let mut due = Deadlines::after_write();
         loop {
             if let Err(end) = self.follow_once(&mut input, &mut due, stop).await {
-                self.backlog.is_halted = end.is_unapplied_entry();
-                if self.backlog.is_halted {
+                self.is_halted = end.is_unapplied_entry();
+                if self.is_halted {
                     Box::pin(self.try_record_unapplied()).await;
                 }
                 return end;
@@ -151,13 +156,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
             Polled::Read(keys) => self.provide_values(keys, stop).await,
             Polled::LookUp(write) => {
-                let asking = Box::pin(self.look_up_write(input.primary.as_ref(), *write));
-                stop.run_until_cancelled(asking)
+                self.provide_evidence(input.primary.as_ref(), *write, stop)
                     .await
-                    .ok_or(FollowEnd::Stopped)
             }
             // No padding once the input is closed: the source may be waiting with a snapshot.
-            Polled::Idle | Polled::Hold(_) if is_open && self.needs_padding() => {
+            Polled::Idle | Polled::Hold(_)
+                if is_open && self.aligner.needs_padding(&self.checkpoint) =>
+            {
                 self.pad_or_stop(stop).await
             }
             Polled::Idle if is_open && !self.legacy_leases.is_empty() => {
@@ -171,7 +176,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 // Limit the wait: a stream counts as started only once the standby has an entry.
                 let is_first = self.checkpoint.index == RaftIndex(0);
                 if let Some(time) = time.or(is_first.then_some(DEFER_MAX)) {
-                    due.held.get_or_insert_with(|| Instant::now() + time);
+                    due.flush.get_or_insert_with(|| Instant::now() + time);
                 }
                 self.wait(input, due, stop).await
             }
@@ -192,7 +197,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Does a slice of the idle-time work, because a busy primary leaves no idle time.
     async fn between_batches(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        if self.needs_padding() {
+        if self.aligner.needs_padding(&self.checkpoint) {
             self.pad_or_stop(stop).await?;
         }
         self.revoke_legacy_lease_or_stop(stop).await
@@ -202,8 +207,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         &mut self,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
+        let (writer, state) = (&mut self.writer, self.pipeline.state());
         tokio::select! {
-            ended = self.revoke_legacy_lease() => Ok(ended?),
+            revoked = self.legacy_leases.revoke_next(writer, state) => Ok(revoked?),
             () = shutdown_timeout(stop) => Err(FollowEnd::StoppedInFlight),
         }
     }
@@ -211,9 +217,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Passes changes of the primary's apply rules to the pipeline.
     fn update_apply_rules(&mut self, input: &mut Input<impl Feed>) -> Result<(), UnknownVersion> {
         if input.judge.has_changed().unwrap_or(false) {
-            let judge = input.judge.borrow_and_update().clone()?;
+            let rules = input.judge.borrow_and_update().clone()?;
             let (before, voters) = (self.checkpoint.etcd_versions, &self.checkpoint.voters);
-            self.pipeline.set_apply_rules(judge, before, voters);
+            self.pipeline.set_apply_rules(rules, before, voters);
         }
         Ok(())
     }
@@ -224,17 +230,17 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         due: &Deadlines,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
-        let holds = !self.pipeline.open_updates().is_empty();
+        let has_deferred = !self.pipeline.open_updates().is_empty();
         tokio::select! {
             // The next iteration writes the deferred updates before it stops.
             () = stop.cancelled() => {}
             entries = input.entries.recv() => match entries {
                 Some(entries) => self.pipeline.push(entries),
-                None if holds => self.pipeline.request_flush(),
+                None if has_deferred => self.pipeline.request_flush(),
                 None => return Err(FollowEnd::Closed),
             },
-            () = hurried(input.hurry.as_deref()), if holds => self.pipeline.request_flush(),
-            () = at(due.held) => self.pipeline.request_flush(),
+            () = hurried(input.hurry.as_deref()), if has_deferred => self.pipeline.request_flush(),
+            () = at(due.flush) => self.pipeline.request_flush(),
             () = at(self.auth.recheck_at()) => {}
             () = at(self.auditor.due().map(Instant::from_std)) => {}
             () = self.stray_repair.ready() => {}
@@ -289,13 +295,32 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             };
             values.push((key, value));
         }
-        self.pipeline.resolver.provide_values(values);
+        self.pipeline.provide_values(values);
+        Ok(())
+    }
+
+    /// Looks up on the primary whether it contains a write, and passes the result to the resolver.
+    async fn provide_evidence(
+        &mut self,
+        primary: Option<&MemberClients>,
+        write: Change,
+        stop: &CancellationToken,
+    ) -> Result<(), FollowEnd> {
+        let lookup = look_up_write(
+            primary,
+            self.checkpoint.primary,
+            self.pipeline.state(),
+            write,
+        );
+        let evidence = stop.run_until_cancelled(Box::pin(lookup)).await;
+        self.pipeline
+            .provide_evidence(evidence.ok_or(FollowEnd::Stopped)?);
         Ok(())
     }
 
     /// The alignment for the next batch. Switches to merging if exact replay is too slow.
     async fn next_alignment(&mut self) -> Option<Alignment> {
-        let alignment = self.alignment()?;
+        let alignment = self.aligner.alignment(&self.checkpoint)?;
         // Also consult the policy while padding is owed, so that it sees the backlog end.
         Some(
             match (self.decide_merge(self.pipeline.queued()).await, alignment) {
@@ -333,11 +358,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.write(chain.batches, stop).await?;
         // Measure only with a backlog: a write that emptied the queue was not full, and seems slow.
         if self.pipeline.queued() > 0 {
-            let (now, took) = (Instant::now().into_std(), started.elapsed());
             match alignment {
-                Some(Alignment::Next(_)) => self.backlog.merging.note_exact(now, entries, took),
+                Some(Alignment::Next(_)) => self.aligner.note_exact_write(entries, started),
                 Some(Alignment::Behind | Alignment::FarBehind) => {
-                    self.backlog.merging.note_merged(now, entries, took);
+                    self.aligner.note_merged_write(entries, started);
                 }
                 Some(Alignment::MergeAll) | None => {}
             }
@@ -347,9 +371,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Writes one round of padding. Safe to cancel: each write is guarded by the checkpoint.
     async fn pad_or_stop(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        let paid = stop.run_until_cancelled(self.pad_owed()).await;
+        let (writer, stream) = (&mut self.writer, &self.options.stream);
+        let padding = self.aligner.pad_owed(writer, stream, &self.checkpoint);
+        let padded = stop.run_until_cancelled(padding).await;
         self.publish_progress();
-        Ok(paid.transpose().map(drop)?)
+        Ok(padded.transpose().map(drop)?)
     }
 
     async fn write(
@@ -357,13 +383,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         batches: Vec<Batch>,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
-        let figures = batches.iter().map(|batch| BatchStats {
+        let stats = batches.iter().map(|batch| BatchStats {
             entries: batch.updates().len(),
             ops: batch.size().ops,
             bytes: batch.size().bytes,
             took: Duration::ZERO,
         });
-        let mut figures: Vec<_> = figures.collect();
+        let mut stats: Vec<_> = stats.collect();
         let updates = || batches.iter().flat_map(Batch::updates);
         let made: Vec<_> = updates().map(|update| update.position).collect();
         let granted = updates().flat_map(|update| update.change.granted());
@@ -371,13 +397,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let started = Instant::now();
         let written = self.commit_or_stop(batches, stop).await?;
         let took = started.elapsed();
-        figures.iter_mut().for_each(|batch| batch.took = took);
+        stats.iter_mut().for_each(|batch| batch.took = took);
         self.status.history.send_modify(|history| {
             for position in made {
                 history.push(position.index, position.revision);
             }
         });
-        self.publish_written(&figures, written);
+        self.publish_written(&stats, written);
         self.compact().await;
         Ok(())
     }
@@ -433,41 +459,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.commit_or_stop(vec![self.batch(None)], stop).await?;
         }
         Ok(())
-    }
-}
-
-impl<S: Standby + Leases> Replica<S> {
-    /// Replicates a compaction of the primary. A failed one is retried after the next batch.
-    pub(super) async fn compact(&mut self) {
-        let to = self.checkpoint.compact_revision;
-        if let Some(revision) = self.writer.written_at() {
-            self.revision_map.note(self.checkpoint.revision, revision);
-        }
-        if to <= self.compacted || !self.options.compaction.follows() {
-            return;
-        }
-        let Some(revision) = self.revision_map.compact(to) else {
-            self.compacted = to;
-            return;
-        };
-        if !Box::pin(self.may_compact(revision)).await {
-            return;
-        }
-        match self.writer.standby().compact(revision).await {
-            Ok(()) => {
-                self.compacted = to;
-                self.status
-                    .follow
-                    .send_modify(|view| view.compacted = revision);
-            }
-            Err(failure) if failure.is_permission_denied() => {
-                self.compacted = to;
-                tracing::warn!(error = %failure, "the standby is not compacted, and grows");
-            }
-            Err(failure) => {
-                tracing::debug!(error = %failure, revision, "compaction of the standby failed");
-            }
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Prometheus histograms of batch duration and size, updated after each write.
 
-use super::status::BatchStats;
+use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub struct Metrics {
@@ -10,9 +10,9 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub(super) fn observe(&self, batch: &BatchStats) {
-        self.txn_seconds.observe(batch.took.as_secs_f64());
-        let ops = u32::try_from(batch.ops);
+    pub(super) fn observe(&self, took: Duration, ops: usize) {
+        self.txn_seconds.observe(took.as_secs_f64());
+        let ops = u32::try_from(ops);
         self.batch_ops.observe(ops.map_or(f64::MAX, f64::from));
     }
 

@@ -2,7 +2,7 @@
 //! through a `Replica`.
 //!
 //! ```text
-//! Claimable::search -> Claimable::take -> Replica
+//! Claimable::inspect -> Claimable::take -> Replica
 //!   Replica::follow   entries or updates -+
 //!   Replica::install  a snapshot ---------+-> Batch -> commit -> StreamWriter -> a guarded txn
 //!   Replica::apply    one update ---------+
@@ -18,20 +18,29 @@
 //! revoked.
 //!
 //! Around this write path, the directory contains the lock between instances, the checks before the
-//! first write (`claim`), snapshot installation, revision alignment, the audit and repair of the
+//! first write (`inspect`), snapshot installation, revision alignment, the audit and repair of the
 //! standby's keys, lookups on the primary, promotion, and upgrades from older releases.
+//!
+//! `Replica` owns the checkpoint and the ledger, and makes every commit. Its parts (`Aligner`,
+//! `Compactor`, `Auditor`, `StrayRepair`, `TtlChecks`, `LegacyLeases` and `AuthReconciler`) keep
+//! their own state and schedule, and never commit a batch.
 
 mod align;
 mod apply;
-pub mod audit;
+mod audit;
 mod auth_reconciler;
 mod bulk_delete;
+mod checkpoint_edits;
 mod claim;
 mod commit;
+mod commit_error;
+mod compactor;
 pub mod dump_state;
 mod follow;
 mod follow_end;
+mod inspect;
 pub mod install;
+pub mod key_diff;
 mod lease_attach;
 mod legacy;
 pub mod lock;
@@ -49,33 +58,35 @@ mod writer;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::ledger::Ledger;
+use crate::etcd::ids::Revision;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::ledger::{Ledger, LedgerSizes};
 use crate::pipeline::plan::auth::StandbyLogin;
-use crate::pipeline::plan::{BatchLimits, CompactionPolicy, RevisionMap, Write};
+use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
 use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::pipeline::{HistoryPolicy, Pipeline};
 use crate::standby::Standby;
+use compactor::Compactor;
 
 pub use align::RevisionMode;
-pub use align::backlog::{FILES_REPLAY_LIMIT, HURRIED_REPLAY_MAX};
+pub use align::aligner::HURRIED_REPLAY_MAX;
+pub use align::backlog::FILES_REPLAY_LIMIT;
 pub use align::merge_policy::ReplayLimit;
 pub use audit::AuditResult;
 pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
-pub use claim::read_checkpoint::{decode_active_checkpoint, read_guard_policy, read_record};
-pub use claim::read_ledger::{RecordedState, read_recorded_state, state_at};
-pub use claim::{
-    Claim, Claimable, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted,
-    first_contact, unreadable_checkpoint_hint,
-};
-pub use commit::CommitError;
-pub(crate) use commit::unix_now;
+pub use claim::Claimable;
+pub use commit_error::CommitError;
 pub use follow::Input;
 pub use follow_end::FollowEnd;
+pub use inspect::read_checkpoint::{decode_active_checkpoint, read_guard_policy, read_record};
+pub use inspect::read_ledger::{RecordedState, read_recorded_state, state_at};
+pub use inspect::{
+    Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, first_contact,
+    unreadable_checkpoint_hint,
+};
 pub use metrics::Metrics;
 pub use promotion::lease_keeper::LeaseKeeper;
 pub use promotion::precheck::{client_impact, leases_of};
@@ -123,26 +134,18 @@ pub struct Replica<S> {
     writer: StreamWriter<S>,
     /// The checkpoint as last written.
     checkpoint: Checkpoint,
-    /// The standby's last known revision.
-    standby_revision: i64,
-    /// Revisions created by other clients, capped at the standby's lead over the primary.
-    foreign_revisions: i64,
-    /// The known number of leased keys whose create revision differs from the primary's.
-    misaligned_leased_keys: usize,
-    backlog: align::backlog::Backlog,
-    padding: align::padding::Padding,
     ledger: Ledger,
     /// Owns the primary state, which is ahead of the checkpoint by the unwritten updates.
     pipeline: Pipeline,
+    aligner: align::aligner::Aligner,
+    compactor: Compactor,
     auth: AuthReconciler,
-    revision_map: RevisionMap,
     auditor: audit::Auditor,
     stray_repair: Box<stray::StrayRepair>,
-    ttl_checks: lookup::lease_ttl::TtlChecks,
-    /// Leases that an older release of etcd-syncer may have left in the standby.
-    legacy_leases: Vec<LeaseId>,
-    /// The primary's last compact revision that was replicated to the standby.
-    compacted: Revision,
+    ttl_checks: lookup::ttl_checks::TtlChecks,
+    legacy_leases: legacy::revoke_leases::LegacyLeases,
+    /// Replication has halted at an entry, and the checkpoint can still be written.
+    is_halted: bool,
     options: ReplicaOptions,
     /// The standby's `--max-txn-ops`.
     txn_ops_max: usize,
@@ -156,8 +159,13 @@ impl<S> Replica<S> {
     }
 
     #[must_use]
-    pub fn ledger(&mut self) -> &mut Ledger {
-        &mut self.ledger
+    pub fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// Lets tests use small ledger records.
+    pub fn set_ledger_sizes(&mut self, sizes: LedgerSizes) {
+        self.ledger.set_sizes(sizes);
     }
 
     /// The primary state after the last resolved entry.
@@ -228,7 +236,7 @@ impl<S: Standby> Replica<S> {
             ..beginning
         };
         self.repair(deletes).await?;
-        self.reset_revision_map();
+        self.reset_compactor();
         Ok(())
     }
 
@@ -268,12 +276,11 @@ impl<S: Standby> Replica<S> {
         self.pipeline = pipeline(&self.options, self.txn_ops_max, state);
     }
 
-    /// Resets the revision map: the standby revision of the last write corresponds to the
+    /// Restarts the compactor: the standby revision of the last write corresponds to the
     /// checkpoint's primary revision.
-    fn reset_revision_map(&mut self) {
+    fn reset_compactor(&mut self) {
         let written = self.writer.written_at().unwrap_or_default();
-        self.revision_map = RevisionMap::new(self.checkpoint.revision, written);
-        self.compacted = self.checkpoint.compact_revision;
+        self.compactor = Compactor::new(self.options.compaction, &self.checkpoint, written);
     }
 
     fn is_streaming(&self) -> bool {
@@ -288,4 +295,10 @@ fn pipeline(options: &ReplicaOptions, txn_ops_max: usize, state: PrimaryState) -
         txn_ops_max,
     };
     Pipeline::new(state, Arc::clone(&options.scope), limits, options.history)
+}
+
+/// Unix time in seconds, the format of timestamps in a stream's records.
+pub(crate) fn unix_now() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    since.map_or(0, |since| since.as_secs())
 }

@@ -4,7 +4,7 @@ use super::{BatchStats, Replica, Written};
 
 impl<S> Replica<S> {
     pub(super) fn report_disagreements(&mut self) {
-        for (index, disagreement) in self.pipeline.resolver.disagreements.drain(..) {
+        for (index, disagreement) in self.pipeline.take_disagreements() {
             tracing::error!(
                 %index,
                 cause = ?disagreement.cause,
@@ -26,10 +26,10 @@ impl<S> Replica<S> {
             view.resolved = state.position().index;
             view.durable = self.checkpoint.index;
             view.primary_revision = self.checkpoint.revision;
-            view.standby_revision = self.standby_revision;
+            view.standby_revision = self.aligner.standby_revision();
             view.is_aligned = self.checkpoint.is_aligned();
             view.merged = self.checkpoint.merged();
-            view.misaligned_leased_keys = self.misaligned_leased_keys;
+            view.misaligned_leased_keys = self.aligner.misaligned_leased_keys();
             view.compact_revision = self.checkpoint.compact_revision;
             view.queued = self.pipeline.queued();
             view.keys = state.keys().len();
@@ -42,10 +42,12 @@ impl<S> Replica<S> {
 
     pub(super) fn publish_written(&self, batches: &[BatchStats], written: Written) {
         if let Some(metrics) = &self.status.metrics {
-            batches.iter().for_each(|batch| metrics.observe(batch));
+            batches
+                .iter()
+                .for_each(|batch| metrics.observe(batch.took, batch.ops));
         }
         self.publish_progress();
-        let tallies = self.pipeline.resolver.tallies.iter();
+        let tallies = self.pipeline.tallies().iter();
         self.status.follow.send_modify(|view| {
             view.attempts += u64::from(written.attempts);
             for batch in batches {

@@ -20,7 +20,7 @@ impl<S: Standby + Leases> Replica<S> {
     /// The standby's revision after the last write.
     #[must_use]
     pub fn standby_revision(&self) -> i64 {
-        self.standby_revision
+        self.aligner.standby_revision()
     }
 
     /// Requests an immediate recount of the other writers' keys.

@@ -312,7 +312,7 @@ async fn listed(
 ) -> usize {
     let mut reader = standby.clone();
     reader.crash = None;
-    let mut next = instance::claim_standby(reader).await.unwrap();
+    let next = instance::claim_standby(reader).await.unwrap();
     let listed = next.ledger().unreplicated_passwords().clone();
     assert_eq!(&listed, process.replica.auth().not_carried(), "{what}");
     let mut model = standby.users.state().model.clone();

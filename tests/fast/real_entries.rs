@@ -97,7 +97,7 @@ fn replay(pipeline: &mut Pipeline) -> Result<BTreeMap<Bytes, Bytes>> {
                     .into_iter()
                     .map(|key| (key.clone(), standby.get(&key).cloned()))
                     .collect();
-                pipeline.resolver.provide_values(values);
+                pipeline.provide_values(values);
             }
             Polled::LookUp(write) => panic!("there is no primary to ask about {write:?}"),
             Polled::Batch(batch) => {

@@ -8,7 +8,7 @@ use itertools::merge_join_by;
 
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::pipeline::resolve::KeyMeta;
-use crate::replica::audit::diff::{self, KeyMismatch};
+use crate::replica::key_diff::{self, KeyMismatch};
 use crate::standby::KeyValue;
 use crate::text::Escape as _;
 
@@ -80,7 +80,7 @@ impl Differences {
     }
 
     /// Adds the differences between the standby and the ledger.
-    pub(super) fn add(&mut self, differences: &[diff::Difference]) {
+    pub(super) fn add(&mut self, differences: &[key_diff::Difference]) {
         for difference in differences {
             let kind = match (&difference.expected, &difference.found) {
                 (None, _) => Kind::Extra,

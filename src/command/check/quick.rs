@@ -9,7 +9,7 @@ use super::{ATTEMPTS_MAX, CheckReport, Comparison, WAIT};
 use crate::etcd::pager::Pager;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
-use crate::replica::audit::diff;
+use crate::replica::key_diff;
 
 impl Comparison<'_> {
     /// Compares the next page of the standby.
@@ -54,9 +54,9 @@ impl Comparison<'_> {
         report.bytes += bytes_of(&page.keys) as u64;
         report.revision = revision.0;
         report.latest_revision = self.primary.latest.0;
-        let listed: Vec<_> = diff::expected_keys(scope, &known.state, &page.range).collect();
+        let listed: Vec<_> = key_diff::expected_keys(scope, &known.state, &page.range).collect();
         report.differences.compare_ledger(&listed, &rows);
-        let differing = diff::differences(scope, &known.state, &page.range, page.keys);
+        let differing = key_diff::differences(scope, &known.state, &page.range, page.keys);
         report.differences.add(&differing);
         Ok(())
     }

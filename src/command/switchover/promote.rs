@@ -170,9 +170,7 @@ async fn recover_and_take_stream(
     let brought = log_if_slow("bringing over what is left of the primary", draining).await?;
     let mut replica = Box::pin(take_stream(clusters, standby, steps)).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
-    let held = replica.checkpoint_mut();
-    let surveyed = Revision(known.primary.revision().unwrap_or_default());
-    held.backlog = held.backlog.max(held.distance_to(surveyed));
+    replica.record_backlog_to(Revision(known.primary.revision().unwrap_or_default()));
     if let Some(step) = watch_steps::unknown_ttls(&replica) {
         steps.done(step);
     }

@@ -113,7 +113,7 @@ impl LastPoll {
             parts.pop().unwrap_or_default(),
             self.primary.cluster.index().await?,
         );
-        adopt_checkpoint(replica.checkpoint_mut());
+        adopt_checkpoint(&mut replica);
         for (change, frozen) in parts
             .into_iter()
             .map(|part| (part, None))

@@ -9,8 +9,7 @@
 use std::collections::BTreeSet;
 
 use super::error::NoEffect::{self, Because, Problem};
-use super::error::ResolveProblem;
-use super::request_class::READ_ONLY;
+use super::error::{READ_ONLY, ResolveProblem};
 use super::version_rules::Rules;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb::AlarmRequest;
@@ -173,10 +172,10 @@ impl Alarms {
         let member = MemberId(request.member_id);
         let kind = request.alarm;
         let is_raised = self.raised.contains(&(member, kind));
-        let change = |raises| AlarmChange {
+        let change = AlarmChange {
             member,
             kind,
-            raises,
+            raises: request.action == ACTIVATE,
         };
         match request.action {
             GET => Err(Because(READ_ONLY)),
@@ -196,9 +195,9 @@ impl Alarms {
                     "an alarm of an undefined type is raised",
                 )))
             }
-            ACTIVATE => Ok(change(true)),
+            ACTIVATE => Ok(change),
             CLEAR if !is_raised => Err(Because("alarm is not raised")),
-            CLEAR => Ok(change(false)),
+            CLEAR => Ok(change),
             _ => Err(Because("unknown alarm action")),
         }
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::alarm::Alarms;
 use super::auth::AuthChange;
+use super::split_tail::split_tail;
 use super::state::{KeyMeta, PrimaryState};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
@@ -186,20 +187,6 @@ impl Change {
         let lists = self.deletes.len() + self.leases.len() + self.puts.len() + self.reputs.len();
         lists + usize::from(self.auth.is_some()) + usize::from(self.alarms.is_some())
     }
-}
-
-/// Keeps the first `kept` items, subtracts their number from `kept`, and returns the rest.
-pub(super) fn split_tail<T, C>(items: &mut C, kept: &mut usize) -> C
-where
-    C: Default + IntoIterator<Item = T> + Extend<T>,
-{
-    let (first, second) = std::mem::take(items).into_iter().partition(|_| {
-        let stays = *kept > 0;
-        *kept -= usize::from(stays);
-        stays
-    });
-    *items = first;
-    second
 }
 
 impl PrimaryState {

@@ -4,8 +4,9 @@
 use super::digest::Values;
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because, Problem};
+use super::error::READ_ONLY;
 use super::error::{DisplayKey, ResolveProblem};
-use super::request_class::{READ_ONLY, RequestClass};
+use super::request_class::RequestClass;
 use super::state::PrimaryState;
 use super::txn::{self, Applier, Step};
 use super::version_rules::Rules;

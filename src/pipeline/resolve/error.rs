@@ -10,6 +10,9 @@ use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::version::Version;
 use crate::text::{Command, Escape as _, Message, ToMessage, message};
 
+/// The reason why a read has no effect.
+pub(super) const READ_ONLY: &str = "read only";
+
 /// An entry whose effect is uncertain. Always halts the stream; the state is left as it was before
 /// the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -48,6 +48,7 @@ mod lease;
 mod mvcc_writes;
 mod request_class;
 mod resolved;
+mod split_tail;
 mod state;
 mod txn;
 mod version_rules;

@@ -2,6 +2,7 @@
 //! only place in the resolver that lists every kind of operation.
 
 use super::auth::AdminRequest;
+use super::error::READ_ONLY;
 use crate::etcd::pb::etcdpb;
 use crate::pipeline::entry::Op;
 
@@ -69,4 +70,3 @@ impl<'a> RequestClass<'a> {
 }
 
 pub(super) const CLUSTER_INFORMATION: &str = "cluster information";
-pub(super) const READ_ONLY: &str = "read only";

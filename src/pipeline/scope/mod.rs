@@ -36,7 +36,8 @@ use bytes::Bytes;
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
-use validate::{everything, starting_with};
+use prefixes::starting_with;
+use validate::everything;
 
 /// A validated scope.
 #[derive(Clone, Debug)]

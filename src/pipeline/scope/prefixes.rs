@@ -5,7 +5,6 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::prefix_syntax;
-use super::validate::starting_with;
 use crate::etcd::range::KeyRange;
 use crate::text::shell_word;
 
@@ -143,5 +142,14 @@ impl fmt::Display for Rewrite {
             prefix_syntax::show(&self.from),
             prefix_syntax::show(&self.to)
         )
+    }
+}
+
+/// All keys that start with `prefix`. etcd has no empty key.
+pub(super) fn starting_with(prefix: &Bytes) -> KeyRange {
+    if prefix.is_empty() {
+        KeyRange::from(Bytes::from_static(&[0]))
+    } else {
+        KeyRange::prefix(prefix)
     }
 }

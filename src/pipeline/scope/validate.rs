@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::error::{ScopeError, ScopeProblem};
-use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, Rewrite};
+use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, Rewrite, starting_with};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
@@ -79,15 +79,6 @@ impl Prefixes {
         let rewrites = self.rewrite.iter();
         let rewrites = rewrites.map(|Rewrite { from, to }| from.len() + to.len());
         prefixes.map(Bytes::len).chain(rewrites).sum()
-    }
-}
-
-/// All keys that start with `prefix`. etcd has no empty key.
-pub(super) fn starting_with(prefix: &Bytes) -> KeyRange {
-    if prefix.is_empty() {
-        KeyRange::from(Bytes::from_static(&[0]))
-    } else {
-        KeyRange::prefix(prefix)
     }
 }
 

@@ -49,7 +49,9 @@ impl<S: Standby + Leases> Replica<S> {
         batches: &mut Vec<Batch>,
     ) -> Result<Option<Written>, WriteError> {
         let len_max = self.writer.standby().chain_len_max();
-        if batches.len().min(len_max) < 2 || self.owed_revisions() != Some(0) {
+        if batches.len().min(len_max) < 2
+            || self.aligner.owed_revisions(&self.checkpoint) != Some(0)
+        {
             return Ok(None);
         }
         // A long chain means that the standby is behind, and folding the ledger would slow it
@@ -57,7 +59,7 @@ impl<S: Standby + Leases> Replica<S> {
         let is_deferred = batches.len() > len_max / 4 && self.ledger.can_defer();
         let folds = self.is_streaming() && !is_deferred;
         let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
-        let (mut ledger, mut at) = (self.ledger.clone(), self.standby_revision);
+        let (mut ledger, mut at) = (self.ledger.clone(), self.aligner.standby_revision());
         let (mut links, mut prepared) = (Vec::new(), Vec::new());
         let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
         let mut group = None;

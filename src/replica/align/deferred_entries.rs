@@ -12,7 +12,7 @@ use crate::standby::{Auth, Failure, Leases, Standby};
 
 /// TTL in seconds of the lease that answers a probe. Must exceed the time that a switchover waits
 /// for the answer.
-const ANSWER_TTL: i64 = 15;
+const ACK_TTL: i64 = 15;
 /// Each retry uses another endpoint.
 const ATTEMPTS: usize = 3;
 
@@ -33,34 +33,33 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             });
             self.publish_progress();
         }
-        for question in std::mem::take(&mut self.pipeline.resolver.liveness_probes) {
-            self.answer_probe(question).await;
-        }
-    }
-
-    /// Answers a switchover's liveness probe by granting a lease, which creates no revision.
-    async fn answer_probe(&mut self, question: MemberId) {
-        let answer = [(liveness_probe::ack_lease(question), ANSWER_TTL)];
-        for _ in 0..ATTEMPTS {
-            let standby = self.writer.standby();
-            match standby.grant(&answer).await.pop() {
-                Some(Err(Failure::AlreadyDone(_)) | Ok(())) | None => return,
-                Some(Err(failure)) => {
-                    tracing::warn!(error = %failure, "cannot answer a switch-over");
-                    standby.try_another_endpoint();
-                }
-            }
+        for probe in self.pipeline.take_liveness_probes() {
+            acknowledge_probe(self.writer.standby(), probe).await;
         }
     }
 
     /// Publishes the members whose etcd version must be queried.
     pub(in crate::replica) fn publish_unknown_versions(&self) {
-        let unknown = self.pipeline.resolver.unknown_members();
+        let unknown = self.pipeline.unknown_members();
         send_if_changed(&self.status.unknown_versions, unknown);
     }
 }
 
+/// Acknowledges a switchover's liveness probe by granting a lease, which creates no revision.
+async fn acknowledge_probe(standby: &mut (impl Standby + Leases), probe: MemberId) {
+    let ack = [(liveness_probe::ack_lease(probe), ACK_TTL)];
+    for _ in 0..ATTEMPTS {
+        match standby.grant(&ack).await.pop() {
+            Some(Err(Failure::AlreadyDone(_)) | Ok(())) | None => return,
+            Some(Err(failure)) => {
+                tracing::warn!(error = %failure, "cannot answer a switch-over");
+                standby.try_another_endpoint();
+            }
+        }
+    }
+}
+
 /// Sets the value and notifies receivers only if it changed. Returns whether it did.
-fn send_if_changed<T: PartialEq>(shown: &tokio::sync::watch::Sender<T>, value: T) -> bool {
-    shown.send_if_modified(|known| std::mem::replace(known, value) != *known)
+fn send_if_changed<T: PartialEq>(sender: &tokio::sync::watch::Sender<T>, value: T) -> bool {
+    sender.send_if_modified(|old| std::mem::replace(old, value) != *old)
 }

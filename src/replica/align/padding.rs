@@ -15,9 +15,9 @@ const DEBT_SHARE: i64 = 32;
 const ROUND_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
-pub(in crate::replica) struct Padding {
+pub(super) struct Padding {
     /// The checkpoint's revision at the last round.
-    held: Revision,
+    revision: Revision,
     /// The maximum size of a round, adjusted so that a round takes about [`ROUND_MAX`].
     limit: i64,
     last: i64,
@@ -26,7 +26,7 @@ pub(in crate::replica) struct Padding {
 impl Default for Padding {
     fn default() -> Self {
         Self {
-            held: Revision(0),
+            revision: Revision(0),
             limit: 4 * EXTRA,
             last: EXTRA,
         }
@@ -34,9 +34,9 @@ impl Default for Padding {
 }
 
 impl Padding {
-    /// The size of the next round, when the checkpoint is at revision `held`.
-    pub(in crate::replica) fn next_round(&mut self, held: Revision, owed: i64) -> i64 {
-        let added = held.0 - std::mem::replace(&mut self.held, held).0;
+    /// The size of the next round, when the checkpoint is at `revision`.
+    pub(super) fn next_round(&mut self, revision: Revision, owed: i64) -> i64 {
+        let added = revision.0 - std::mem::replace(&mut self.revision, revision).0;
         let wanted = if added > 0 {
             added + owed / DEBT_SHARE + EXTRA
         } else {
@@ -46,7 +46,7 @@ impl Padding {
         self.last
     }
 
-    pub(in crate::replica) fn record_duration(&mut self, took: Duration) {
+    pub(super) fn record_duration(&mut self, took: Duration) {
         if took > ROUND_MAX {
             self.limit = (self.limit * 3 / 4).max(4 * EXTRA);
         } else {
@@ -62,17 +62,17 @@ mod tests {
     /// Simulates a standby that pads 10 revisions per millisecond while the primary creates `rate`
     /// per millisecond. Returns the duration of each round in milliseconds.
     fn rounds(rate: i64) -> Vec<i64> {
-        let (mut padding, mut held, mut at) = (Padding::default(), 100_000, 0);
+        let (mut padding, mut revision, mut at) = (Padding::default(), 100_000, 0);
         let mut all = Vec::new();
-        while at < held && all.len() < 10_000 {
-            held += rate * all.last().unwrap_or(&0);
-            let count = padding.next_round(Revision(held), held - at);
+        while at < revision && all.len() < 10_000 {
+            revision += rate * all.last().unwrap_or(&0);
+            let count = padding.next_round(Revision(revision), revision - at);
             let millis = 3 + count / 10;
             padding.record_duration(Duration::from_millis(millis as u64));
             at += count;
             all.push(millis);
         }
-        assert_eq!(at, held, "at {rate} a millisecond");
+        assert_eq!(at, revision, "at {rate} a millisecond");
         all
     }
 

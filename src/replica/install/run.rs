@@ -71,13 +71,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if self.checkpoint.index == RaftIndex(0) {
             self.checkpoint.numbering = Numbering::Own;
         }
-        let known = self.load_baseline(basis, &settings).await?;
+        let baseline = self.load_baseline(basis, &settings).await?;
         let mut pending = Pending {
-            replays: Arc::clone(&known.replays),
+            replays: Arc::clone(&baseline.replays),
             ..Pending::default()
         };
         let bytes_max = self.options.batch_bytes_max;
-        let (reading, mut messages) = start(&target, known, settings, bytes_max);
+        let (reading, mut messages) = start(&target, baseline, settings, bytes_max);
         let mut is_whole = false;
         while let Some(message) = messages.recv().await {
             match message {
@@ -100,7 +100,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                         self.reconcile_auth().await?;
                     }
                     self.commit(vec![self.batch(pending.with(end))]).await?;
-                    self.reset_revision_map();
+                    self.reset_compactor();
                     is_whole = true;
                 }
             }
@@ -109,7 +109,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if !is_whole {
             return Err(InstallError::Panicked);
         }
-        self.backlog.merging.end();
+        self.aligner.end_backlog();
         self.publish_installed();
         Ok(())
     }
@@ -168,7 +168,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 replays: Arc::new(AtomicBool::new(
                     self.checkpoint.is_consistent()
                         && matches!(
-                            self.alignment(),
+                            self.aligner.alignment(&self.checkpoint),
                             Some(Alignment::Next(_) | Alignment::Behind)
                         ),
                 )),
@@ -199,7 +199,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 self.publish_install(|progress| progress.stage = Stage::Writing);
                 self.commit(vec![self.batch(pending.with(update))]).await?;
             }
-        } else if update.position.revision.0 <= self.standby_revision {
+        } else if update.position.revision.0 <= self.aligner.standby_revision() {
             pending.merged.push(update);
         } else {
             let batch = self.batch(pending.with(update));
@@ -221,8 +221,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             .await?;
         self.publish_install(|progress| progress.stage = Stage::Replaying);
         let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
-        let (now, took) = (tokio::time::Instant::now().into_std(), started.elapsed());
-        self.backlog.merging.note_exact(now, count, took);
+        self.aligner.note_exact_write(count, started);
         if self.decide_merge(left).await != Decision::Exact {
             pending.replays.store(false, Ordering::Relaxed);
         }

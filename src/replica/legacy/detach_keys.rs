@@ -8,7 +8,8 @@ use bytes::Bytes;
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::Phase;
 use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::Lease;
+use crate::pipeline::resolve::{Lease, PrimaryState};
+use crate::pipeline::scope::Scope;
 use crate::replica::{CommitError, Replica, WriteError};
 use crate::standby::{Failure, Leases, Pages, Standby};
 use crate::text::Escape as _;
@@ -26,7 +27,7 @@ impl<S: Standby + Leases> Replica<S> {
         let Some(ended) = self.checkpoint.detaching else {
             return Ok(());
         };
-        let mut missing = self.leased_keys(ended);
+        let mut missing = leased_keys(&self.options.scope, self.state(), ended);
         let mut count = 0;
         let scope = std::sync::Arc::clone(&self.options.scope);
         for range in scope.standby_ranges() {
@@ -81,13 +82,12 @@ impl<S: Standby + Leases> Replica<S> {
             Err(error) => Err(error),
         }
     }
+}
 
-    /// The standby names of all leased keys in the ledger, except those of lease `ended`.
-    fn leased_keys(&self, ended: LeaseId) -> BTreeSet<Bytes> {
-        let leases = self.state().leases().filter(|(id, _)| *id != ended);
-        let keys = leases.flat_map(|(_, lease)| Lease::keys(lease));
-        let scope = &self.options.scope;
-        keys.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)))
-            .collect()
-    }
+/// The standby names of all leased keys in the ledger, except those of lease `ended`.
+fn leased_keys(scope: &Scope, state: &PrimaryState, ended: LeaseId) -> BTreeSet<Bytes> {
+    let leases = state.leases().filter(|(id, _)| *id != ended);
+    let keys = leases.flat_map(|(_, lease)| Lease::keys(lease));
+    keys.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)))
+        .collect()
 }

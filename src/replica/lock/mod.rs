@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::claim::{ContactError, StandbyRetry, contact_error, read_active_checkpoint};
-use super::commit::unix_now;
+use super::inspect::{ContactError, StandbyRetry, contact_error, read_active_checkpoint};
+use super::unix_now;
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;

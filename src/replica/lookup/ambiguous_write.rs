@@ -11,45 +11,30 @@ use crate::client::{Cluster, Failure, MemberClients, RetryTimer};
 use crate::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
-use crate::replica::Replica;
 
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
-impl<S> Replica<S> {
-    pub(in crate::replica) async fn look_up_write(
-        &mut self,
-        members: Option<&MemberClients>,
-        write: Change,
-    ) {
-        let (primary, state) = (self.checkpoint.primary, self.pipeline.state());
-        let evidence = match members {
-            Some(members) => find(members, primary, state, write).await,
-            None => Err("it is asked only by a syncer that has --primary-endpoints".to_owned()),
-        };
-        self.pipeline.resolver.provide_evidence(evidence);
-    }
-}
-
 /// Queries every member. Fails if none responds, or if two disagree.
-async fn find(
-    members: &MemberClients,
+pub(in crate::replica) async fn look_up_write(
+    members: Option<&MemberClients>,
     primary: ClusterId,
     state: &PrimaryState,
     write: Change,
 ) -> Result<Evidence, String> {
+    let members = members.ok_or("it is asked only by a syncer that has --primary-endpoints")?;
     let (index, mut wait) = (state.position().index.next(), RetryTimer::new(RETRY_FOR));
     loop {
-        let asked = members
+        let queries = members
             .each()
             .map(|member| query_member(member, primary, state, &write));
-        let (answers, failures): (Vec<_>, Vec<_>) =
-            join_all(asked).await.into_iter().partition_result();
-        if !answers.iter().map(|(is_there, _)| is_there).all_equal() {
+        let (responses, failures): (Vec<_>, Vec<_>) =
+            join_all(queries).await.into_iter().partition_result();
+        if !responses.iter().map(|(is_there, _)| is_there).all_equal() {
             let why = "ITS OWN MEMBERS DIFFER since this entry; before a resync, replace those that are wrong";
             return Err(why.to_owned());
         }
-        if let Some((is_there, committed)) = answers.into_iter().min() {
+        if let Some((is_there, committed)) = responses.into_iter().min() {
             tracing::info!(%index, is_there, "looked for the write of an entry in the primary");
             return Ok(Evidence {
                 write,
@@ -74,8 +59,8 @@ async fn query_member(
     write: &Change,
 ) -> Result<(bool, RaftIndex), Failure> {
     // The read is linearizable, so the member has applied the entry.
-    let (about, held) = (member.read_header().await?, state.position().revision.0);
-    if about.cluster != primary || about.revision < held {
+    let (header, revision) = (member.read_header().await?, state.position().revision.0);
+    if header.cluster != primary || header.revision < revision {
         let why = format!("{} has another history", member.endpoint());
         return Err(Failure::Refused(why.into()));
     }
@@ -83,12 +68,12 @@ async fn query_member(
     let puts = puts.map(|(key, row)| (KeyRange::single(key), Some(row.meta)));
     let deletes = write.deletes.iter().map(|range| (range.clone(), None));
     let mut expected: Vec<_> = puts.chain(deletes).collect();
-    let mut is_there = about.revision > held;
+    let mut is_there = header.revision > revision;
     while is_there && let Some((range, meta)) = expected.pop() {
         let options = GetOptions::new().with_range(range.request_end());
-        let options = options.with_revision(held + 1).with_limit(1);
-        let answer = member.get_large(range.start(), options).await?;
-        let found = answer.kvs().first().map(|kv| KeyMeta {
+        let options = options.with_revision(revision + 1).with_limit(1);
+        let response = member.get_large(range.start(), options).await?;
+        let found = response.kvs().first().map(|kv| KeyMeta {
             created: Revision(kv.create_revision()),
             modified: Revision(kv.mod_revision()),
             version: kv.version(),

@@ -1,124 +1,13 @@
-//! Queries the primary for the TTLs that it actually granted, and corrects the ledger. Called from
-//! the replication loop.
-//!
-//! An etcd member raises a short TTL to a minimum derived from its election timeout, and the raft
-//! log does not show this. Querying the lease with the shortest TTL reveals the minimum, and
-//! thereby all other TTLs. The response describes the primary's current state, in which the id may
-//! have been granted again, so it is used only after the log has shown that it was not.
+//! Runs the TTL checks from the replication loop, and commits their corrections to the ledger.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Failure, MemberClients};
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::{LeaseId, RaftIndex};
+use crate::client::MemberClients;
 use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, Lease};
+use crate::pipeline::resolve::Change;
 use crate::replica::{FollowEnd, Replica};
 use crate::standby::{Auth, Leases, Standby};
-
-/// The highest possible minimum TTL in seconds: 1.5 times etcd's longest election timeout of 50 s.
-pub(in crate::replica) const MIN_TTL_UPPER_BOUND: i64 = 75;
-/// Timeout of a query, which blocks replication.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The interval between queries. It backs off while they fail.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
-
-/// Leases whose TTL the primary may have raised.
-#[derive(Debug)]
-pub(in crate::replica) struct TtlChecks {
-    /// Each lease with its TTL in the ledger, shortest first.
-    leases: BTreeSet<(i64, LeaseId)>,
-    due: Option<Instant>,
-    backoff: Backoff,
-    /// A mismatch that is waiting for the log to reach [`TtlMismatch::committed`].
-    finding: Option<TtlMismatch>,
-}
-
-/// A lease whose TTL on the primary differs from the ledger's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct TtlMismatch {
-    lease: LeaseId,
-    known: i64,
-    granted: i64,
-    /// The grant that the primary reported is at or before this index.
-    committed: RaftIndex,
-}
-
-impl Default for TtlChecks {
-    fn default() -> Self {
-        Self {
-            leases: BTreeSet::new(),
-            due: None,
-            backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
-            finding: None,
-        }
-    }
-}
-
-impl TtlChecks {
-    /// Adds newly granted leases. A new grant of an id invalidates a pending mismatch for it.
-    pub(in crate::replica) fn add(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
-        for (id, ttl) in leases {
-            self.finding.take_if(|finding| finding.lease == id);
-            self.leases
-                .extend((ttl < MIN_TTL_UPPER_BOUND).then_some((ttl, id)));
-        }
-    }
-
-    /// When to query next. `None` if there is nothing to query.
-    pub(in crate::replica) fn due(&self) -> Option<Instant> {
-        self.due
-            .filter(|_| !self.leases.is_empty() && self.finding.is_none())
-    }
-
-    /// The lease to query, with its TTL. `ttl_of` returns a lease's current TTL in the ledger.
-    fn shortest(&mut self, ttl_of: impl Fn(LeaseId) -> Option<i64>) -> Option<(i64, LeaseId)> {
-        while let Some(&(ttl, id)) = self.leases.first() {
-            if ttl_of(id) == Some(ttl) {
-                return Some((ttl, id));
-            }
-            self.leases.pop_first();
-        }
-        None
-    }
-
-    /// Takes the mismatch, once the log has reached its index without another grant of the lease.
-    fn confirmed(&mut self, index: RaftIndex) -> Option<TtlMismatch> {
-        let finding = self.finding.take_if(|finding| finding.committed <= index)?;
-        if finding.granted > finding.known {
-            self.leases.clear();
-        }
-        Some(finding)
-    }
-
-    /// Queries a lease, and records a mismatch if its TTL is not the `known` one.
-    async fn query(
-        &mut self,
-        primary: &MemberClients,
-        (known, lease): (i64, LeaseId),
-    ) -> Result<(), Failure> {
-        match primary.granted_ttl(lease).await? {
-            Some(granted) if granted == known => self.leases.clear(),
-            Some(granted) if granted <= MIN_TTL_UPPER_BOUND => {
-                self.finding = Some(TtlMismatch {
-                    lease,
-                    known,
-                    granted,
-                    committed: primary.committed().await?,
-                });
-            }
-            // The lease has expired or was revoked, or its id was granted again.
-            Some(_) | None => drop(self.leases.remove(&(known, lease))),
-        }
-        Ok(())
-    }
-}
 
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// False while unwritten entries could undo a correction, or while the primary is frozen and
@@ -135,7 +24,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ) -> Result<(), FollowEnd> {
         // Only TTLs from the raft log need verification.
         if self.checkpoint.source != RecordedSource::Raft {
-            self.ttl_checks.leases.clear();
+            self.ttl_checks.clear();
         }
         let Some(primary) = primary else {
             return Ok(());
@@ -143,40 +32,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if !self.can_correct_ttls() {
             return Ok(());
         }
-        let (doubts, state) = (&mut self.ttl_checks, self.pipeline.state_mut());
-        if doubts.finding.is_none()
-            && doubts.due.is_none_or(|due| due <= Instant::now())
-            && let Some(lease) = doubts.shortest(|id| state.lease(id).map(Lease::ttl))
-        {
-            let asked =
-                tokio::time::timeout(QUERY_TIMEOUT, Box::pin(doubts.query(primary, lease))).await;
-            if matches!(asked, Ok(Ok(()))) {
-                doubts.backoff.reset();
-                doubts.due = Some(Instant::now() + FIRST_WAIT);
-            } else {
-                doubts.due = Some(Instant::now() + doubts.backoff.next_wait());
-            }
-        }
-        let Some(TtlMismatch {
-            lease,
-            known,
-            granted,
-            ..
-        }) = doubts.confirmed(state.position().index)
-        else {
-            return Ok(());
-        };
-        let ttls = if granted > known {
-            tracing::info!(
-                seconds = granted,
-                "the primary grants no lease a shorter TTL"
-            );
-            state.set_lease_ttl_min(granted)
-        } else {
-            // The minimum has dropped: the members now have a different election timeout.
-            state.set_lease_ttl_min(DEFAULT_LEASE_TTL_MIN);
-            state.set_lease_ttl(lease, granted)
-        };
+        self.ttl_checks
+            .query_if_due(primary, self.pipeline.state())
+            .await;
+        let state = self.pipeline.state_mut();
+        let ttls = self.ttl_checks.apply_mismatch(state);
         if !ttls.is_empty() {
             let update = Update::new(
                 UpdateOrigin::Correction,
@@ -187,47 +47,5 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 .await?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn doubts(granted: i64) -> TtlChecks {
-        let mut doubts = TtlChecks::default();
-        doubts.add([(1, 60), (2, 5), (3, 6), (4, 75)].map(|(id, ttl)| (LeaseId(id), ttl)));
-        doubts.finding = Some(TtlMismatch {
-            lease: LeaseId(2),
-            known: 5,
-            granted,
-            committed: RaftIndex(9),
-        });
-        doubts
-    }
-
-    #[test]
-    fn raised_ttl_settles_all_leases_once_the_log_confirms_it() {
-        for (granted, left) in [(8, 0), (75, 0), (3, 3)] {
-            let mut doubts = doubts(granted);
-            doubts.add([(LeaseId(4), 3600)]);
-            assert_eq!(doubts.confirmed(RaftIndex(8)), None);
-            let found = doubts.confirmed(RaftIndex(9)).map(|found| found.granted);
-            assert_eq!((found, doubts.leases.len()), (Some(granted), left));
-        }
-    }
-
-    #[test]
-    fn mismatch_is_dropped_when_the_lease_is_granted_again() {
-        let mut doubts = doubts(8);
-        doubts.add([(LeaseId(2), 8)]);
-        assert_eq!(doubts.confirmed(RaftIndex(9)), None);
-        let ttl_of = |id: LeaseId| {
-            [None, Some(60), Some(8), None]
-                .get(id.0 as usize)
-                .copied()?
-        };
-        assert_eq!(doubts.shortest(ttl_of), Some((8, LeaseId(2))));
-        assert_eq!(doubts.shortest(|_| None), None);
     }
 }

@@ -27,10 +27,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::Replica;
-use super::align::AHEAD_MAX;
-use super::claim::read_checkpoint::read_guard_policy;
-use super::claim::{LedgerParts, load_ledger};
-use super::commit::unix_now;
+use super::align::aligner::AHEAD_MAX;
+use super::inspect::read_checkpoint::read_guard_policy;
+use super::inspect::{LedgerParts, load_ledger};
+use super::unix_now;
 use super::writer::StreamWriter;
 use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
@@ -96,7 +96,7 @@ impl<S: Standby> Replica<S> {
             checkpoint: self.checkpoint,
             time: unix_now(),
             step: PromotionStep::Fenced,
-            fenced_at: self.standby_revision + 1,
+            fenced_at: self.aligner.standby_revision() + 1,
             user: String::new(),
             raised_to: 0,
             strayed_keys: 0,

@@ -10,8 +10,8 @@ use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
-use crate::replica::claim::LedgerParts;
-use crate::replica::claim::read_ledger::{RecordedState, read_recorded_state};
+use crate::replica::inspect::LedgerParts;
+use crate::replica::inspect::read_ledger::{RecordedState, read_recorded_state};
 use crate::standby::{EtcdStandby, Standby};
 use crate::text::{Command, message};
 
@@ -41,11 +41,11 @@ pub struct ClientImpact {
 
 /// Determines what clients would notice if they moved to the standby now.
 pub async fn client_impact(standby: &mut EtcdStandby, stream: &str) -> Result<ClientImpact, Fatal> {
-    let known = read_recorded_state(standby, stream, LedgerParts::Everything).await?;
-    let scope = known.checkpoint.checked_scope()?;
-    Box::pin(check_count(standby, stream, &known, &scope)).await?;
-    let locked_out = known.not_carried;
-    if !known.checkpoint.is_aligned() {
+    let recorded = read_recorded_state(standby, stream, LedgerParts::Everything).await?;
+    let scope = recorded.checkpoint.checked_scope()?;
+    Box::pin(check_count(standby, stream, &recorded, &scope)).await?;
+    let locked_out = recorded.not_carried;
+    if !recorded.checkpoint.is_aligned() {
         return Ok(ClientImpact {
             misaligned_leased_keys: None,
             is_merged: false,
@@ -53,15 +53,21 @@ pub async fn client_impact(standby: &mut EtcdStandby, stream: &str) -> Result<Cl
         });
     }
     // Revisions can only differ after a merge.
-    let moved = match known.checkpoint.merged() {
+    let moved = match recorded.checkpoint.merged() {
         Some(_) => {
-            RevisionDiff::find(standby, &scope, &known.state, Revision(known.written_at)).await?
+            RevisionDiff::find(
+                standby,
+                &scope,
+                &recorded.state,
+                Revision(recorded.written_at),
+            )
+            .await?
         }
         None => RevisionDiff::default(),
     };
     Ok(ClientImpact {
         misaligned_leased_keys: Some(moved.misaligned_leased_keys),
-        is_merged: known.checkpoint.has_uncompacted_merges() || !moved.keys.is_empty(),
+        is_merged: recorded.checkpoint.has_uncompacted_merges() || !moved.keys.is_empty(),
         locked_out,
     })
 }
@@ -70,25 +76,27 @@ pub async fn client_impact(standby: &mut EtcdStandby, stream: &str) -> Result<Cl
 async fn check_count(
     standby: &mut EtcdStandby,
     stream: &str,
-    known: &RecordedState,
+    recorded: &RecordedState,
     scope: &Scope,
 ) -> Result<(), Fatal> {
-    if scope.is_shared() || !known.checkpoint.is_consistent() || known.checkpoint.deletion.is_some()
+    if scope.is_shared()
+        || !recorded.checkpoint.is_consistent()
+        || recorded.checkpoint.deletion.is_some()
     {
         return Ok(());
     }
     // The ledger describes the standby's latest revision, unless the stream has written since.
     let latest = standby.about().await?.revision;
     let record = standby.read(&reserved::checkpoint_key(stream)).await?;
-    let is_idle = record.is_some_and(|record| record.mod_revision == known.written_at);
-    let at = if is_idle { latest } else { known.written_at };
-    let keys = known.state.keys().filter(|(key, _)| scope.contains(key));
+    let is_idle = record.is_some_and(|record| record.mod_revision == recorded.written_at);
+    let at = if is_idle { latest } else { recorded.written_at };
+    let keys = recorded.state.keys().filter(|(key, _)| scope.contains(key));
     let mut missing = i64::try_from(keys.count()).unwrap_or(i64::MAX);
     for range in scope.standby_ranges() {
         let options = GetOptions::new().with_range(range.request_end());
         let options = options.with_count_only().with_revision(at);
         match standby.cluster().get(range.start(), options).await {
-            Ok(answer) => missing -= answer.count(),
+            Ok(response) => missing -= response.count(),
             // For example after a compaction, which must not prevent a switchover.
             Err(failure) => {
                 tracing::warn!(%failure, "cannot count the keys of the standby");

@@ -13,7 +13,7 @@ use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::plan::Write;
 use crate::pipeline::scope::Prefixes;
-use crate::replica::audit::diff::{Difference, KeyMismatch};
+use crate::replica::key_diff::{Difference, KeyMismatch};
 use crate::replica::stray::{History, KEYS_PER_REPAIR, StrayStatus, Strays, WatermarkReading};
 use crate::replica::{Watermark, WriteError};
 use crate::standby::{Failure, Standby};

@@ -22,7 +22,7 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
-use crate::replica::audit::diff::{Difference, differences};
+use crate::replica::key_diff::{Difference, differences};
 use crate::replica::{LedgerParts, read_recorded_state};
 use crate::standby::{EtcdStandby, KeyValue};
 

@@ -15,6 +15,7 @@
 mod history;
 mod monitor;
 mod repair;
+mod run;
 mod save_file;
 mod schedule;
 mod suspects;

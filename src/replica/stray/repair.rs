@@ -15,7 +15,7 @@ use crate::client::{Failure, MemberClients};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::PrimaryState;
-use crate::replica::audit::diff::{Difference, KeyMismatch};
+use crate::replica::key_diff::{Difference, KeyMismatch};
 use crate::text::Escape as _;
 
 /// Keys per repair step. Batches wait during a step.

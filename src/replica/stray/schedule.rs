@@ -1,21 +1,23 @@
-//! Schedules the saving and repair of the monitor's findings between the batches of a running
-//! stream, and defers compactions that would destroy the history needed for it.
+//! `StrayRepair` schedules the saving and repair of the monitor's findings, and defers compactions
+//! that would destroy the history needed for it.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::watch;
 
 use super::history::History;
 use super::monitor::{Finding, Monitor};
-use super::repair::{KEYS_PER_REPAIR, Strays};
+use super::repair::{KEYS_PER_REPAIR, StrayStatus, Strays};
 use super::watermark::Watermark;
 use crate::client::{Cluster, MemberClients};
 use crate::exit::Fatal;
-use crate::pipeline::scope::Prefixes;
-use crate::replica::claim::{StandbyRetry, contact_error};
-use crate::replica::{CommitError, Replica, ReplicaOptions, ReplicaStatus};
-use crate::standby::{Leases, Standby};
+use crate::pipeline::plan::Write;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::{Prefixes, Scope};
+use crate::replica::ReplicaOptions;
+use crate::replica::inspect::{StandbyRetry, contact_error};
+use crate::standby::Standby;
 
 /// The interval between attempts to save, and between rounds over keys that could not be repaired.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
@@ -67,14 +69,14 @@ pub(in crate::replica) async fn initial_watermark<S: Standby>(
     standby: &mut S,
     options: &ReplicaOptions,
 ) -> Result<Option<Watermark>, Fatal> {
-    let mut patience = StandbyRetry::default();
+    let mut retry = StandbyRetry::default();
     loop {
         let Some(history) = History::of(standby.client(), &options.stream, &options.scope) else {
             return Ok(None);
         };
         let wait = match history.reading().await {
             Ok(reading) => return Ok(Some(reading.verified())),
-            Err(failure) => patience.after(contact_error(failure), standby, |_| {})?,
+            Err(failure) => retry.after(contact_error(failure), standby, |_| {})?,
         };
         tokio::time::sleep(wait).await;
     }
@@ -85,7 +87,7 @@ impl StrayRepair {
         standby: Option<&Cluster>,
         options: &ReplicaOptions,
         verified: Option<Watermark>,
-        shown: &ReplicaStatus,
+        status: watch::Sender<StrayStatus>,
     ) -> Self {
         let monitored = standby.filter(|_| options.stray_file.is_some());
         let monitor = monitored
@@ -93,7 +95,7 @@ impl StrayRepair {
             .map(|(standby, since)| Monitor::start(standby.another_connection(), options, since));
         let now = Instant::now();
         Self {
-            strays: Strays::new(options.stray_file.clone(), shown.strays.clone()),
+            strays: Strays::new(options.stray_file.clone(), status),
             monitor,
             arrived: None,
             examined: verified.unwrap_or_default(),
@@ -127,7 +129,7 @@ impl StrayRepair {
         }
     }
 
-    /// Waits until [`Replica::tend_strays`] has work. Cancel safe.
+    /// Waits until `Replica::handle_strays` has work. Cancel safe.
     pub(in crate::replica) async fn ready(&mut self) {
         let (due, can_receive) = (self.due(), self.can_receive());
         let receiving = async {
@@ -165,181 +167,164 @@ impl StrayRepair {
         };
         Some(due.max(self.paused_until))
     }
-}
 
-impl<S: Standby + Leases> Replica<S> {
-    /// Takes the monitor's next finding, and runs one repair step if it is due.
-    pub(in crate::replica) async fn handle_strays(
-        &mut self,
-        primary: Option<&MemberClients>,
-        stop: &CancellationToken,
-    ) -> Result<(), CommitError> {
-        let tending = &mut self.stray_repair;
-        if tending.can_receive()
-            && let Some(monitor) = &mut tending.monitor
-        {
-            tending.arrived = monitor.findings.try_recv().ok();
-        }
-        let has_finding = tending.arrived.is_some();
-        if let Some(finding) = tending.arrived.take() {
-            Box::pin(self.take_finding(finding)).await;
-        }
-        let is_due = self
-            .stray_repair
-            .due()
-            .is_some_and(|due| due <= Instant::now());
-        if is_due && !stop.is_cancelled() {
-            Box::pin(self.step(primary)).await?;
-            self.publish_progress();
-        }
-        if (has_finding || is_due) && std::mem::take(&mut self.stray_repair.defers_compaction) {
-            Box::pin(self.compact()).await;
-        }
-        Ok(())
+    pub(super) fn is_due(&self) -> bool {
+        self.due().is_some_and(|due| due <= Instant::now())
     }
 
-    async fn take_finding(&mut self, Finding { mut found, until }: Finding) {
-        let (tending, scope) = (&mut self.stray_repair, &self.options.scope);
-        if found.is_partial || !found.writes.is_empty() {
-            tending.must_store = true;
-            tending.next_step = Instant::now();
+    /// True if the stream's keys are exclusive, so that any difference is a stray write.
+    pub(in crate::replica) fn is_tracking(&self) -> bool {
+        self.verified.is_some()
+    }
+
+    /// Takes the monitor's next finding. False if there is none.
+    pub(super) async fn receive(&mut self, scope: &Scope, state: &PrimaryState) -> bool {
+        if self.can_receive()
+            && let Some(monitor) = &mut self.monitor
+        {
+            self.arrived = monitor.findings.try_recv().ok();
         }
-        let unstored = tending.stored.or(tending.verified);
-        tending.must_store |= unstored.is_some_and(|it| until.foreign_since(it) > UNSTORED_MAX);
+        let Some(finding) = self.arrived.take() else {
+            return false;
+        };
+        Box::pin(self.add_finding(finding, scope, state)).await;
+        true
+    }
+
+    async fn add_finding(&mut self, finding: Finding, scope: &Scope, state: &PrimaryState) {
+        let Finding { mut found, until } = finding;
+        if found.is_partial || !found.writes.is_empty() {
+            self.must_store = true;
+            self.next_step = Instant::now();
+        }
+        let unstored = self.stored.or(self.verified);
+        self.must_store |= unstored.is_some_and(|it| until.foreign_since(it) > UNSTORED_MAX);
         if found.is_partial {
-            tending.comparison = Comparison::Needed;
+            self.comparison = Comparison::Needed;
             // With a partial scope, the other client most likely wrote keys outside the scope.
             let is_stray = *scope.prefixes() == Prefixes::default();
-            let view = &tending.strays.view;
+            let view = &self.strays.view;
             view.send_modify(|view| view.is_comparing = is_stray);
         }
-        let state = self.pipeline.state();
         found.writes.retain(|write| write.matters(scope, state));
-        tending.needs_history |= !found.writes.is_empty();
-        let adding = tending.strays.add_history(found.writes, until.revision);
-        adding.await;
-        tending.examined = until;
-        if tending.is_settled() {
-            tending.verified = Some(until);
+        self.needs_history |= !found.writes.is_empty();
+        self.strays.add_history(found.writes, until.revision).await;
+        self.examined = until;
+        if self.is_settled() {
+            self.verified = Some(until);
         }
     }
 
-    async fn step(&mut self, primary: Option<&MemberClients>) -> Result<(), CommitError> {
-        let began = Instant::now();
-        self.stray_repair.next_step = began + RETRY_EVERY;
-        self.stray_repair.strays.save().await;
-        // `switch` also needs an unchanging checkpoint to take over the stream.
-        let is_frozen = self.checkpoint.frozen.is_some();
-        if self.stray_repair.strays.is_blocked() || is_frozen || !self.is_streaming() {
-            return Ok(());
-        }
-        if self.is_hurried().await {
-            self.stray_repair.paused_until = began + PAUSE_FOR_PROMOTION;
-            return Ok(());
-        }
-        if self.stray_repair.comparison == Comparison::Needed
-            && self.stray_repair.next_comparison <= began
-        {
+    /// Schedules a retry, and saves the unsaved writes. False if that fails, which blocks repairs.
+    pub(super) async fn begin_step(&mut self, now: Instant) -> bool {
+        self.next_step = now + RETRY_EVERY;
+        self.strays.save().await;
+        !self.strays.is_blocked()
+    }
+
+    pub(super) fn pause_for_promotion(&mut self, now: Instant) {
+        self.paused_until = now + PAUSE_FOR_PROMOTION;
+    }
+
+    /// True if a comparison of all keys is due, which the caller must then start.
+    pub(super) fn begin_comparison(&mut self, now: Instant) -> bool {
+        let is_due = self.comparison == Comparison::Needed && self.next_comparison <= now;
+        if is_due {
             tracing::warn!(
                 "another client wrote to the standby, and its history does not show all of the \
                  keys: comparing all keys with the ledger"
             );
-            self.stray_repair.comparison = Comparison::Running;
-            self.stray_repair.next_comparison = began + COMPARE_EVERY;
-            self.request_audit();
+            self.comparison = Comparison::Running;
+            self.next_comparison = now + COMPARE_EVERY;
         }
-        let mut keys = self.stray_repair.strays.suspects.next_keys(KEYS_PER_REPAIR);
-        self.stray_repair.needs_history &= !keys.is_empty();
-        if !keys.is_empty() {
-            let count = keys.len();
-            // Skip keys with unwritten changes: for them, the primary state is ahead of the
-            // standby.
-            let scope = &self.options.scope;
-            keys.retain(|key| {
-                let key = scope.to_primary(key);
-                key.is_none_or(|key| !self.pipeline.has_unbatched_write_to(&key))
-            });
-            let left = self.repair_strays(&keys, primary).await?;
-            let factor = PAUSE_FACTORS[usize::from(left >= count)];
-            self.stray_repair.next_step = Instant::now() + began.elapsed() * factor;
-        }
-        if self.stray_repair.is_settled() {
-            self.stray_repair.verified = Some(self.stray_repair.examined);
-            self.stray_repair.needs_history = false;
-            self.status
-                .follow
-                .send_modify(|view| view.last_audit.left = 0);
-            // Otherwise the next writer would report the same writes again.
-            if std::mem::take(&mut self.stray_repair.must_store) {
-                self.stray_repair.stored = None;
-                self.repair(Vec::new()).await?;
-            }
-        }
-        Ok(())
+        is_due
     }
 
-    /// True if the stream's keys are exclusive, so that any difference is a stray write.
-    pub(in crate::replica) fn tracks_strays(&self) -> bool {
-        self.stray_repair.verified.is_some()
+    /// The keys to repair in this step. Empty at the end of a round.
+    pub(super) fn next_keys(&mut self) -> Vec<Bytes> {
+        let keys = self.strays.suspects.next_keys(KEYS_PER_REPAIR);
+        self.needs_history &= !keys.is_empty();
+        keys
     }
 
-    /// Saves and repairs those of `keys` that differ from the ledger. Returns the number left
-    /// unrepaired.
-    pub(in crate::replica) async fn repair_strays(
+    /// Schedules the next step, after one that took `count` keys and `left` some unrepaired.
+    pub(super) fn pause_after_step(&mut self, began: Instant, count: usize, left: usize) {
+        let factor = PAUSE_FACTORS[usize::from(left >= count)];
+        self.next_step = Instant::now() + began.elapsed() * factor;
+    }
+
+    /// Advances the watermark, once [`Self::is_settled`]. True if it must be stored now, because
+    /// the next writer would otherwise report the same writes again.
+    pub(super) fn advance_watermark(&mut self) -> bool {
+        self.verified = Some(self.examined);
+        self.needs_history = false;
+        let must_store = std::mem::take(&mut self.must_store);
+        if must_store {
+            self.stored = None;
+        }
+        must_store
+    }
+
+    /// Saves those of `keys` that differ from the ledger, and returns the writes that repair them.
+    /// `None` if the keys cannot be read, or earlier writes cannot be saved.
+    pub(super) async fn plan_repair(
         &mut self,
-        keys: &[Bytes],
+        history: History<'_>,
+        state: &PrimaryState,
         primary: Option<&MemberClients>,
-    ) -> Result<usize, CommitError> {
-        let (options, tending) = (&self.options, &mut self.stray_repair);
-        let standby = self.writer.standby().client();
-        let Some(history) = History::of(standby, &options.stream, &options.scope) else {
-            return Ok(keys.len());
-        };
-        let (strays, state) = (&mut tending.strays, self.pipeline.state());
-        let planned = match strays.is_blocked() {
+        keys: &[Bytes],
+    ) -> Option<Vec<Write>> {
+        let planned = match self.strays.is_blocked() {
             true => None,
-            false => Box::pin(strays.plan_repair(history, state, primary, keys))
+            false => Box::pin(self.strays.plan_repair(history, state, primary, keys))
                 .await
                 .inspect_err(|failure| tracing::warn!(%failure, "cannot read keys to repair them"))
                 .ok(),
         };
-        let Some(writes) = planned else {
-            // Keys that only the audit has found must not be forgotten.
-            if !keys.iter().all(|key| strays.is_suspect(key)) {
-                tending.comparison = Comparison::Needed;
-            }
-            return Ok(keys.len());
-        };
-        let repaired: Vec<Bytes> = writes.iter().map(|it| it.first_key().clone()).collect();
-        if !writes.is_empty() {
-            self.repair(writes).await?;
+        // Keys that only the audit has found must not be forgotten.
+        if planned.is_none() && !keys.iter().all(|key| self.strays.is_suspect(key)) {
+            self.comparison = Comparison::Needed;
         }
-        let strays = &mut self.stray_repair.strays;
-        strays.note_repaired(&repaired);
-        let left = keys.iter().filter(|key| strays.is_suspect(key));
-        Ok(left.count())
+        planned
+    }
+
+    /// Records which of `keys` were `repaired`, and returns the number that are still suspect.
+    pub(super) fn note_repaired(&mut self, keys: &[Bytes], repaired: &[Bytes]) -> usize {
+        self.strays.note_repaired(repaired);
+        keys.iter()
+            .filter(|key| self.strays.is_suspect(key))
+            .count()
     }
 
     /// False while compacting at `revision` could discard stray writes that are not found yet, or
-    /// the values that they replaced. [`Self::handle_strays`] then retries the compaction.
-    pub(in crate::replica) async fn may_compact(&mut self, revision: i64) -> bool {
-        let (options, tending) = (&self.options, &mut self.stray_repair);
+    /// the values that they replaced. `Replica::handle_strays` then retries the compaction.
+    pub(in crate::replica) async fn may_compact(
+        &mut self,
+        standby: Option<&Cluster>,
+        options: &ReplicaOptions,
+        revision: i64,
+    ) -> bool {
         // An unwritable file must not block compaction, or the standby would keep growing.
-        let is_monitoring = tending.monitor.is_some() && !tending.strays.is_blocked();
-        let standby = self.writer.standby().client().filter(|_| is_monitoring);
+        let is_monitoring = self.monitor.is_some() && !self.strays.is_blocked();
+        let standby = standby.filter(|_| is_monitoring);
         let Some(history) = History::of(standby, &options.stream, &options.scope) else {
             return true;
         };
-        tending.defers_compaction |= tending.needs_history;
-        if !tending.defers_compaction && revision > tending.examined.revision {
-            tending.defers_compaction = match history.reading().await {
-                Ok(reading) => !reading.now.is_clean_since(tending.examined),
+        self.defers_compaction |= self.needs_history;
+        if !self.defers_compaction && revision > self.examined.revision {
+            self.defers_compaction = match history.reading().await {
+                Ok(reading) => !reading.now.is_clean_since(self.examined),
                 Err(failure) => {
                     tracing::debug!(%failure, "compaction of the standby is postponed");
                     true
                 }
             };
         }
-        !tending.defers_compaction
+        !self.defers_compaction
+    }
+
+    /// True if a compaction was deferred since the last call.
+    pub(super) fn take_deferred_compaction(&mut self) -> bool {
+        std::mem::take(&mut self.defers_compaction)
     }
 }

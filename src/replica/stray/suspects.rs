@@ -9,7 +9,7 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
-use crate::replica::audit::diff::{Difference, differences};
+use crate::replica::key_diff::{Difference, differences};
 use crate::standby::KeyValue;
 use crate::text::Escape as _;
 

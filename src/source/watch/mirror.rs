@@ -9,7 +9,7 @@ use super::events::RevisionEvents;
 use super::leases::{KnownLeases, Ttls, UNKNOWN_TTL, change_from_poll, is_keyless, known_in};
 use super::packed_keys::{KeyState, PackedKeys};
 use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{LeaseId, MemberId, Revision, Term};
+use crate::etcd::ids::{LeaseId, Revision, Term};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
@@ -32,20 +32,6 @@ pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
             Some(checkpoint.index.0.cast_signed() - checkpoint.revision.0)
         }
         RecordedSource::Raft | RecordedSource::ZooKeeper(_) => None,
-    }
-}
-
-/// Converts a checkpoint of the raft source into one of the watch source. The index continues as a
-/// plain counter.
-pub fn adopt_checkpoint(checkpoint: &mut Checkpoint) {
-    checkpoint.member = MemberId(0);
-    if checkpoint.source == RecordedSource::Raft {
-        checkpoint.source = RecordedSource::Watch(index_lead(checkpoint));
-        (
-            checkpoint.term,
-            checkpoint.fingerprint,
-            checkpoint.etcd_versions,
-        ) = (Term(0), None, None);
     }
 }
 

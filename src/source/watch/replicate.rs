@@ -9,10 +9,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
+use super::mirror::index_lead;
 use super::session::WatchSession;
-use super::{
-    CopyAttempt, Follower, Interruption, Mirror, Reader, UserPoller, adopt_checkpoint, target,
-};
+use super::{CopyAttempt, Follower, Interruption, Mirror, Reader, UserPoller, target};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Halt};
@@ -28,6 +27,14 @@ use crate::text::{ToMessage, message};
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// The longest pause between comparisons that follow each other closely.
 const COMPARE_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Converts a checkpoint of the raft source into one of the watch source.
+pub fn adopt_checkpoint(replica: &mut Replica<EtcdStandby>) {
+    replica.clear_member();
+    if replica.checkpoint().source == RecordedSource::Raft {
+        replica.leave_raft_log(RecordedSource::Watch(index_lead(replica.checkpoint())));
+    }
+}
 /// After this many failed snapshots, the copy is read in pages.
 const SNAPSHOT_ATTEMPTS: u32 = 3;
 
@@ -52,13 +59,13 @@ impl WatchSession<'_> {
     }
 
     pub(super) async fn resume(&self, replica: &mut Replica<EtcdStandby>) -> Stop {
-        let checkpoint = replica.checkpoint_mut();
+        let checkpoint = replica.checkpoint();
         if checkpoint.is_marked_diverged() && !checkpoint.is_by_content() {
             let evidence = "an earlier process found that out".to_owned();
             return new_history(&Interruption::NewHistory(evidence));
         }
-        adopt_checkpoint(checkpoint);
-        self.primary.expect_history_of(checkpoint);
+        adopt_checkpoint(replica);
+        self.primary.expect_history_of(replica.checkpoint());
         // Each watch and each copy checks again, and reports a failure.
         if let Some(Err(error)) = self.cx.unless_stopped(self.primary.check_history()).await {
             tracing::debug!(%error, "the primary's history is not confirmed yet");
@@ -75,8 +82,9 @@ impl WatchSession<'_> {
         let (mut reader, mut backoff) = (None, Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX));
         loop {
             let began = Instant::now();
-            replica.checkpoint_mut().source =
-                RecordedSource::Watch(self.primary.progress.borrow().index_lead);
+            replica.record_source(RecordedSource::Watch(
+                self.primary.progress.borrow().index_lead,
+            ));
             let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
                 true => Box::pin(self.follow(replica, reader, &mut users)).await?,
                 false => "a comparison was asked for, or not finished".to_owned(),
@@ -111,7 +119,7 @@ impl WatchSession<'_> {
         users: &mut UserPoller,
     ) -> ControlFlow<Stop, String> {
         // No event ends a freeze, and a switchover records its own.
-        replica.checkpoint_mut().frozen = None;
+        replica.clear_freeze();
         let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
         let (updates, entries) = mpsc::unbounded_channel();
         let follower = Follower::new(&self.primary, self.settings, mirror, updates);
@@ -165,22 +173,22 @@ impl WatchSession<'_> {
         mut why: String,
         mut wait: Duration,
     ) -> ControlFlow<Stop, Reader> {
-        let (phase, folder) = (&self.cx.board.phase, &self.cx.config.data_dir);
+        let (phase, data_dir) = (&self.cx.board.phase, &self.cx.config.data_dir);
         let (index, mut backoff) = (
             replica.checkpoint().index,
             Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
         );
-        let (held, mut failed_snapshots) = (replica.checkpoint().revision, 0);
+        let (replicated, mut failed_snapshots) = (replica.checkpoint().revision, 0);
         let (_file, reader, target) = loop {
             phase.send_replace(Phase::Installing(Some(message![
                 "copying the primary: {why}"
             ])));
             sleep(wait).await;
             let copying = async {
-                let file = snapshot_file::create(folder)?;
+                let file = snapshot_file::create(data_dir)?;
                 let attempt = CopyAttempt {
-                    temp_dir: folder,
-                    standby_revision: held,
+                    temp_dir: data_dir,
+                    standby_revision: replicated,
                     is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
                     on_received: &|| drop(phase.send_replace(Phase::Installing(None))),
                 };

@@ -43,6 +43,15 @@ enum ReadOrigin {
     Comparison,
 }
 
+/// How much of the tree has been read in this session. A periodic comparison does not reset it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Coverage {
+    Partial,
+    /// It is known which nodes exist, but the data of some ephemeral nodes has not been read.
+    Existence,
+    Complete,
+}
+
 #[derive(Debug)]
 pub(super) struct Mirror {
     scope: Arc<Scope>,
@@ -55,12 +64,9 @@ pub(super) struct Mirror {
     /// move to `listed`.
     unlisted: BTreeSet<Bytes>,
     listed: Vec<Bytes>,
-    /// It is known which nodes exist in this session.
-    is_counted: bool,
+    coverage: Coverage,
     /// The batch in flight. Data sorts before children: see [`Self::apply_outcomes`].
     in_flight: BTreeMap<Read, ReadOrigin>,
-    /// The whole tree has been read in this session.
-    is_compared: bool,
     is_copied: bool,
     began_at: i64,
     /// Keys in the ledger whose nodes no longer exist.
@@ -90,12 +96,11 @@ impl Mirror {
             round: ReadQueue::of([]),
             comparison: ReadQueue::of([]),
             in_flight: BTreeMap::new(),
-            is_compared: false,
             is_copied: mark.is_copied,
             began_at: mark.began_at,
             unlisted: BTreeSet::new(),
             listed: Vec::new(),
-            is_counted: false,
+            coverage: Coverage::Partial,
             missing: BTreeSet::new(),
             live,
             unreadable: BTreeSet::new(),
@@ -120,7 +125,7 @@ impl Mirror {
     /// Called when a new session has set its watches at `zxid`.
     pub(super) fn connected(&mut self, watches: Watches, zxid: i64, ledger: &PrimaryState) {
         self.watches = watches;
-        (self.is_counted, self.is_compared) = (false, false);
+        self.coverage = Coverage::Partial;
         self.round = ReadQueue::of([]);
         self.identity.connected(zxid);
         self.compare(ledger);
@@ -129,7 +134,7 @@ impl Mirror {
     /// Starts a comparison, which rereads every known node. Child lists reveal missing nodes that
     /// were created again.
     pub(super) fn compare(&mut self, ledger: &PrimaryState) {
-        let mut known = Vec::new();
+        let mut recorded = Vec::new();
         (self.unlisted, self.listed) = Default::default();
         for (key, meta) in ledger.keys() {
             if !self.scope.contains(key) || self.missing.contains(key) {
@@ -137,12 +142,12 @@ impl Mirror {
             }
             match meta.version {
                 EPHEMERAL => self.unlisted.extend([Bytes::copy_from_slice(key)]),
-                _ => known.push(Bytes::copy_from_slice(key)),
+                _ => recorded.push(Bytes::copy_from_slice(key)),
             }
         }
         let skipped = self.unreadable.iter().chain(&self.too_large).cloned();
         let roots = self.absent_roots(ledger).into_iter();
-        self.comparison = ReadQueue::of(roots.chain(known).chain(skipped));
+        self.comparison = ReadQueue::of(roots.chain(recorded).chain(skipped));
     }
 
     /// Rereads the nodes for which no event may arrive: an ACL change produces no event, and a
@@ -175,7 +180,7 @@ impl Mirror {
     /// The number of pending reads that may reveal a change. Excludes a periodic comparison, which
     /// is not expected to find any.
     pub(super) fn backlog(&self) -> usize {
-        if self.is_compared {
+        if self.is_compared() {
             self.round.len()
         } else {
             self.reads_left()
@@ -191,11 +196,11 @@ impl Mirror {
 
     /// True if it is known which nodes existed at the start of the last round.
     pub(super) fn is_settled(&self) -> bool {
-        self.is_counted && self.is_round_over()
+        self.coverage != Coverage::Partial && self.is_round_over()
     }
 
     pub(super) fn is_compared(&self) -> bool {
-        self.is_compared
+        self.coverage == Coverage::Complete
     }
 
     pub(super) fn missing(&self) -> usize {
@@ -224,31 +229,31 @@ impl Mirror {
         self.round.adapt(&outcomes);
         self.comparison.adapt(&outcomes);
         let mut puts = BTreeMap::new();
-        for (((aspect, path), lane), outcome) in std::mem::take(&mut self.in_flight)
+        for (((part, path), origin), outcome) in std::mem::take(&mut self.in_flight)
             .into_iter()
             .zip(outcomes)
         {
             match outcome {
-                ReadOutcome::Node(node) => puts.extend(self.found(path, node, lane, ledger)),
+                ReadOutcome::Node(node) => puts.extend(self.found(path, node, origin, ledger)),
                 ReadOutcome::Children(names) => {
                     for name in names {
                         let child = path::child(&path, &name);
                         if !self.is_live(&child, ledger) && self.scope.contains(&child) {
-                            self.queue(lane).push((NodePart::Data, child));
+                            self.queue(origin).push((NodePart::Data, child));
                         } else {
                             self.listed.extend(self.unlisted.take(&child));
                         }
                     }
                 }
                 // The deletion of the node produces its own event.
-                ReadOutcome::Missing if aspect == NodePart::Children => {}
+                ReadOutcome::Missing if part == NodePart::Children => {}
                 ReadOutcome::Missing => {
                     self.observe(&path, None);
-                    if let Some(known) = ledger.key(&path)
+                    if let Some(recorded) = ledger.key(&path)
                         && self.missing.insert(path.clone())
                     {
-                        count(&mut self.live, &path, known, -1);
-                        self.fixed += u64::from(lane == ReadOrigin::Comparison);
+                        count(&mut self.live, &path, recorded, -1);
+                        self.fixed += u64::from(origin == ReadOrigin::Comparison);
                     }
                 }
                 ReadOutcome::Denied => {
@@ -258,7 +263,7 @@ impl Mirror {
                         .missing
                         .range::<Bytes, _>(&path..)
                         .take_while(|it| it.starts_with(&path));
-                    if !self.is_counted {
+                    if self.coverage == Coverage::Partial {
                         self.unlisted.extend(below.cloned());
                     }
                     self.unreadable.insert(path);
@@ -273,8 +278,10 @@ impl Mirror {
 
     fn next_stage(&mut self) {
         if self.unlisted.is_empty() {
-            self.is_counted = true;
-            self.is_compared |= self.listed.is_empty();
+            self.coverage = match self.is_compared() || self.listed.is_empty() {
+                true => Coverage::Complete,
+                false => Coverage::Existence,
+            };
             self.comparison = ReadQueue::of(std::mem::take(&mut self.listed));
         } else {
             self.comparison = ReadQueue::of(std::mem::take(&mut self.unlisted));
@@ -285,13 +292,13 @@ impl Mirror {
         &mut self,
         path: Bytes,
         node: Znode,
-        lane: ReadOrigin,
+        origin: ReadOrigin,
         ledger: &PrimaryState,
     ) -> Option<(Bytes, Row)> {
         self.observe(&path, Some(&node));
         self.unmark_missing(&path, ledger);
         if node.has_children || (self.watches == Watches::OneShot && !node.is_ephemeral) {
-            self.queue(lane).push((NodePart::Children, path.clone()));
+            self.queue(origin).push((NodePart::Children, path.clone()));
         }
         let meta = KeyMeta {
             created: Revision(node.czxid),
@@ -304,17 +311,17 @@ impl Mirror {
             lease: LeaseId(0),
             digest: ledger.digest_key().digest(&node.data),
         };
-        let (known, is_intact) = (ledger.key(&path), !self.damaged.remove(&path));
-        match known {
-            Some(known) if is_intact && *known == meta => return None,
-            Some(known) => count(&mut self.live, &path, known, -1),
+        let (recorded, is_intact) = (ledger.key(&path), !self.damaged.remove(&path));
+        match recorded {
+            Some(recorded) if is_intact && *recorded == meta => return None,
+            Some(recorded) => count(&mut self.live, &path, recorded, -1),
             None => {}
         }
         count(&mut self.live, &path, &meta, 1);
-        self.fixed += u64::from(self.is_copied && lane == ReadOrigin::Comparison);
+        self.fixed += u64::from(self.is_copied && origin == ReadOrigin::Comparison);
         // Skip an unchanged value, so that a provider that registers again causes no event for its
         // consumers.
-        let is_same = is_intact && known.is_some_and(|known| known.digest == meta.digest);
+        let is_same = is_intact && recorded.is_some_and(|recorded| recorded.digest == meta.digest);
         let value = (!is_same).then_some(Value::Given(node.data));
         Some((path, Row { meta, value }))
     }
@@ -328,9 +335,9 @@ impl Mirror {
 
     fn unmark_missing(&mut self, path: &Bytes, ledger: &PrimaryState) {
         if self.missing.remove(path)
-            && let Some(known) = ledger.key(path)
+            && let Some(recorded) = ledger.key(path)
         {
-            count(&mut self.live, path, known, 1);
+            count(&mut self.live, path, recorded, 1);
         }
     }
 
@@ -338,8 +345,8 @@ impl Mirror {
         ledger.key(path).is_some() && !self.missing.contains(path)
     }
 
-    fn queue(&mut self, lane: ReadOrigin) -> &mut ReadQueue {
-        match lane {
+    fn queue(&mut self, origin: ReadOrigin) -> &mut ReadQueue {
+        match origin {
             ReadOrigin::Round => &mut self.round,
             ReadOrigin::Comparison => &mut self.comparison,
         }
@@ -380,10 +387,10 @@ impl Mirror {
 
     pub(super) fn held_deletions(&self, now: Duration) -> Option<HeldDeletions> {
         let keys = self.missing.len();
-        if let Some(doubt) = self.identity.mismatch() {
+        if let Some(mismatch) = self.identity.mismatch() {
             return Some(HeldDeletions {
                 keys,
-                reason: doubt.to_string(),
+                reason: mismatch.to_string(),
                 seconds_left: None,
             });
         }

@@ -80,15 +80,15 @@ pub(super) async fn write(
         size.ops <= options.batch_ops_max && size.bytes <= options.batch_bytes_max
     });
     parts.reverse();
-    let previous = replica.checkpoint().source.clone();
     while let Some(mut part) = parts.pop() {
-        // Set for each part, because the last part may be rejected and split again.
-        replica.checkpoint_mut().source = match parts.is_empty() {
+        // Decided for each part, because the last part may be rejected and split again.
+        let source = match parts.is_empty() {
             true => RecordedSource::ZooKeeper(mark.clone()),
-            false => previous.clone(),
+            false => replica.checkpoint().source.clone(),
         };
         let origin = UpdateOrigin::Entry(Term(0), Fingerprint::of(&[]));
-        match Box::pin(replica.apply(update(replica, origin, part.clone()))).await {
+        let update = update(replica, origin, part.clone());
+        match Box::pin(replica.apply_with_source(update, source)).await {
             Err(replica::CommitError::TooLarge(failure)) => {
                 match (part.split_off(), part.puts.keys().next()) {
                     (Some(second), _) => parts.extend([second, part]),

@@ -180,7 +180,7 @@ fn change(rng: &mut Rng, keys: &mut Keys, others: &[RecordedState]) -> String {
 /// A change to the checkpoint's list of ledger records.
 type Change = fn(&mut LedgerExtent);
 
-fn assert_exact(found: &mut Replica<FakeStandby>, expected: &mut Replica<FakeStandby>, what: &str) {
+fn assert_exact(found: &Replica<FakeStandby>, expected: &Replica<FakeStandby>, what: &str) {
     // Each instance has its own writer id.
     let checkpoint = Checkpoint {
         writer: expected.checkpoint().writer,
@@ -217,7 +217,7 @@ async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
     let (mut exact, mut damaged, mut unreadable, mut mended) = (0, 0, 0, 0);
     for number in 0..RANDOM {
         let moment = pick(&mut rng, &moments);
-        let Verdict::Loaded(mut expected) = verdict(&moment.keys).await else {
+        let Verdict::Loaded(expected) = verdict(&moment.keys).await else {
             panic!("{number}: it was not whole before");
         };
         let mut keys = moment.keys.clone();
@@ -230,8 +230,8 @@ async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
             }
         }
         match verdict(&keys).await {
-            Verdict::Loaded(mut found) => {
-                assert_exact(&mut found, &mut expected, &what);
+            Verdict::Loaded(found) => {
+                assert_exact(&found, &expected, &what);
                 exact += 1;
             }
             Verdict::Damaged => {

@@ -142,7 +142,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         let mut replica = Box::pin(take_with(standby, options, shown.clone()))
             .await
             .unwrap();
-        replica.ledger().set_sizes(setup.sizes);
+        replica.set_ledger_sizes(setup.sizes);
         Self {
             setup,
             replica,

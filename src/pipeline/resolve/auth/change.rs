@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::stale_users::StaleUsers;
 use super::state::{AuthState, Role, User};
-use crate::pipeline::resolve::change::split_tail;
+use crate::pipeline::resolve::split_tail::split_tail;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AuthChange {

@@ -48,7 +48,7 @@ pub(in crate::replica) async fn load_ledger<S: Standby>(
 }
 
 /// Loads the primary state from the standby, retrying while it is unavailable. `None` if cancelled.
-pub(super) async fn load<S: Standby>(
+pub(in crate::replica) async fn load<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
     contact: &Contact,
@@ -80,17 +80,17 @@ async fn load_existing<S: Standby>(
             return Ok(None);
         };
         match loaded {
-            Ok(held) => {
+            Ok(stored) => {
                 tracing::info!(
                     index = %checkpoint.index,
                     revision = %checkpoint.revision,
-                    keys = held.state.keys().len(),
-                    leases = held.state.leases().len(),
-                    ledger_bytes = held.ledger.bytes(),
+                    keys = stored.state.keys().len(),
+                    leases = stored.state.leases().len(),
+                    ledger_bytes = stored.ledger.bytes(),
                     seconds = started.elapsed().as_secs_f64(),
                     "going on from the checkpoint"
                 );
-                return Ok(Some((checkpoint.clone(), held)));
+                return Ok(Some((checkpoint.clone(), stored)));
             }
             Err(LoadError::Damaged(damaged)) => {
                 tracing::error!(
@@ -116,7 +116,7 @@ async fn load_existing<S: Standby>(
 }
 
 /// Reloads the state after completing a bulk delete that was in progress at the first load.
-pub(super) async fn load_again<S: Standby>(
+pub(in crate::replica) async fn load_again<S: Standby>(
     standby: &mut S,
     stream: &str,
     before: Loaded,
@@ -148,7 +148,7 @@ fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loa
 }
 
 /// Discards the ledger, so that the next snapshot is compared with the standby's keys.
-pub(super) fn without_ledger(
+pub(in crate::replica) fn without_ledger(
     stream: &str,
     checkpoint: &Checkpoint,
     rules: Rules,
@@ -185,7 +185,7 @@ async fn load_once<S: Standby>(
     wanted: LedgerParts,
 ) -> Result<Loaded, LoadError> {
     // The members may have run a different etcd version when the state was recorded.
-    let before = checkpoint.etcd_versions.map(|releases| releases.lowest);
+    let before = checkpoint.etcd_versions.map(|versions| versions.lowest);
     let rules = before
         .and_then(|version| Rules::of(version).ok())
         .unwrap_or(rules);

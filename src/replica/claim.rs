@@ -2,53 +2,31 @@
 //! fences earlier writers. Live sources and replays from files both start here.
 //!
 //! ```text
-//! Claimable::search: check the standby, and load its state          read-only
-//! Claimable::take:   write a checkpoint with a new writer id        writes
+//! Claimable::inspect: check the standby, and load its state         read-only
+//! Claimable::take:    write a checkpoint with a new writer id       writes
 //! ```
-//!
-//! The directory contains the first-contact checks and their errors, the check for overlapping
-//! streams, and the loading of the ledger.
-
-mod contact;
-mod error;
-mod load;
-mod overlap;
-pub(super) mod read_checkpoint;
-pub(super) mod read_ledger;
-
-use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::align::backlog::Backlog;
-use super::align::padding::Padding;
+use super::align::aligner::Aligner;
 use super::audit::Auditor;
 use super::bulk_delete::BulkDelete;
-use super::lookup::lease_ttl::TtlChecks;
+use super::compactor::Compactor;
+use super::inspect::{Claim, Contact, StandbyRetry, first_contact, load};
+use super::legacy::revoke_leases::LegacyLeases;
+use super::lookup::ttl_checks::TtlChecks;
 use super::stray::{self, StrayRepair};
 use super::writer::StreamWriter;
 use super::{AuthReconciler, Replica, ReplicaOptions, ReplicaStatus, RevisionMode, pipeline};
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::{ClusterId, MemberId, Revision};
+use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Fatal;
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
+use crate::pipeline::plan::Nested;
 use crate::pipeline::plan::auth::KnownPasswords;
-use crate::pipeline::plan::{Nested, RevisionMap};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::standby::{Guard, Leases, Standby};
-
-pub use load::LedgerParts;
-pub(super) use load::load_ledger;
-
-pub(super) use contact::read_active_checkpoint;
-pub use contact::{Contact, check_no_overlap, check_not_promoted, first_contact};
-pub(super) use error::contact_error;
-pub use error::{Claim, ContactError, unreadable_checkpoint_hint};
-
-const FIRST_WAIT: Duration = Duration::from_millis(200);
-const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// A standby that this stream may write, with its loaded state. Nothing has been written yet.
 #[derive(Debug)]
@@ -57,7 +35,7 @@ pub struct Claimable<S> {
     options: ReplicaOptions,
     contact: Contact,
     checkpoint: Checkpoint,
-    held: ledger::Loaded,
+    stored: ledger::Loaded,
 }
 
 impl<S: Standby> Claimable<S> {
@@ -83,14 +61,14 @@ impl<S: Standby> Claimable<S> {
             checkpoint.note_committed_at(at);
         }
         show("loading the ledger from the standby");
-        let held = contact.checkpoint.as_ref();
-        let anew = held.filter(|held| held.resync && options.obeys_resync);
-        let loaded = match anew {
-            Some(held) => Some(load::without_ledger(&options.stream, held, rules)),
+        let stored = contact.checkpoint.as_ref();
+        let resyncing = stored.filter(|stored| stored.resync && options.obeys_resync);
+        let loaded = match resyncing {
+            Some(stored) => Some(load::without_ledger(&options.stream, stored, rules)),
             None => Box::pin(load::load(&mut standby, &claim, &contact, rules, stop)).await?,
         };
         let keeps_revisions = options.revisions == RevisionMode::Same && !options.scope.is_shared();
-        Ok(loaded.map(|(checkpoint, held)| Self {
+        Ok(loaded.map(|(checkpoint, stored)| Self {
             standby,
             options,
             contact,
@@ -103,7 +81,7 @@ impl<S: Standby> Claimable<S> {
                 },
                 ..checkpoint
             },
-            held,
+            stored,
         }))
     }
 
@@ -150,7 +128,7 @@ impl<S: Standby + Leases> Claimable<S> {
     /// cancelled.
     pub async fn take(
         self,
-        shown: ReplicaStatus,
+        status: ReplicaStatus,
         stop: &CancellationToken,
     ) -> Result<Option<Replica<S>>, Fatal> {
         let Self {
@@ -158,7 +136,7 @@ impl<S: Standby + Leases> Claimable<S> {
             options,
             contact,
             mut checkpoint,
-            held,
+            stored,
         } = self;
         let reading = Box::pin(stray::initial_watermark(&mut standby, &options));
         let Some(verified) = stop.run_until_cancelled(reading).await.transpose()? else {
@@ -166,7 +144,7 @@ impl<S: Standby + Leases> Claimable<S> {
         };
         (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
         let key = reserved::checkpoint_key(&options.stream);
-        let mut writer = StreamWriter::new(standby, key, contact.guard, shown.write_error.clone());
+        let mut writer = StreamWriter::new(standby, key, contact.guard, status.write_error.clone());
         // If this write succeeds, the loaded state is still current, because the ledger only
         // changes together with the checkpoint. An aligned standby skips the write, which would
         // cost a revision, and relies on the lock until the first batch. Another process may have
@@ -182,36 +160,33 @@ impl<S: Standby + Leases> Claimable<S> {
             };
             at = written?.revision;
         }
-        let (ops_max, found) = (contact.txn_ops_max, (at, checkpoint, held));
+        let (ops_max, found) = (contact.txn_ops_max, (at, checkpoint, stored));
         let finishing = finish(&mut writer, &options, ops_max, (record, found), stop);
-        let Some((at, checkpoint, held)) = Box::pin(finishing).await? else {
+        let Some((at, checkpoint, stored)) = Box::pin(finishing).await? else {
             return Ok(None);
         };
-        let ledger::Loaded { state, ledger } = held;
-        let given = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
-        let (view, trouble) = (shown.auth.clone(), shown.write_error.clone());
-        let auth = AuthReconciler::new(&options.user, options.access, given, view, trouble);
-        let tending = StrayRepair::new(writer.standby().client(), &options, verified, &shown);
+        let ledger::Loaded { state, ledger } = stored;
+        let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
+        let (view, write_error) = (status.auth.clone(), status.write_error.clone());
+        let auth = AuthReconciler::new(&options.user, options.access, passwords, view, write_error);
+        let (client, strays) = (writer.standby().client(), status.strays.clone());
+        let stray_repair = Box::new(StrayRepair::new(client, &options, verified, strays));
         let mut replica = Replica {
-            stray_repair: Box::new(tending),
+            stray_repair,
             writer,
-            revision_map: RevisionMap::new(checkpoint.revision, at),
-            compacted: Revision(checkpoint.compact_revision.0),
+            aligner: Aligner::new(at, options.exact_replay_max),
+            compactor: Compactor::new(options.compaction, &checkpoint, at),
             checkpoint,
-            standby_revision: at,
-            foreign_revisions: 0,
-            misaligned_leased_keys: 0,
-            backlog: Backlog::default(),
-            padding: Padding::default(),
+            is_halted: false,
             ledger,
             auditor: Auditor::new(&options),
             ttl_checks: TtlChecks::default(),
-            legacy_leases: Vec::new(),
+            legacy_leases: LegacyLeases::default(),
             pipeline: pipeline(&options, contact.txn_ops_max, state),
             auth,
             options,
             txn_ops_max: contact.txn_ops_max,
-            status: shown,
+            status,
         };
         let detaching = Box::pin(replica.detach_keys());
         let detached = stop.run_until_cancelled(detaching).await.transpose();
@@ -224,12 +199,12 @@ impl<S: Standby + Leases> Claimable<S> {
 /// describe the standby's contents until the snapshot arrives.
 fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
     match &contact.checkpoint {
-        Some(held) if held.resync && checkpoint.is_by_content() => Checkpoint {
+        Some(stored) if stored.resync && checkpoint.is_by_content() => Checkpoint {
             member: checkpoint.member,
             writer: checkpoint.writer,
             batch: checkpoint.batch,
             holder: checkpoint.holder.clone(),
-            ..held.clone()
+            ..stored.clone()
         },
         Some(_) | None => checkpoint.clone(),
     }
@@ -241,11 +216,11 @@ async fn finish<S: Standby + Leases>(
     writer: &mut StreamWriter<S>,
     options: &ReplicaOptions,
     txn_ops_max: usize,
-    (record, (at, checkpoint, held)): (Checkpoint, (i64, Checkpoint, ledger::Loaded)),
+    (record, (at, checkpoint, stored)): (Checkpoint, (i64, Checkpoint, ledger::Loaded)),
     stop: &CancellationToken,
 ) -> Result<Option<(i64, Checkpoint, ledger::Loaded)>, Fatal> {
     if record.deletion.is_none() {
-        return Ok(Some((at, checkpoint, held)));
+        return Ok(Some((at, checkpoint, stored)));
     }
     // A resync is only requested. Until the snapshot arrives, the standby can still be promoted.
     let waits_for_snapshot = checkpoint.is_by_content() && !record.is_by_content();
@@ -262,12 +237,12 @@ async fn finish<S: Standby + Leases>(
     let at = finished?.revision;
     let (standby, stream) = (deleting.writer.standby(), &deleting.options.stream);
     if waits_for_snapshot {
-        let rules = held.state.settings().rules;
-        let (checkpoint, held) = load::without_ledger(stream, &deleting.checkpoint, rules);
-        return Ok(Some((at, checkpoint, held)));
+        let rules = stored.state.settings().rules;
+        let (checkpoint, stored) = load::without_ledger(stream, &deleting.checkpoint, rules);
+        return Ok(Some((at, checkpoint, stored)));
     }
-    let read = load::load_again(standby, stream, held, deleting.checkpoint, stop).await?;
-    Ok(read.map(|(checkpoint, held)| (at, checkpoint, held)))
+    let read = load::load_again(standby, stream, stored, deleting.checkpoint, stop).await?;
+    Ok(read.map(|(checkpoint, stored)| (at, checkpoint, stored)))
 }
 
 /// Retries the first contact until the standby responds. `None` if cancelled.
@@ -277,64 +252,20 @@ async fn contact<S: Standby>(
     stop: &CancellationToken,
     show: &mut impl FnMut(&str),
 ) -> Result<Option<Contact>, Fatal> {
-    let mut patience = StandbyRetry::default();
+    let mut retry = StandbyRetry::default();
     show("asking the standby");
     loop {
-        let asked = first_contact(standby, claim);
-        let Some(answer) = stop.run_until_cancelled(asked).await else {
+        let request = first_contact(standby, claim);
+        let Some(response) = stop.run_until_cancelled(request).await else {
             return Ok(None);
         };
-        let wait = match answer {
+        let wait = match response {
             Ok(contact) => return Ok(Some(contact)),
-            Err(error) => patience.after(error, standby, &mut *show)?,
+            Err(error) => retry.after(error, standby, &mut *show)?,
         };
         let wait = tokio::time::sleep(wait);
         if stop.run_until_cancelled(wait).await.is_none() {
             return Ok(None);
         }
-    }
-}
-
-/// Backoff for an unavailable standby, which logs each new error only once.
-#[derive(Debug)]
-pub(super) struct StandbyRetry {
-    backoff: Backoff,
-    said: String,
-}
-
-impl Default for StandbyRetry {
-    fn default() -> Self {
-        Self {
-            backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
-            said: String::new(),
-        }
-    }
-}
-
-impl StandbyRetry {
-    /// The delay before the next attempt, or an error if retrying cannot help.
-    pub(super) fn after<S: Standby>(
-        &mut self,
-        error: ContactError,
-        standby: &mut S,
-        mut show: impl FnMut(&str),
-    ) -> Result<Duration, Fatal> {
-        if let Some(exit) = error.exit() {
-            return Err(Fatal::new(exit, error));
-        }
-        let what = format!("{error}; is it up at --standby-endpoints?");
-        if self.is_new_message(&what) {
-            tracing::warn!("{what}");
-        }
-        show(&what);
-        standby.try_another_endpoint();
-        Ok(self.backoff.next_wait())
-    }
-
-    /// True if `what` differs from the previous message.
-    pub(super) fn is_new_message(&mut self, what: &str) -> bool {
-        let is_news = self.said != what;
-        what.clone_into(&mut self.said);
-        is_news
     }
 }

@@ -41,7 +41,7 @@ pub enum ContactError {
          --primary-endpoints, and name the other cluster's members in --primary-peer-urls. If not, \
          name an empty cluster: at first contact a standby holds no keys but those that the stream's \
          scope leaves alone",
-        shown(.keys)
+        display_keys(.keys)
     )]
     NotEmpty {
         /// The standby's cluster id.
@@ -227,7 +227,7 @@ fn display_range(range: &KeyRange) -> String {
     range.to_string()
 }
 
-fn shown(keys: &[Bytes]) -> String {
-    let shown = keys.iter().map(|key| DisplayKey(key.clone()).to_string());
-    format!("{}, ..", shown.collect::<Vec<_>>().join(", "))
+fn display_keys(keys: &[Bytes]) -> String {
+    let names = keys.iter().map(|key| DisplayKey(key.clone()).to_string());
+    format!("{}, ..", names.collect::<Vec<_>>().join(", "))
 }

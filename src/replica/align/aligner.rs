@@ -1,0 +1,291 @@
+//! `Aligner` tracks the standby's revision against the primary's, decides when a backlog is merged,
+//! and writes the padding that a merge leaves owed.
+
+use std::time::{Duration, Instant};
+
+use super::merge_policy::{BacklogSample, Decision, MergePolicy, ReplayLimit};
+use super::padding::Padding;
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::ledger::checkpoint::{Checkpoint, Numbering};
+use crate::pipeline::Alignment;
+use crate::pipeline::plan::Batch;
+use crate::pipeline::resolve::{Change, Row};
+use crate::pipeline::scope::Scope;
+use crate::replica::writer::{StreamWriter, WriteError};
+use crate::standby::Standby;
+
+/// The most padding (about half a second) that is written so that a leased key gets the primary's
+/// create revision. If more is owed, the key gets a different one, and a lock based on that key
+/// would be lost in a switchover.
+const PADDED_FOR_LEASE_MAX: i64 = 5_000;
+
+/// A standby that other clients' writes put further ahead than this stops being aligned.
+pub(in crate::replica) const AHEAD_MAX: i64 = 1_000;
+
+/// The limit on exact replay while a command is waiting.
+pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
+
+/// Merges with fewer exact revisions between them are logged as one.
+const EXACT_AGAIN: i64 = 100;
+
+#[derive(Debug)]
+pub(in crate::replica) struct Aligner {
+    /// The standby's last known revision.
+    standby_revision: i64,
+    /// Revisions created by other clients, capped at the standby's lead over the primary.
+    foreign_revisions: i64,
+    /// The known number of leased keys whose create revision differs from the primary's.
+    misaligned_leased_keys: usize,
+    exact_replay_max: ReplayLimit,
+    merge_policy: MergePolicy,
+    /// The start of a merge has been logged, and its end has not.
+    is_merge_logged: bool,
+    padding: Padding,
+}
+
+impl Aligner {
+    pub(in crate::replica) fn new(standby_revision: i64, exact_replay_max: ReplayLimit) -> Self {
+        Self {
+            standby_revision,
+            foreign_revisions: 0,
+            misaligned_leased_keys: 0,
+            exact_replay_max,
+            merge_policy: MergePolicy::default(),
+            is_merge_logged: false,
+            padding: Padding::default(),
+        }
+    }
+
+    pub(in crate::replica) fn standby_revision(&self) -> i64 {
+        self.standby_revision
+    }
+
+    pub(in crate::replica) fn misaligned_leased_keys(&self) -> usize {
+        self.misaligned_leased_keys
+    }
+
+    /// The checkpoint's primary revision minus the standby's revision: negative if the standby is
+    /// ahead. `None` if the standby is not aligned.
+    pub(super) fn owed_revisions(&self, checkpoint: &Checkpoint) -> Option<i64> {
+        let aligned = checkpoint.is_aligned();
+        aligned.then_some(checkpoint.revision.0 - self.standby_revision)
+    }
+
+    /// True if the standby is aligned and needs padding.
+    pub(in crate::replica) fn needs_padding(&self, checkpoint: &Checkpoint) -> bool {
+        self.owed_revisions(checkpoint).is_some_and(|owed| owed > 0)
+    }
+
+    /// How the standby's next revision relates to the primary's. `None` if it is not aligned.
+    pub(in crate::replica) fn alignment(&self, checkpoint: &Checkpoint) -> Option<Alignment> {
+        Some(match self.owed_revisions(checkpoint)? {
+            ..=0 => Alignment::Next(Revision(self.standby_revision + 1)),
+            1..=PADDED_FOR_LEASE_MAX => Alignment::Behind,
+            _ => Alignment::FarBehind,
+        })
+    }
+
+    /// Records that a transaction at standby revision `at` replaced the checkpoint `before`. Gives
+    /// up alignment in `checkpoint` after too many writes by other clients.
+    pub(in crate::replica) fn note_commit(
+        &mut self,
+        before: &Checkpoint,
+        checkpoint: &mut Checkpoint,
+        at: i64,
+    ) {
+        self.log_merge(before, checkpoint);
+        self.note_revision(checkpoint, at);
+    }
+
+    /// Like [`Self::note_commit`], for the last transaction of a bulk delete.
+    pub(in crate::replica) fn note_bulk_delete(
+        &mut self,
+        before: &Checkpoint,
+        checkpoint: &mut Checkpoint,
+        at: i64,
+    ) {
+        self.log_merge(before, checkpoint);
+        // The preceding revisions belong to the deletion, and must not count as foreign writes.
+        self.standby_revision = self.standby_revision.max(at - 1);
+        self.note_revision(checkpoint, at);
+    }
+
+    fn note_revision(&mut self, checkpoint: &mut Checkpoint, at: i64) {
+        let foreign = at - self.standby_revision - 1;
+        self.standby_revision = at;
+        let ahead = self
+            .owed_revisions(checkpoint)
+            .map_or(0, |owed| -owed)
+            .max(0);
+        if ahead > 0 {
+            let (index, primary) = (checkpoint.index, checkpoint.revision);
+            tracing::debug!(%index, %primary, standby = at, ahead, "the standby is ahead");
+        }
+        // A snapshot installation can also put the standby ahead. In both cases, merging revisions
+        // absorbs the lead.
+        self.foreign_revisions = (self.foreign_revisions + foreign).min(ahead);
+        if self.foreign_revisions > AHEAD_MAX {
+            tracing::warn!(
+                standby = at,
+                primary = %checkpoint.revision,
+                "others write to the standby: it does not keep the primary's revisions any longer, and \
+                 clients will notice when they are moved"
+            );
+            checkpoint.numbering = Numbering::Own;
+        }
+    }
+
+    /// Logs the start and the end of a merge.
+    fn log_merge(&mut self, before: &Checkpoint, checkpoint: &Checkpoint) {
+        let Some(merged) = checkpoint.merged() else {
+            return;
+        };
+        if !self.is_merge_logged && before.merged() != Some(merged) {
+            self.is_merge_logged = true;
+            tracing::info!(
+                after = %before.revision,
+                "revisions are merged: a promotion compacts the standby past them"
+            );
+        } else if self.is_merge_logged && self.standby_revision >= merged.last.0 + EXACT_AGAIN {
+            self.is_merge_logged = false;
+            tracing::info!(after = %merged.last, "revisions are exact again");
+        }
+    }
+
+    /// Counts the leased keys that standby revision `at` created, but that have a different create
+    /// revision on the primary. `before` is the checkpoint that precedes the change.
+    pub(in crate::replica) fn count_misaligned_keys(
+        &mut self,
+        before: &Checkpoint,
+        scope: &Scope,
+        change: &Change,
+        at: i64,
+    ) {
+        if !before.is_aligned() {
+            return;
+        }
+        let misaligned = change.puts.iter().filter(|(key, Row { meta, .. })| {
+            let is_new = meta.created > before.revision && meta.created.0 != at;
+            is_new && meta.lease != LeaseId(0) && scope.contains(key)
+        });
+        let count = misaligned.count();
+        if count > 0 {
+            self.misaligned_leased_keys += count;
+            tracing::debug!(
+                standby = at,
+                strayed = count,
+                "keys with a lease have other create revisions"
+            );
+        }
+    }
+
+    /// Replaces the count from the start of an audit pass with the pass's own. Keys that got a
+    /// different create revision during the pass may be counted twice, until the next pass.
+    pub(in crate::replica) fn recount_misaligned_keys(&mut self, at_start: usize, audited: usize) {
+        self.misaligned_leased_keys = audited + self.misaligned_leased_keys - at_start;
+    }
+
+    /// Decides whether a backlog is written exactly, merged, or merged fully. `is_hurried` costs a
+    /// request, and is awaited only if the decision depends on it.
+    pub(super) async fn decide_merge(
+        &mut self,
+        backlog: BacklogSample,
+        chain_len_max: usize,
+        is_hurried: impl Future<Output = bool>,
+    ) -> Decision {
+        self.merge_policy.note_chain_len_max(chain_len_max);
+        let (reason, limit) = match self.merge_policy.decide(backlog, self.exact_replay_max) {
+            Decision::TooLong(limit) => ("would take longer than --exact-replay-max", limit),
+            Decision::Takes(time) if time > HURRIED_REPLAY_MAX && is_hurried.await => (
+                "would keep a promotion or a stop waiting",
+                HURRIED_REPLAY_MAX,
+            ),
+            Decision::Takes(_) | Decision::Exact => return Decision::Exact,
+            merged @ (Decision::Merged | Decision::MergedFully) => return merged,
+        };
+        if !self.merge_policy.is_recent() {
+            let waiting = backlog.known;
+            tracing::warn!(
+                waiting,
+                ?limit,
+                "merging the backlog: one revision at a time {reason}"
+            );
+        }
+        self.merge_policy.begin();
+        Decision::Merged
+    }
+
+    /// Records the rate of exact replay, from `entries` that were written since `started`.
+    pub(in crate::replica) fn note_exact_write(
+        &mut self,
+        entries: usize,
+        started: tokio::time::Instant,
+    ) {
+        let (now, took) = (tokio::time::Instant::now().into_std(), started.elapsed());
+        self.merge_policy.note_exact(now, entries, took);
+    }
+
+    /// Like [`Self::note_exact_write`], for merged revisions.
+    pub(in crate::replica) fn note_merged_write(
+        &mut self,
+        entries: usize,
+        started: tokio::time::Instant,
+    ) {
+        let (now, took) = (tokio::time::Instant::now().into_std(), started.elapsed());
+        self.merge_policy.note_merged(now, entries, took);
+    }
+
+    /// Records that a snapshot has replaced the backlog.
+    pub(in crate::replica) fn end_backlog(&mut self) {
+        self.merge_policy.end();
+    }
+
+    /// Writes the padding that precedes a batch which must get its exact revision, unless too much
+    /// is owed.
+    pub(in crate::replica) async fn pad_before(
+        &mut self,
+        writer: &mut StreamWriter<impl Standby>,
+        stream: &str,
+        checkpoint: &Checkpoint,
+        batch: &Batch,
+    ) -> Result<(), WriteError> {
+        let needed = batch.needs_revision().filter(|_| checkpoint.is_aligned());
+        match needed.map(|revision| revision.0 - 1) {
+            Some(to) if to - self.standby_revision <= PADDED_FOR_LEASE_MAX => {
+                self.pad(writer, stream, to).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Writes one round of padding revisions, if any are owed.
+    pub(in crate::replica) async fn pad_owed(
+        &mut self,
+        writer: &mut StreamWriter<impl Standby>,
+        stream: &str,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), WriteError> {
+        let began = Instant::now();
+        let owed = self.owed_revisions(checkpoint).unwrap_or(0).max(0);
+        let count = self.padding.next_round(checkpoint.revision, owed);
+        self.pad(writer, stream, self.standby_revision + count)
+            .await?;
+        self.padding.record_duration(began.elapsed());
+        Ok(())
+    }
+
+    async fn pad(
+        &mut self,
+        writer: &mut StreamWriter<impl Standby>,
+        stream: &str,
+        to: i64,
+    ) -> Result<(), WriteError> {
+        if self.standby_revision >= to {
+            return Ok(());
+        }
+        let (began, before) = (Instant::now(), self.standby_revision);
+        self.standby_revision = writer.raise_revision(stream, to).await?;
+        tracing::debug!(before, now = self.standby_revision, took = ?began.elapsed(), "padded the revision");
+        Ok(())
+    }
+}

@@ -1,0 +1,302 @@
+//! `Auditor` schedules the passes of the audit, compares their pages with the ledger, and counts
+//! the results.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use crate::etcd::range::KeyRange;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
+use crate::replica::ReplicaOptions;
+use crate::replica::key_diff::{Difference, differences};
+use crate::replica::stray::KEYS_PER_REPAIR;
+use crate::replica::writer::{StreamWriter, WriteError};
+use crate::standby::{KeyValue, Pages, Standby};
+
+/// The interval between pages, which limits reads to about 10 MB per second.
+const PAGE_EVERY: Duration = Duration::from_millis(100);
+/// Writes wait while a page is read, so the interval is at least this multiple of a page's
+/// duration, up to `PAGE_EVERY_MAX`.
+const TIME_SHARE: u32 = 10;
+const PAGE_EVERY_MAX: Duration = Duration::from_secs(2);
+/// The interval between pages while `check --repair` is waiting.
+const PAGE_EVERY_ON_REQUEST: Duration = Duration::from_millis(5);
+/// The longest delay of the first audit, and of the audit after a repair.
+const SOON: Duration = Duration::from_secs(60);
+/// How often to poll for a request from `check --repair`.
+const REQUEST_POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// How often to restore shared keys that other writers have deleted.
+const RESTORE_EVERY: Duration = Duration::from_millis(50);
+/// The maximum number of passes per request. A pass is repeated if it repaired some keys and left
+/// others.
+pub(super) const PASSES_MAX: u32 = 5;
+
+/// The schedule and progress of the audit.
+#[derive(Debug)]
+pub(in crate::replica) struct Auditor {
+    every: Option<Duration>,
+    next: Instant,
+    /// When to poll for a request next.
+    next_poll: Instant,
+    /// The number of completed passes for the current request, if there is one.
+    request_passes: Option<u32>,
+    /// A stack of the standby ranges that remain to be compared.
+    rest: Vec<KeyRange>,
+    pages: Option<Pages>,
+    found: AuditResult,
+    /// The number of leased keys with a different create revision when the pass started.
+    misaligned_at_start: usize,
+    /// When to restore deleted shared keys next. `None` unless the scope is shared.
+    next_restore: Option<Instant>,
+    /// Keys whose values a ZooKeeper source must write again.
+    damaged: Vec<Bytes>,
+}
+
+/// The result of one audit pass.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AuditResult {
+    pub keys: usize,
+    /// Keys that other clients had created, changed, deleted or attached to a lease.
+    pub differed: usize,
+    /// Differing keys that were not repaired.
+    pub left: usize,
+    /// Leased keys whose create revision in an aligned standby differs from the primary's.
+    pub misaligned_leased_keys: usize,
+    /// When the pass completed.
+    pub finished: Option<Instant>,
+}
+
+impl AuditResult {
+    /// True if the pass repaired some keys, so that another pass may find fewer differences.
+    fn has_repaired(&self) -> bool {
+        self.differed > self.left
+    }
+
+    /// True if the pass repaired some keys and left others, which another pass may repair.
+    pub(super) fn needs_another_pass(&self) -> bool {
+        self.left > 0 && self.has_repaired()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum AuditStep {
+    /// Poll for a request from `check --repair`.
+    PollRequest,
+    ComparePage,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FinishedPass {
+    pub(super) result: AuditResult,
+    /// The number that was passed to [`Auditor::begin_pass`].
+    pub(super) misaligned_at_start: usize,
+    /// This was the last pass for a request, whose key must now be deleted.
+    pub(super) completes_request: bool,
+}
+
+impl Auditor {
+    pub(in crate::replica) fn new(options: &ReplicaOptions) -> Self {
+        let every = options.check_every;
+        let first = every.unwrap_or_default().min(SOON);
+        let now = Instant::now();
+        Self {
+            every,
+            next: now + first,
+            next_poll: now,
+            request_passes: None,
+            rest: Vec::new(),
+            pages: None,
+            found: AuditResult::default(),
+            misaligned_at_start: 0,
+            next_restore: options.scope.is_shared().then_some(now),
+            damaged: Vec::new(),
+        }
+    }
+
+    /// When the audit next has work to do.
+    pub(in crate::replica) fn due(&self) -> Option<Instant> {
+        self.comparison_due()
+            .into_iter()
+            .chain(self.next_restore)
+            .min()
+    }
+
+    fn comparison_due(&self) -> Option<Instant> {
+        let is_on = self.every.is_some() || self.request_passes.is_some();
+        is_on.then(|| self.next.min(self.next_poll))
+    }
+
+    /// True if deleted shared keys must be restored now. Schedules the next time.
+    pub(super) fn take_restore_due(&mut self, now: Instant) -> bool {
+        let is_due = self.next_restore.is_some_and(|due| due <= now);
+        if is_due {
+            self.next_restore = Some(now + RESTORE_EVERY);
+        }
+        is_due
+    }
+
+    /// The step that is due, if any. If it is a page, schedules the following one.
+    pub(super) fn take_step(&mut self, now: Instant) -> Option<AuditStep> {
+        if self.comparison_due()? > now {
+            return None;
+        }
+        if self.next_poll <= now {
+            return Some(AuditStep::PollRequest);
+        }
+        self.next = now
+            + match self.request_passes {
+                Some(_) => PAGE_EVERY_ON_REQUEST,
+                None => PAGE_EVERY,
+            };
+        Some(AuditStep::ComparePage)
+    }
+
+    /// Postpones the next page in proportion to the time spent since `began`.
+    pub(super) fn pause_after_page(&mut self, began: Instant) {
+        if self.request_passes.is_none() {
+            let until = began + (began.elapsed() * TIME_SHARE).min(PAGE_EVERY_MAX);
+            self.next = self.next.max(until);
+        }
+    }
+
+    /// True if `check --repair` has made a new request.
+    pub(super) async fn poll_request(
+        &mut self,
+        writer: &mut StreamWriter<impl Standby>,
+        stream: &str,
+    ) -> Result<bool, WriteError> {
+        let request = writer.read(&reserved::repair_key(stream)).await?;
+        self.next_poll = Instant::now() + REQUEST_POLL_INTERVAL;
+        Ok(request.is_some() && self.request_passes.is_none())
+    }
+
+    /// Schedules a new pass immediately, at the faster rate.
+    pub(super) fn request_pass(&mut self) {
+        self.request_passes = Some(0);
+        self.next = Instant::now();
+        // Pages compared before the request do not count.
+        self.rest.clear();
+    }
+
+    pub(super) fn has_pages_left(&self) -> bool {
+        !self.rest.is_empty()
+    }
+
+    /// The result of the current pass so far, or of the last one.
+    pub(super) fn result(&self) -> AuditResult {
+        self.found
+    }
+
+    pub(super) fn note_differing(&mut self, keys: usize) {
+        self.found.differed += keys;
+    }
+
+    pub(super) fn note_unrepaired(&mut self, keys: usize) {
+        self.found.left += keys;
+    }
+
+    pub(super) fn note_all_repaired(&mut self) {
+        self.found.left = 0;
+    }
+
+    pub(super) fn note_damaged(&mut self, keys: Vec<Bytes>) {
+        self.damaged.extend(keys);
+    }
+
+    pub(super) fn take_damaged(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.damaged)
+    }
+
+    pub(super) fn begin_pass(&mut self, scope: &Scope, misaligned_leased_keys: usize) {
+        self.rest = scope.parts().map(|(_, standby)| standby.clone()).collect();
+        self.rest.reverse();
+        self.pages = None;
+        self.found = AuditResult::default();
+        self.misaligned_at_start = misaligned_leased_keys;
+    }
+
+    /// Schedules the next pass, and logs the result if it differs from the `previous` one.
+    pub(super) fn finish_pass(&mut self, previous: AuditResult) -> FinishedPass {
+        let now = Instant::now();
+        self.found.finished = Some(now);
+        let (found, every) = (self.found, self.every.unwrap_or_default());
+        self.next = now
+            + if found.has_repaired() {
+                every.min(SOON)
+            } else {
+                every
+            };
+        // The status shows every result, so log only the first one and changes.
+        if (found.differed, found.left) != (previous.differed, previous.left)
+            || previous.finished.is_none()
+        {
+            tracing::info!(
+                keys = found.keys,
+                differed = found.differed,
+                left = found.left,
+                "checked all keys of the standby"
+            );
+        }
+        let completes_request = match self.request_passes.take() {
+            Some(passes) if found.needs_another_pass() && passes + 1 < PASSES_MAX => {
+                self.request_passes = Some(passes + 1);
+                self.next = now;
+                false
+            }
+            Some(_) => true,
+            None => false,
+        };
+        FinishedPass {
+            result: found,
+            misaligned_at_start: self.misaligned_at_start,
+            completes_request,
+        }
+    }
+
+    /// The differences in the next page, at most `KEYS_PER_REPAIR`.
+    pub(super) async fn next_page(
+        &mut self,
+        writer: &mut StreamWriter<impl Standby>,
+        checkpoint: &Checkpoint,
+        scope: &Scope,
+        state: &PrimaryState,
+    ) -> Result<Vec<Difference>, WriteError> {
+        let Some(range) = self.rest.pop() else {
+            return Ok(Vec::new());
+        };
+        let pages = self.pages.take();
+        let mut pages = pages.unwrap_or_else(|| Pages::new(range.clone()));
+        let page = writer.page(&mut pages).await?;
+        if checkpoint.is_aligned() {
+            let misaligned = page.iter().filter(|kv| is_misaligned(scope, state, kv));
+            self.found.misaligned_leased_keys += misaligned.count();
+        }
+        let seen = pages.rest().and_then(|rest| range.without(rest).pop());
+        let seen = seen.unwrap_or(range);
+        let names: Vec<_> = page.iter().map(|kv| kv.key.clone()).collect();
+        let mut differing = differences(scope, state, &seen, page);
+        let later = differing.get(KEYS_PER_REPAIR).map(|it| it.name.clone());
+        differing.truncate(KEYS_PER_REPAIR);
+        self.found.keys += match later {
+            Some(later) => {
+                pages.seek(&later);
+                names.partition_point(|name| *name < later)
+            }
+            None => names.len(),
+        };
+        if let Some(rest) = pages.rest() {
+            self.rest.push(rest.clone());
+            self.pages = Some(pages);
+        }
+        Ok(differing)
+    }
+}
+
+/// True if the standby's key is leased and its create revision differs from the primary's.
+fn is_misaligned(scope: &Scope, state: &PrimaryState, kv: &KeyValue) -> bool {
+    let meta = scope.to_primary(&kv.key).and_then(|key| state.key(&key));
+    meta.is_some_and(|meta| meta.created != kv.created && state.lease(meta.lease).is_some())
+}
