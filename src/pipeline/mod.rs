@@ -59,11 +59,11 @@ pub enum HistoryPolicy {
 pub enum Polled {
     Batch(Box<Batch>),
     /// Wait for more entries: the buffered ones are not worth a transaction, or would create a
-    /// revision that the primary does not have. If a timeout is given, call [`Pipeline::request_flush`]
-    /// when it expires.
+    /// revision that the primary does not have. If a timeout is given, call
+    /// [`Pipeline::request_flush`] when it expires.
     Hold(Option<Duration>),
-    /// Read these keys from the standby and call [`Pipeline::provide_values`]. The keys have their standby
-    /// names, and the standby contains every write before the entry that needs them.
+    /// Read these keys from the standby and call [`Pipeline::provide_values`]. The keys have their
+    /// standby names, and the standby contains every write before the entry that needs them.
     Read(Vec<Bytes>),
     /// Check whether the primary contains this write at the state's next revision, and call
     /// [`Pipeline::provide_evidence`].
@@ -132,7 +132,8 @@ impl Pipeline {
         &self.state
     }
 
-    /// For changes that bypass the pipeline. The pipeline must be [settled](Self::is_fully_batched).
+    /// For changes that bypass the pipeline. The pipeline must be
+    /// [fully batched](Self::is_fully_batched).
     pub fn state_mut(&mut self) -> &mut PrimaryState {
         &mut self.state
     }

@@ -132,11 +132,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = shutdown_timeout(stop) => return Err(FollowEnd::StoppedInFlight),
         }
         self.check_ttls(input.primary.as_ref(), stop).await?;
-        if self
-            .auth
-            .recheck_at()
-            .is_some_and(|at| at <= Instant::now())
-        {
+        let recheck_at = self.auth.recheck_at();
+        if recheck_at.is_some_and(|at| at <= Instant::now()) {
             self.reconcile_auth_or_stop(stop).await?;
             self.record_missing_passwords(stop).await?;
         }
@@ -144,6 +141,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let alignment = self.next_alignment().await;
         let polled = self.poll(alignment);
         let is_open = !input.entries.is_closed();
+        let needs_padding = self.aligner.needs_padding(&self.checkpoint);
         match polled? {
             Polled::Batch(batch) => {
                 self.write_next(*batch, alignment, stop).await?;
@@ -160,9 +158,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     .await
             }
             // No padding once the input is closed: the source may be waiting with a snapshot.
-            Polled::Idle | Polled::Hold(_)
-                if is_open && self.aligner.needs_padding(&self.checkpoint) =>
-            {
+            Polled::Idle | Polled::Hold(_) if is_open && needs_padding => {
                 self.pad_or_stop(stop).await
             }
             Polled::Idle if is_open && !self.legacy_leases.is_empty() => {

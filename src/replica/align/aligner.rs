@@ -128,8 +128,8 @@ impl Aligner {
             tracing::warn!(
                 standby = at,
                 primary = %checkpoint.revision,
-                "others write to the standby: it does not keep the primary's revisions any longer, and \
-                 clients will notice when they are moved"
+                "others write to the standby: it does not keep the primary's revisions any \
+                 longer, and clients will notice when they are moved"
             );
             checkpoint.numbering = Numbering::Own;
         }
@@ -285,7 +285,8 @@ impl Aligner {
         }
         let (began, before) = (Instant::now(), self.standby_revision);
         self.standby_revision = writer.raise_revision(stream, to).await?;
-        tracing::debug!(before, now = self.standby_revision, took = ?began.elapsed(), "padded the revision");
+        let (now, took) = (self.standby_revision, began.elapsed());
+        tracing::debug!(before, now, ?took, "padded the revision");
         Ok(())
     }
 }

@@ -99,8 +99,8 @@ impl<S> Replica<S> {
     /// Records in `checkpoint` how far the primary is known to be ahead of it.
     pub(in crate::replica) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
         let behind = checkpoint.distance_to(*self.status.primary_revision.borrow());
-        let unwritten = behind.max(self.pipeline.unwritten() as u64);
-        checkpoint.backlog = checkpoint.backlog.max(unwritten);
+        let backlog = behind.max(self.pipeline.unwritten() as u64);
+        checkpoint.backlog = checkpoint.backlog.max(backlog);
     }
 }
 
