@@ -10,9 +10,7 @@ use crate::command::attach::{
     Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight,
     look_for_watch,
 };
-use crate::config::{
-    self, ClusterConfig, Config, PrimaryArgs, RunArgs, SourceConfig, TlsArgs, advertised_url,
-};
+use crate::config::{self, ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 
@@ -85,10 +83,10 @@ struct Attached<'a> {
 
 pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let config = args.run.check()?;
-    if let SourceConfig::Watch(client, _) = &config.source {
-        return check_watch(&config, client, &args.verb);
-    }
-    let Some(peers) = config.source.peers().cloned() else {
+    let Some(peers) = config.source.learner().cloned() else {
+        if let Some(client) = &config.primary {
+            return check_watch(&config, client, &args.verb);
+        }
         return Err(Fatal::new(
             Exit::Usage,
             "this source needs no learner: start `etcd-syncer run`",

@@ -30,9 +30,9 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         MemberId(0) => "add the learner to the primary".to_owned(),
         member => format!("remove learner {member} from the primary and add it again"),
     };
-    let at_once = match before.is_from_watch() {
-        true => String::new(),
-        false => format!(
+    let at_once = match before.source.traits().waits_for_snapshots {
+        false => String::new(),
+        true => format!(
             "\nA leader sends a snapshot when its log no longer reaches back to it. To get one at once, \
              make another member the leader (`etcdctl move-leader`), or {again}."
         ),

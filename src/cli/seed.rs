@@ -121,7 +121,7 @@ struct NextSteps<'a> {
     report: &'a SeedReport,
     /// One command for each member.
     restore: Vec<Command>,
-    /// `None` for a watch source.
+    /// `None` if the source needs no learner.
     add_learner: Option<Command>,
     run: Command,
 }
@@ -158,17 +158,18 @@ impl<'a> NextSteps<'a> {
         let peer_urls = members.iter().unique_by(|(name, _)| name);
         let peer_urls = peer_urls.map(|(_, url)| url).join(",");
         let endpoints = report.primary_endpoints.join(",");
-        let run = if source == SourceKind::Watch {
-            Command::syncer("run --source watch")
-                .option("stream", &report.stream)
-                .option("primary-endpoints", endpoints)
-        } else {
+        let run = if source.needs_learner() {
             Command::syncer("run")
                 .option("stream", &report.stream)
                 .option("primary-peer-urls", report.primary_peer_urls.join(","))
                 .option("primary-endpoints", endpoints)
                 .option("listen-peer-url", format!("{scheme}://0.0.0.0:2390"))
                 .option("advertise-peer-url", format!("{scheme}://THIS_HOST:2390"))
+        } else {
+            Command::syncer("run --source")
+                .arg(source.name())
+                .option("stream", &report.stream)
+                .option("primary-endpoints", endpoints)
         };
         let run = run
             .option("standby-endpoints", "http://HOST1:2379")
@@ -176,7 +177,7 @@ impl<'a> NextSteps<'a> {
         Self {
             report,
             restore: restore.collect(),
-            add_learner: (source == SourceKind::Raft).then(|| {
+            add_learner: source.needs_learner().then(|| {
                 let primary = ConnectionFlags {
                     endpoints: report.primary_endpoints.clone(),
                     ..primary

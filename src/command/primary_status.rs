@@ -49,13 +49,13 @@ impl Status {
     }
 
     /// The number of entries that the member has beyond a checkpoint. `None` if the member is
-    /// behind or has a different history. For a watch source, only entries with a revision can be
+    /// behind or has a different history. Without a raft index, only entries with a revision can be
     /// counted.
     pub(crate) fn ahead_of(&self, held: &Checkpoint) -> Option<u64> {
-        match held.is_from_watch() {
+        match held.source.traits().has_raft_index {
             _ if self.is_of_other_history(held) => None,
-            true => u64::try_from(self.revision - held.revision.0).ok(),
-            false => self.index.0.checked_sub(held.index.0),
+            true => self.index.0.checked_sub(held.index.0),
+            false => u64::try_from(self.revision - held.revision.0).ok(),
         }
     }
 }

@@ -8,10 +8,12 @@ use crate::client::Cluster;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::ledger::checkpoint::{Checkpoint, Phase, SourceTraits};
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::{HistoryPolicy, liveness_probe, reserved};
-use crate::replica::{self, RevisionMode};
+use crate::replica::lock::lock_lease_id;
+use crate::replica::{self, RevisionMode, Signal};
+use crate::source;
 use crate::standby::{EtcdStandby, Leases as _, Standby as _};
 
 /// How long the checkpoint may stay unchanged before the standby has reached the goal.
@@ -19,6 +21,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for reaching the goal while the checkpoint keeps changing.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(10);
+/// The time limit for a requested poll of the primary's users.
+const POLLED_WITHIN: Duration = Duration::from_secs(60);
+const SIGNAL_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Reads the checkpoint of an existing stream, and the mod revision of its key.
 pub(crate) async fn checkpoint(
@@ -33,6 +38,39 @@ pub(crate) async fn checkpoint(
     let stored = stored?.ok_or_else(gone)?;
     let checkpoint = replica::decode_active_checkpoint(&stored.value, Exit::Fenced)?;
     Ok((checkpoint, stored.mod_revision))
+}
+
+/// The traits of the stream's current source, which the checkpoint may not record yet.
+pub(crate) async fn source_traits(
+    standby: &mut EtcdStandby,
+    stream: &str,
+) -> Result<SourceTraits, Fatal> {
+    // The order matters: the instance lowers the signal only after it has changed the checkpoint.
+    match source::announced_traits(standby, stream).await? {
+        Some(traits) => Ok(traits),
+        None => Ok(checkpoint(standby, stream).await?.0.source.traits()),
+    }
+}
+
+/// Asks the running instance to poll the users, which it does only after it has verified the
+/// primary's history. Returns the reason if the instance did not poll.
+pub(crate) async fn request_poll(
+    standby: &mut EtcdStandby,
+    stream: &str,
+) -> Result<Option<String>, Fatal> {
+    let began = Instant::now();
+    Signal::Poll.raise(standby, stream).await?;
+    while Signal::Poll.renew(standby, stream).await?
+        && source_traits(standby, stream).await?.polls_users_and_leases
+    {
+        if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lock_lease_id(stream)).await? {
+            let why = "the standby does not follow: no syncer watches the primary. See \
+                       `etcd-syncer status`";
+            return Ok(Some(why.to_owned()));
+        }
+        tokio::time::sleep(SIGNAL_CHECK_EVERY).await;
+    }
+    Ok(None)
 }
 
 /// A position in the primary's history that the standby must reach.

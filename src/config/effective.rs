@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::login::{PASSWORDS, PasswordSource};
 use super::spelling::is_set;
 use super::values::Listen;
-use super::{Config, File, SourceConfig, Urls};
+use super::{Config, File, Urls};
 use crate::replica::ReplayLimit;
 use crate::tls::shown_path;
 
@@ -94,9 +94,7 @@ fn derived(config: &Config, name: &str) -> Option<String> {
     match name {
         "shared" if scope.is_shared() => Some("true".to_owned()),
         "revisions" if scope.is_shared() => Some("any".to_owned()),
-        "compaction" if matches!(config.source, SourceConfig::ZooKeeper(_)) => {
-            Some("none".to_owned())
-        }
+        "compaction" if !config.source.has_compactions() => Some("none".to_owned()),
         "data-dir" => Some(config.data_dir.display().to_string()),
         "standby-endpoints" => Some(config.standby.endpoints.join(",")),
         "standby-user" => Some(config.standby.user.clone()),

@@ -51,6 +51,7 @@ use crate::etcd::command_hints::Connections;
 use crate::replica;
 use crate::standby::{EtcdStandby, PeerPort};
 use crate::tls::{Link, Tls};
+use source::SourceArgs;
 use tls_options::TlsOptions;
 use units::lock_ttl;
 use values::choice;
@@ -265,7 +266,7 @@ impl Config {
     /// or else its host name with the status port.
     #[must_use]
     pub fn url(&self) -> String {
-        if let Some(peers) = self.source.peers() {
+        if let Some(peers) = self.source.learner() {
             return peers.advertise.clone();
         }
         let scheme = self.status_tls.as_ref().map_or("http", |_| "https");
@@ -330,42 +331,24 @@ impl RunArgs {
             ..self.stream.check(&standby)?
         };
         let data_dir = || format!("{}.etcd-syncer", replica.stream).into();
-        let data_dir = process.data_dir.unwrap_or_else(data_dir);
+        let data_dir = process.data_dir.clone().unwrap_or_else(data_dir);
         replica.stray_file = Some(replica::stray_file_in(&data_dir));
         let status = TlsOptions {
             link: Link::Status,
-            cert: process.status_cert_file,
-            key: process.status_key_file,
-            trusted_ca: process.status_trusted_ca_file,
+            cert: process.status_cert_file.clone(),
+            key: process.status_key_file.clone(),
+            trusted_ca: process.status_trusted_ca_file.clone(),
             skip_verify: false,
             min_version,
         };
         let primary = self.primary.check(min_version)?;
-        let is_watch = self.source.source == SourceKind::Watch;
-        let source = if self.zookeeper.ensemble.is_given() {
-            let for_etcd = [
-                ("primary-peer-urls", self.peers.names_primary()),
-                ("primary-endpoints", primary.is_some()),
-                ("source", is_watch),
-                ("capture", process.capture.is_some()),
-                ("dump-state", process.dump_state.is_some()),
-                (
-                    "on-new-history",
-                    process.on_new_history == OnNewHistory::Copy,
-                ),
-            ];
-            SourceConfig::ZooKeeper(self.zookeeper.check(
-                &for_etcd,
-                &mut replica.scope,
-                min_version,
-                process.receive_bytes_max,
-            )?)
-        } else if is_watch {
-            self.watching
-                .check(primary.clone(), process.capture.is_some())?
-        } else {
-            SourceConfig::Raft(self.peers.check(min_version)?)
+        let sources = SourceArgs {
+            kind: self.source.source,
+            peers: self.peers,
+            watch: self.watching,
+            zookeeper: self.zookeeper,
         };
+        let source = sources.check(primary.as_ref(), &process, &mut replica.scope, min_version)?;
         let status = status.load(None, |settings| settings)?;
         Ok(Config {
             status_tls: status,

@@ -1,13 +1,15 @@
-//! The `--source` option, the options of the watch source, and `SourceConfig`, which tells the
-//! daemon which source to follow.
+//! Selects the source from the options. `SourceConfig` tells the daemon which source to follow, and
+//! has the table of properties that other code reads instead of matching on the kind.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
-use super::zookeeper::ZooKeeperSettings;
-use super::{ClusterConfig, ConfigError, RaftSettings};
-use crate::tls::Tls;
+use super::zookeeper::{ZooKeeperArgs, ZooKeeperSettings};
+use super::{ClusterConfig, ConfigError, OnNewHistory, PeerArgs, ProcessArgs, RaftSettings};
+use crate::pipeline::scope::Scope;
+use crate::tls::{MinVersion, Tls};
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
@@ -24,7 +26,30 @@ pub enum SourceKind {
     Watch,
 }
 
-const KINDS: &[(&str, SourceKind)] = &[("raft", SourceKind::Raft), ("watch", SourceKind::Watch)];
+const KINDS: &[(&str, SourceKind)] = &[
+    (SourceKind::Raft.name(), SourceKind::Raft),
+    (SourceKind::Watch.name(), SourceKind::Watch),
+];
+
+impl SourceKind {
+    /// The value of `--source`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Raft => "raft",
+            Self::Watch => "watch",
+        }
+    }
+
+    /// True if the source joins the primary as a learner. Otherwise it is only a client.
+    #[must_use]
+    pub fn needs_learner(self) -> bool {
+        match self {
+            Self::Raft => true,
+            Self::Watch => false,
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Limits")]
@@ -53,23 +78,54 @@ pub struct WatchSettings {
     pub catch_up_max: usize,
 }
 
-impl WatchSettings {
+/// The options of all sources.
+pub(super) struct SourceArgs {
+    pub(super) kind: SourceKind,
+    pub(super) peers: PeerArgs,
+    pub(super) watch: WatchSettings,
+    pub(super) zookeeper: ZooKeeperArgs,
+}
+
+impl SourceArgs {
+    /// Selects the source and validates its options. A source with its own prefix options replaces
+    /// `scope`.
     pub(super) fn check(
         self,
-        primary: Option<ClusterConfig>,
-        captures: bool,
+        primary: Option<&ClusterConfig>,
+        process: &ProcessArgs,
+        scope: &mut Arc<Scope>,
+        min_version: MinVersion,
     ) -> Result<SourceConfig, ConfigError> {
-        if captures {
-            return Err(ConfigError::Value {
-                option: "source",
-                value: "watch".to_owned(),
-                why: "it has no raft log for --capture to record",
-            });
+        if self.zookeeper.ensemble.is_given() {
+            let for_etcd = [
+                ("primary-peer-urls", self.peers.names_primary()),
+                ("primary-endpoints", primary.is_some()),
+                ("source", self.kind != SourceKind::Raft),
+                ("capture", process.capture.is_some()),
+                ("dump-state", process.dump_state.is_some()),
+                (
+                    "on-new-history",
+                    process.on_new_history == OnNewHistory::Copy,
+                ),
+            ];
+            let bytes_max = process.receive_bytes_max;
+            let settings = self
+                .zookeeper
+                .check(&for_etcd, scope, min_version, bytes_max)?;
+            return Ok(SourceConfig::ZooKeeper(settings));
         }
-        Ok(SourceConfig::Watch(
-            Box::new(required("primary-endpoints", primary)?),
-            self,
-        ))
+        match self.kind {
+            SourceKind::Raft => Ok(SourceConfig::Raft(self.peers.check(min_version)?)),
+            SourceKind::Watch if process.capture.is_some() => Err(ConfigError::Value {
+                option: "source",
+                value: self.kind.name().to_owned(),
+                why: "it has no raft log for --capture to record",
+            }),
+            SourceKind::Watch => {
+                let primary = required("primary-endpoints", primary.cloned())?;
+                Ok(SourceConfig::Watch(Box::new(primary), self.watch))
+            }
+        }
     }
 }
 
@@ -82,30 +138,57 @@ pub enum SourceConfig {
     Watch(Box<ClusterConfig>, WatchSettings),
 }
 
+/// The properties of a configured source that code outside `source/` depends on.
+struct Row<'a> {
+    name: &'static str,
+    learner: Option<&'a RaftSettings>,
+    tls: Option<&'a Tls>,
+    has_compactions: bool,
+}
+
 impl SourceConfig {
+    fn row(&self) -> Row<'_> {
+        match self {
+            Self::Raft(settings) => Row {
+                name: SourceKind::Raft.name(),
+                learner: Some(settings),
+                tls: settings.tls.as_ref(),
+                has_compactions: true,
+            },
+            Self::Watch(..) => Row {
+                name: SourceKind::Watch.name(),
+                learner: None,
+                tls: None,
+                has_compactions: true,
+            },
+            Self::ZooKeeper(settings) => Row {
+                name: "zookeeper",
+                learner: None,
+                tls: settings.ensemble.tls.as_ref(),
+                has_compactions: false,
+            },
+        }
+    }
+
     /// The name in options, on the status page and in metrics.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::Raft(_) => "raft",
-            Self::ZooKeeper(_) => "zookeeper",
-            Self::Watch(..) => "watch",
-        }
+        self.row().name
     }
 
+    /// The settings of the learner, if the source joins the primary as one.
     #[must_use]
-    pub fn peers(&self) -> Option<&RaftSettings> {
-        match self {
-            Self::Raft(peers) => Some(peers),
-            Self::ZooKeeper(_) | Self::Watch(..) => None,
-        }
+    pub fn learner(&self) -> Option<&RaftSettings> {
+        self.row().learner
     }
 
-    /// The TLS configuration of the raft or ZooKeeper connections.
+    /// The TLS configuration of the source's connections, other than to `--primary-endpoints`.
     pub(super) fn tls(&self) -> Option<&Tls> {
-        if let Self::ZooKeeper(settings) = self {
-            return settings.ensemble.tls.as_ref();
-        }
-        self.peers()?.tls.as_ref()
+        self.row().tls
+    }
+
+    /// True if the primary has compactions that the standby can follow.
+    pub(super) fn has_compactions(&self) -> bool {
+        self.row().has_compactions
     }
 }

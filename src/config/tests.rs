@@ -56,7 +56,7 @@ fn omitted_options_have_defaults() {
     let endpoints = ["http://10.1.0.1:2379"];
     assert_eq!(config.standby.endpoints, endpoints, "as etcdctl takes it");
     assert_eq!(
-        config.source.peers().unwrap().advertise,
+        config.source.learner().unwrap().advertise,
         "http://10.0.0.9:2390"
     );
     assert_eq!(config.standby.timeout, Duration::from_secs(5));
@@ -65,7 +65,7 @@ fn omitted_options_have_defaults() {
     let limits = (config.replica.batch_ops_max, config.receive_bytes_max);
     assert_eq!(limits, (1_000, 256 << 20));
     assert!(config.dump_state.is_none() && config.primary.is_none());
-    assert!(config.source.peers().unwrap().tls.is_none() && config.status_tls.is_none());
+    assert!(config.source.learner().unwrap().tls.is_none() && config.status_tls.is_none());
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn shipped_file_is_valid_and_matches_the_defaults() {
     let shipped = File::read(&shipped, &command()).unwrap();
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
     let plain = with(&["--data-dir=/var/lib/etcd-syncer"]).unwrap();
-    assert_eq!(config.source.peers().unwrap().urls.len(), 3);
+    assert_eq!(config.source.learner().unwrap().urls.len(), 3);
     assert_eq!(config.standby.endpoints.len(), 3);
     let shown = |options: &replica::ReplicaOptions| format!("{options:?}");
     assert_eq!(shown(&config.replica), shown(&plain.replica));
@@ -104,7 +104,7 @@ fn kubernetes_overlay_files_are_valid() {
 #[test]
 fn file_accepts_comma_separated_strings_and_yaml_lists() {
     let urls = |text: &str| {
-        file(text, &NEEDED[1..]).map(|config| config.source.peers().unwrap().urls.clone())
+        file(text, &NEEDED[1..]).map(|config| config.source.learner().unwrap().urls.clone())
     };
     let expected = ["http://a:1", "http://b:2"];
     let commas = "primary-peer-urls: http://a:1, http://b:2";

@@ -68,7 +68,7 @@ pub async fn run(
         version = env!("CARGO_PKG_VERSION"),
         status = %config.listen_status,
         source = %config.source.name(),
-        peer = config.source.peers().map(|peers| tracing::field::display(peers.listen)),
+        peer = config.source.learner().map(|peers| tracing::field::display(peers.listen)),
         stream = %config.replica.stream,
         scope = %config.replica.scope.prefixes(),
         "started"

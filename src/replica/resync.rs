@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::etcd::backoff::Backoff;
 use crate::ledger::checkpoint::{self, Checkpoint, Holder};
 use crate::pipeline::reserved;
-use crate::pipeline::scope::Mode;
 use crate::replica::unreadable_checkpoint_hint;
 use crate::standby::{EtcdStandby, Failure, Guard, Standby, Transaction, TxnOutcome};
 use crate::text::{Message, ToMessage, message};
@@ -112,7 +111,7 @@ async fn change<S: Standby>(
         })?;
         let mut marked = found.clone();
         apply(&mut marked);
-        if marked.resync && found.scope.mode == Mode::ZooKeeper {
+        if marked.resync && found.scope.mode.traits().foreign_primary.is_some() {
             return Err(ResyncError::NoSnapshots(stream.to_owned()));
         }
         marked.writer = fastrand::u64(1..);

@@ -1,14 +1,16 @@
 //! The sources of changes: where a stream reads its primary.
 //!
 //! [`raft`], [`watch`] and [`zookeeper`] implement [`Source`], and the daemon runs all three in
-//! one life cycle. A new source needs a directory here, its options in `config`, and an arm in
-//! [`open`]. [`files`] replays snapshots and logs once and without the lock, so it does not
-//! implement the trait.
+//! one life cycle. A new source needs a directory here, its options in `config`, an arm in
+//! [`open`], and a row in the tables of `config/source.rs`, `ledger/checkpoint/source.rs` and
+//! `status/source_kinds.rs`. [`files`] replays snapshots and logs once and without the lock, so it
+//! does not implement the trait.
 
 mod context;
 pub mod files;
 mod interface;
 pub mod raft;
+pub(crate) mod seed;
 mod snapshot_file;
 pub mod watch;
 pub mod zookeeper;
@@ -17,6 +19,7 @@ use std::sync::Arc;
 
 pub use context::{Context, Environment};
 pub use interface::{Identity, NewHistory, Outcome, Primary, Session, Source, Stop};
+pub(crate) use watch::control::announced_traits;
 
 use crate::config::SourceConfig;
 use crate::exit::Fatal;

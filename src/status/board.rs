@@ -10,7 +10,8 @@ use super::events::Events;
 use super::key_counts::KeysPage;
 use super::learner::LearnerStatus;
 use super::promotion::PromotionPage;
-use super::source::{RAFT, SourceView};
+use super::source::SourceView;
+use super::source_kinds::DEFAULT_SOURCE;
 use super::write_rate::{Sample, WriteRate};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -125,7 +126,7 @@ impl Board {
             takeover_blocker: watch::Sender::new(None),
             joined: watch::Sender::new(None),
             standby: watch::Sender::new(None),
-            source_name: RAFT,
+            source_name: DEFAULT_SOURCE,
             source: watch::Sender::default(),
             learner: watch::Sender::default(),
             replica: replica::ReplicaStatus::default(),

@@ -146,7 +146,7 @@ impl Page {
     ) {
         if matches!(self.phase.as_str(), "promoting" | "promoted") {
             self.derive_promotion_health(board.promotion.borrow().clone());
-        } else if self.source.is_raft() {
+        } else if self.source.traits().has_learner {
             self.derive_raft_health(board, proof, learner, now);
         } else {
             self.derive_source_health(&board.source.borrow(), now);

@@ -27,7 +27,9 @@ impl Page {
     pub fn sync_summary(&self) -> String {
         match (&self.not_in_sync, &self.proof) {
             (Some(why), _) => format!("no: {why}"),
-            (None, _) if !self.source.is_raft() => format!("yes: {}", self.source.evidence),
+            (None, _) if !self.source.traits().has_learner => {
+                format!("yes: {}", self.source.evidence)
+            }
             (None, Some(proof)) => format!(
                 "yes: at index {} member {} had the standby's revision {}, {:.1} s ago",
                 proof.index, proof.member, proof.revision, proof.seconds_ago

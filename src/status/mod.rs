@@ -33,6 +33,7 @@ mod promotion;
 mod server;
 mod snapshot;
 mod source;
+mod source_kinds;
 mod streams;
 mod sync_log;
 mod users;
@@ -51,6 +52,7 @@ pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
 pub use server::serve;
 pub use snapshot::SnapshotPage;
 pub use source::{SourcePage, SourceRow, SourceView};
+pub use source_kinds::StatusTraits;
 pub use streams::{StoredState, StoredStream, stored_streams, waiting_lease};
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ impl Page {
             stopped_owner,
         } = counts;
         if let Some(stream) = stopped_owner {
-            let remedy = match self.source.is_zookeeper() {
+            let remedy = match self.source.traits().can_take_keys {
                 true => "take them with `etcd-syncer check --repair --take`",
                 false => "delete them, so that this stream puts its own",
             };

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::health::LAG_MAX;
 use super::page::{LossPage, Page};
+use super::source_kinds::{DEFAULT_SOURCE, StatusTraits};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::text::{Message, message};
 
-pub(super) const RAFT: &str = "raft";
 /// After this long without contact with the primary, the standby is not in sync.
 const IN_SYNC_WITHIN: Duration = Duration::from_secs(5);
 
@@ -60,7 +60,7 @@ pub struct SourcePage {
 /// Earlier releases had only the raft source, and their status has no such field.
 impl Default for SourcePage {
     fn default() -> Self {
-        Self::of(RAFT, &SourceView::default())
+        Self::of(DEFAULT_SOURCE, &SourceView::default())
     }
 }
 
@@ -77,8 +77,8 @@ impl SourceRow {
 
 impl SourcePage {
     #[must_use]
-    pub fn is_zookeeper(&self) -> bool {
-        self.name == "zookeeper"
+    pub fn traits(&self) -> StatusTraits {
+        StatusTraits::of(&self.name)
     }
 
     pub(super) fn of(name: &str, view: &SourceView) -> Self {
@@ -93,11 +93,6 @@ impl SourcePage {
     /// Returns a figure for a metric, or 0 if the source has no figure of this name.
     pub(super) fn figure(&self, name: &str) -> f64 {
         self.figures.get(name).map_or(0.0, |count| *count as f64)
-    }
-
-    #[must_use]
-    pub fn is_raft(&self) -> bool {
-        self.name == RAFT
     }
 }
 

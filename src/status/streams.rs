@@ -13,6 +13,7 @@ use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::url::canonical;
 use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
+use crate::pipeline::scope::ForeignPrimary;
 use crate::replica::lock::lock_lease_id;
 use crate::replica::read_record;
 use crate::standby::EtcdStandby;
@@ -50,6 +51,8 @@ pub struct StoredCheckpoint {
     /// The age of the checkpoint. Compares the writer's clock with the local clock, so it includes
     /// any skew.
     pub seconds_ago: Option<f64>,
+    #[serde(skip)]
+    pub foreign_primary: Option<ForeignPrimary>,
 }
 
 #[derive(Debug, Serialize)]
@@ -112,11 +115,6 @@ async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> 
 }
 
 impl StoredCheckpoint {
-    #[must_use]
-    pub fn is_of_zookeeper(&self) -> bool {
-        self.primary_cluster_id == crate::zookeeper::CLUSTER.to_string()
-    }
-
     fn of(checkpoint: &Checkpoint) -> Self {
         let age = super::build::since_1970(SystemTime::now()) - checkpoint.time as f64;
         Self {
@@ -125,6 +123,7 @@ impl StoredCheckpoint {
             index: checkpoint.index.0,
             revision: checkpoint.revision.0,
             seconds_ago: (checkpoint.time > 0).then_some(age.max(0.0)),
+            foreign_primary: checkpoint.scope.mode.traits().foreign_primary,
         }
     }
 }

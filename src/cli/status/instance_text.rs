@@ -42,7 +42,7 @@ fn replication(page: &Page, screen: Screen) -> Vec<String> {
         line("in sync", &in_sync(page, screen)),
         line("stream", &phase(page)),
         line("at risk", &loss(page)),
-        match page.source.is_raft() {
+        match page.source.traits().has_learner {
             true => line("log", &headroom(page)),
             false => line("source", &page.source.name),
         },
@@ -176,7 +176,7 @@ fn replicas(page: &Page) -> String {
             Some(why) => format!("{} COULD NOT take over: {why}", page.url),
         };
     }
-    if !page.source.is_raft() {
+    if !page.source.traits().has_learner {
         return format!("{} writes", page.url);
     }
     if us.is_none() {
@@ -260,7 +260,7 @@ fn standby(page: &Page) -> String {
             format!("{} of the primary", pluralize(count(state.keys), "key"))
         }
     };
-    if page.source.is_zookeeper() {
+    if !page.source.traits().has_revisions {
         return format!("{cluster}: {keys} (counted once a minute)");
     }
     format!(

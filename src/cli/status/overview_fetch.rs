@@ -77,8 +77,8 @@ fn revisions_behind(
         .checkpoint
         .as_ref()
         .ok_or("the checkpoint is unreadable")?;
-    if checkpoint.is_of_zookeeper() {
-        return Err("ZooKeeper has no revisions".to_owned());
+    if let Some(foreign) = checkpoint.foreign_primary {
+        return Err(format!("{} has no revisions", foreign.name));
     }
     let primary = primary.as_ref()?;
     if primary.cluster.to_string() != checkpoint.primary_cluster_id {

@@ -122,8 +122,13 @@ impl Stream {
         let age = at
             .seconds_ago
             .map(|age| format!(", written {} ago", time(age)));
-        if at.is_of_zookeeper() {
-            return format!("of ZooKeeper ({}){}", at.scope, age.unwrap_or_default());
+        if let Some(foreign) = at.foreign_primary {
+            return format!(
+                "of {} ({}){}",
+                foreign.name,
+                at.scope,
+                age.unwrap_or_default()
+            );
         }
         format!(
             "index {}, revision {} of primary {} ({}){}",

@@ -13,10 +13,9 @@ use crate::text::{Command, Escape as _, Side, ToMessage as _, message, printable
 
 pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
-    // The index of a watch source cannot be compared with the members' raft indexes.
-    let index = match checkpoint.is_from_watch() {
-        true => String::new(),
-        false => format!("index {}, ", checkpoint.index),
+    let index = match checkpoint.source.traits().has_raft_index {
+        false => String::new(),
+        true => format!("index {}, ", checkpoint.index),
     };
     writeln!(
         out,
@@ -93,7 +92,7 @@ pub(super) fn describe_missing(
     let keeps_out = |answer: &MemberResponse| answer.status.is_none();
     let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
     match known.missing() {
-        Some(0) if known.checkpoint.is_from_watch() => {
+        Some(0) if !known.checkpoint.source.traits().has_raft_index => {
             writeln!(out, "missing  no revision that a surviving member knows of")
         }
         Some(0) => writeln!(out, "missing  nothing that a surviving member knows of"),

@@ -65,7 +65,9 @@ pub(super) async fn check(
     let checkpoint = contact.checkpoint.as_ref();
     // A stream that waits for a snapshot does not resume from its checkpoint's index.
     if checkpoint.is_none_or(|checkpoint| {
-        checkpoint.is_consistent() && !checkpoint.resync && !checkpoint.is_from_watch()
+        checkpoint.is_consistent()
+            && !checkpoint.resync
+            && checkpoint.source.traits().has_raft_index
     }) {
         let held = checkpoint.map_or(RaftIndex(0), |checkpoint| checkpoint.index);
         super::learner_checks::check_acknowledged(config, primary, held, report);
@@ -147,9 +149,9 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     }
     let found =
         "the standby has its own: watches and locks of clients end when they are moved to it";
-    let seed = match config.source.peers() {
+    let seed = match config.source.learner() {
         Some(_) => Command::syncer("seed seed.db"),
-        None => Command::syncer("seed seed.db --source=watch"),
+        None => Command::syncer("seed seed.db").option("source", config.source.name()),
     };
     let remedy = message![
         "to change that, begin with a copy of the primary: ",

@@ -14,7 +14,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::CheckOptions;
 use crate::client::{Cluster, Role};
 use crate::command::stream::{self, Goal};
-use crate::command::switchover::watch_steps;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, RaftIndex};
 use crate::etcd::plural::pluralize;
@@ -170,20 +169,23 @@ impl CheckOptions {
         standby: &mut EtcdStandby,
         index: RaftIndex,
     ) -> Result<LedgerProgress, Fatal> {
-        let asked = if watch_steps::is_watched(standby, &self.stream).await? {
-            if let Some(why) = watch_steps::request_poll(standby, &self.stream).await? {
-                tracing::warn!("{why}");
-            }
-            Goal::revision_of(primary).await?
-        } else {
+        let source = stream::source_traits(standby, &self.stream).await?;
+        if source.polls_users_and_leases
+            && let Some(why) = stream::request_poll(standby, &self.stream).await?
+        {
+            tracing::warn!("{why}");
+        }
+        let goal = if source.sees_probes {
             if stream::checkpoint(standby, &self.stream).await?.0.index >= index {
                 return Ok(LedgerProgress::All);
             }
             let question = liveness_probe::member(fastrand::u32(..));
             primary.alarms_tagged_with(question).await?;
             Goal::Entry(question, index.next())
+        } else {
+            Goal::revision_of(primary).await?
         };
-        match stream::wait_for_goal(standby, &self.stream, asked).await? {
+        match stream::wait_for_goal(standby, &self.stream, goal).await? {
             None => Ok(LedgerProgress::ButEntriesWithoutRevision),
             Some(why) => Err(Fatal::new(Exit::CannotTell, why)),
         }

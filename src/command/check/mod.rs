@@ -37,7 +37,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::{Mode, Scope};
+use crate::pipeline::scope::Scope;
 use crate::replica::{LedgerParts, RecordedState, decode_active_checkpoint, read_recorded_state};
 use crate::standby::shared::Copies;
 use crate::text::{Message, message};
@@ -222,8 +222,11 @@ impl<'a> Comparison<'a> {
         let mut pager = Pager::new(KeyRange::single(&key), PAGE_SIZE);
         let read = standby.page_with(&mut pager, &key).await?;
         let checkpoint = decode(read.and_then(|(_, record)| record))?;
-        if checkpoint.scope.mode == Mode::ZooKeeper {
-            let message = "this stream follows ZooKeeper: give --zookeeper-servers in the place of --primary-endpoints";
+        if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
+            let message = format!(
+                "this stream follows {}: give --{} in the place of --primary-endpoints",
+                foreign.name, foreign.servers_option
+            );
             return Err(Fatal::new(Exit::Usage, message));
         }
         require_one_cluster(&options.primary, Some(checkpoint.primary)).await?;

@@ -21,16 +21,16 @@ use crate::config::{ClusterConfig, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger;
-use crate::ledger::checkpoint::{Checkpoint, Numbering, RecordedSource};
+use crate::ledger::checkpoint::{Checkpoint, Numbering};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
-use crate::pipeline::scope::{Prefixes, Scope};
+use crate::pipeline::scope::Prefixes;
 use crate::replica::unix_now;
 use crate::snapshot::{self, Contents, DbFile};
-use crate::source::raft::fetch_snapshot::{self, DatabaseOrigin};
-use crate::source::watch::{self, WatchedPrimary};
+use crate::source::raft::fetch_snapshot::DatabaseOrigin;
+use crate::source::seed;
 
 #[derive(Clone, Debug)]
 pub struct SeedOptions {
@@ -82,12 +82,8 @@ impl SeedOptions {
             From::Primary(primary) => {
                 require_one_cluster(primary, None).await?;
                 let file = output_file::unnamed(&self.output)?;
-                let origin = match self.source {
-                    SourceKind::Raft => {
-                        Box::pin(fetch_snapshot::fetch(primary, &file, None)).await?
-                    }
-                    SourceKind::Watch => Box::pin(self.copy(primary, &file)).await?,
-                };
+                let temp_dir = output_file::folder(&self.output);
+                let origin = seed::fetch(self.source, primary, &file, temp_dir).await?;
                 let source = DbFile::of(file);
                 let source = source.map_err(|error| output_file::failed(&self.output, &error))?;
                 (source, origin)
@@ -102,32 +98,12 @@ impl SeedOptions {
         tokio::task::block_in_place(|| self.write(&source, &origin))
     }
 
-    async fn copy(
-        &self,
-        client: &ClusterConfig,
-        file: &std::fs::File,
-    ) -> Result<DatabaseOrigin, Fatal> {
-        let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
-        let attempt = watch::CopyAttempt {
-            temp_dir: output_file::folder(&self.output),
-            standby_revision: Revision(0),
-            is_last: true,
-            on_received: &|| (),
-        };
-        if let Some(why) = primary.copy(file, attempt).await?.no_snapshot {
-            tracing::warn!(
-                "the keys were read in pages, so the file has no users and no history: {why}"
-            );
-        }
-        Ok(DatabaseOrigin::of(primary.id))
-    }
-
-    /// A watch source keeps the configured endpoints, because a managed service may advertise
-    /// others.
+    /// A source without a learner keeps the configured endpoints, because a managed service may
+    /// advertise others.
     fn endpoints(&self, advertised: Vec<String>) -> Vec<String> {
-        match (&self.from, self.source) {
-            (From::Primary(client), SourceKind::Watch) => client.endpoints.clone(),
-            _ => advertised,
+        match &self.from {
+            From::Primary(client) if !self.source.needs_learner() => client.endpoints.clone(),
+            From::Primary(_) | From::Saved { .. } => advertised,
         }
     }
 
@@ -139,14 +115,7 @@ impl SeedOptions {
         };
         snapshot::check_hash(source).map_err(unreadable)?;
         let mut contents = snapshot::read(source).map_err(unreadable)?;
-        let (kind, term) = match self.source {
-            SourceKind::Raft => (RecordedSource::Raft, origin.term_of(&contents.raft)?),
-            SourceKind::Watch => {
-                contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
-                let lead = contents.raft.index.0.cast_signed() - contents.revision.0;
-                (RecordedSource::Watch(Some(lead)), Term(0))
-            }
-        };
+        let (kind, term) = seed::starting_point(self.source, origin, &mut contents)?;
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
         let (mut own, place) = ledger::initial_ledger(&self.stream, &state);
         let (voters, learners) = origin.conf_state(&contents);

@@ -36,10 +36,11 @@ impl Assessment {
         backlog(&self.checkpoint)
     }
 
-    /// True if a raft source was installing a snapshot when the checkpoint was written.
+    /// True if a leader's snapshot was being installed when the checkpoint was written.
     #[must_use]
     pub fn has_unfinished_snapshot(&self) -> bool {
-        self.checkpoint.phase != Phase::Streaming && !self.checkpoint.is_from_watch()
+        self.checkpoint.phase != Phase::Streaming
+            && self.checkpoint.source.traits().waits_for_snapshots
     }
 
     pub(super) fn missing_after(&self, held: &Checkpoint) -> Option<u64> {

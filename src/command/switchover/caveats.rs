@@ -42,7 +42,7 @@ pub async fn caveats(
     if !is_planned || known.checkpoint.frozen.is_some() {
         caveats.push(("keys", Box::pin(stray_writes::caveat(clusters)).await?));
     }
-    if scope.is_shared() || known.checkpoint.is_from_watch() {
+    if scope.is_shared() || known.checkpoint.source.traits().polls_users_and_leases {
         let (mut standby, _) = clusters.standby().await?;
         let users = if scope.is_shared() {
             caveats.push((

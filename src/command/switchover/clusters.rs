@@ -11,7 +11,6 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::Rules;
-use crate::pipeline::scope::Mode;
 use crate::replica::{self, Claimable, ReplicaStatus, promoted_user, unreadable_checkpoint_hint};
 use crate::standby::{EtcdStandby, Failure, Guard};
 use crate::text::{Command, Message, Side, message};
@@ -198,15 +197,20 @@ impl Clusters {
     ) -> Result<Option<(StreamRecord, Guard)>, Fatal> {
         match replica::read_record(standby, &self.stream).await? {
             None => Ok(None),
-            Some((Ok(StreamRecord::Following(it)), _)) if it.scope.mode == Mode::ZooKeeper => {
-                let message = format!(
-                    "stream {:?} follows ZooKeeper, which has no leases, users or revisions to move: clients \
-                     use this cluster already, so stop the process when the migration is over",
-                    self.stream
-                );
-                Err(Fatal::new(Exit::Usage, message))
+            Some((Ok(record), guard)) => {
+                if let StreamRecord::Following(checkpoint) = &record
+                    && let Some(primary) = checkpoint.scope.mode.traits().foreign_primary
+                {
+                    let message = format!(
+                        "stream {:?} follows {}, which has no leases, users or revisions to move: \
+                         clients use this cluster already, so stop the process when the migration \
+                         is over",
+                        self.stream, primary.name
+                    );
+                    return Err(Fatal::new(Exit::Usage, message));
+                }
+                Ok(Some((record, guard)))
             }
-            Some((Ok(record), guard)) => Ok(Some((record, guard))),
             Some((Err(why), _)) => {
                 let message = format!("{why}; {}", unreadable_checkpoint_hint(&self.stream));
                 Err(Fatal::new(Exit::ForeignCheckpoint, message))

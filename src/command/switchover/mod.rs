@@ -31,7 +31,6 @@ pub mod steps;
 mod stray_writes;
 mod switch;
 mod thaw_lock;
-pub(super) mod watch_steps;
 
 pub use super::primary_status::{MemberResponse, PrimaryStatus, Status, require_one_cluster};
 pub use crate::source::raft::fetch_snapshot::fetch_target;

@@ -11,7 +11,7 @@ use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
 use super::promote::raise_index;
 use super::steps::Steps;
-use super::{quiesce, stray_writes, watch_steps};
+use super::{quiesce, stray_writes};
 use crate::client::{Cluster, log_if_slow};
 use crate::command::stream;
 use crate::command::stream::Goal;
@@ -91,8 +91,9 @@ pub async fn ready_to_switch(
         return Ok(CatchUpMode::Exact);
     }
     let (mut standby, _) = clusters.standby().await?;
-    if watch_steps::is_watched(&mut standby, &clusters.stream).await?
-        && let Some(why) = watch_steps::request_poll(&mut standby, &clusters.stream).await?
+    let source = stream::source_traits(&mut standby, &clusters.stream).await?;
+    if source.polls_users_and_leases
+        && let Some(why) = stream::request_poll(&mut standby, &clusters.stream).await?
     {
         return Err(Fatal::new(Exit::Failed, why));
     }
@@ -159,9 +160,10 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         // The alarm query is itself a log entry, so it marks the point that the standby must reach.
         let question = liveness_probe::member(fastrand::u32(..));
         check_alarms(&primary.alarms_tagged_with(question).await?)?;
-        let goal = match watch_steps::is_watched(&mut standby, &clusters.stream).await? {
-            true => Goal::revision_of(primary).await?,
-            false => Goal::Entry(question, primary.index().await?),
+        let source = stream::source_traits(&mut standby, &clusters.stream).await?;
+        let goal = match source.sees_probes {
+            true => Goal::Entry(question, primary.index().await?),
+            false => Goal::revision_of(primary).await?,
         };
         let late = stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {

@@ -16,7 +16,7 @@ use super::report::PromotionReport;
 use super::split_brain::check_primary_is_lost;
 use super::steps::{FinishedStep, Steps};
 use super::thaw_lock::{require_no_writes, wait_for_thaw};
-use super::{open_standby, quiesce, stray_writes, watch_steps};
+use super::{open_standby, quiesce, stray_writes};
 use crate::client::log_if_slow;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
@@ -24,6 +24,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
 use crate::replica::{self, PADDING_MAX, Promoting, ReplicaStatus};
+use crate::source::watch;
 use crate::standby::{Auth as _, EtcdStandby, Leases, Standby};
 
 /// A margin for entries that the primary may have beyond the last known index, or may add before it
@@ -173,7 +174,7 @@ async fn recover_and_take_stream(
     let held = replica.checkpoint_mut();
     let surveyed = Revision(known.primary.revision().unwrap_or_default());
     held.backlog = held.backlog.max(held.distance_to(surveyed));
-    if let Some(step) = watch_steps::unknown_ttls(&replica) {
+    if let Some(step) = watch::unknown_ttls(&replica) {
         steps.done(step);
     }
     Ok((replica, brought))
@@ -266,7 +267,7 @@ fn outgoing_primary(
 /// An estimate of the primary's last raft index.
 fn last_index(known: &Assessment, held: &Checkpoint) -> RaftIndex {
     let after = |index: u64| RaftIndex(index.saturating_add(held.backlog));
-    if !held.is_from_watch() {
+    if held.source.traits().has_raft_index {
         return after(held.index.0);
     }
     // The index of a watch source skips entries, but each revision took at least one entry.

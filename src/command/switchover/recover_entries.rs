@@ -19,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use super::assessment::Assessment;
 use super::clusters::Clusters;
 use super::steps::Steps;
-use super::watch_steps;
 use crate::client::Role;
 use crate::command::primary_status::Status;
 use crate::command::stream;
@@ -27,8 +26,8 @@ use crate::config::ClusterConfig;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
-use crate::replica;
-use crate::source::files;
+use crate::replica::{self, ReplicaStatus};
+use crate::source::{files, watch};
 
 /// The remedy for entries that cannot be fetched.
 const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
@@ -77,8 +76,11 @@ pub(super) async fn recover_entries(
         );
         Fatal::new(error.exit, message)
     })?;
-    if held.is_from_watch() {
-        Box::pin(watch_steps::install(clusters, fetched.path())).await?;
+    // Without a raft index, there is no position from which to replay.
+    if !held.source.traits().has_raft_index {
+        let (standby, _) = clusters.standby().await?;
+        let replica = Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default()));
+        Box::pin(watch::install_saved(replica.await?, fetched.path())).await?;
         steps.done(format!(
             "brought users, leases and {} over from {endpoint}",
             pluralize(missing, "revision")
@@ -102,7 +104,8 @@ fn survivor<'a>(
 ) -> Option<(&'a str, &'a Status)> {
     let (endpoint, status) = known.primary.furthest()?;
     // Users and leases change without a revision, and a watch has them only as of its last poll.
-    let may_lack_polls = held.is_from_watch() && status.ahead_of(held) == Some(0);
+    let may_lack_polls =
+        held.source.traits().polls_users_and_leases && status.ahead_of(held) == Some(0);
     // A primary that accepts writes is always ahead, and the operator has accepted that by --force.
     if clusters.recovery.accepts_loss || (known.primary.accepts_writes() && !may_lack_polls) {
         return None;
@@ -124,7 +127,7 @@ pub(super) fn check_survivor(clusters: &Clusters, known: &Assessment) -> Result<
     match survivor(clusters, known, &known.checkpoint) {
         Some((endpoint, status))
             if clusters.recovery.data_dirs.is_empty()
-                && !known.checkpoint.is_from_watch()
+                && known.checkpoint.source.traits().has_raft_index
                 && status.version.starts_with("3.4.") =>
         {
             let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
@@ -184,18 +187,18 @@ async fn fetch(
     let member = member.member(endpoint);
     let out = file.as_file().try_clone().map_err(failed)?;
     member.save(out).await?;
-    if held.is_from_watch() {
-        Box::pin(crate::source::watch::verify_saved(&member, file.as_file())).await?;
+    if held.source.traits().may_have_namespace {
+        Box::pin(watch::verify_saved(&member, file.as_file())).await?;
     }
     Ok(file)
 }
 
-/// The number of recovered entries. For a watch source, only entries with a revision can be
+/// The number of recovered entries. Without a raft index, only entries with a revision can be
 /// counted.
 fn entries(held: &Checkpoint, report: &files::ReplayReport) -> u64 {
-    match held.is_from_watch() {
-        true => report.revision.0.abs_diff(held.revision.0),
-        false => held.index.distance_to(report.to),
+    match held.source.traits().has_raft_index {
+        true => held.index.distance_to(report.to),
+        false => report.revision.0.abs_diff(held.revision.0),
     }
 }
 

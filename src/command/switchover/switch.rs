@@ -21,13 +21,14 @@ use super::report::PromotionReport;
 use super::steps::{FinishedStep, Steps};
 use super::stray_writes;
 use super::thaw_lock::{acquire_thaw_lock, wait_for_thaw};
-use super::watch_steps::LastPoll;
 use crate::client::Cluster;
+use crate::command::stream;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::freeze;
 use crate::replica::{LeaseKeeper, Replica, Watermark};
+use crate::source::watch::LastPoll;
 use crate::standby::{EtcdStandby, Failure, Leases as _};
 use crate::text::{Command, Message, Side, message};
 
@@ -102,7 +103,7 @@ async fn run_switchover(
         let promoting = Box::pin(run_promotion(clusters, known, steps));
         return promoting.await.map_err(stays_frozen);
     }
-    let last_poll = Box::pin(LastPoll::prepare(clusters, &mut standby)).await?;
+    let last_poll = Box::pin(prepare_last_poll(clusters, &mut standby)).await?;
     let kept = LeaseKeeper::default();
     let _renewing = renew_in_background(clusters, &kept);
     let verified = match before.is_empty() {
@@ -216,9 +217,44 @@ async fn freeze(
         "the standby holds everything, up to revision {revision}"
     ));
     match last_poll {
-        Some(poll) => Box::pin(poll.finish(clusters, own, steps)).await,
+        Some(poll) => Box::pin(finish_last_poll(clusters, poll, own, steps)).await,
         None => Box::pin(take_stream(clusters, standby, steps)).await,
     }
+}
+
+/// Returns `None` if the source does not poll.
+async fn prepare_last_poll(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<Option<LastPoll>, Fatal> {
+    let source = stream::source_traits(standby, &clusters.stream).await?;
+    let primary = clusters.primary.as_ref();
+    let Some(primary) = primary.filter(|_| source.polls_users_and_leases) else {
+        return Ok(None);
+    };
+    LastPoll::prepare(primary, standby, &clusters.stream)
+        .await
+        .map(Some)
+}
+
+/// Takes over the stream, and records the last poll and the freeze in it.
+async fn finish_last_poll(
+    clusters: &Clusters,
+    poll: LastPoll,
+    frozen: MemberId,
+    steps: &mut Steps<'_>,
+) -> Result<Replica<EtcdStandby>, Fatal> {
+    let mut taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
+    if taken
+        .as_ref()
+        .is_err_and(|error| error.exit == Exit::Fenced)
+    {
+        // The running instance wrote its own last poll in the meantime, so try once more.
+        taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
+    }
+    let (replica, step) = Box::pin(poll.finish(taken?, frozen)).await?;
+    steps.done(step);
+    Ok(replica)
 }
 
 /// Clears this run's alarms after an error, unless another run is promoting the standby. Returns

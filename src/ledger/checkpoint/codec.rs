@@ -3,6 +3,7 @@
 
 use prost::Message as _;
 
+use super::source::decode_mode;
 use super::{
     Basis, Checkpoint, Deletion, LedgerExtent, Merged, Numbering, Phase, Promotion, RecordedSource,
 };
@@ -11,7 +12,7 @@ use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
 use crate::etcd::version::Version;
 use crate::pipeline::VersionRange;
-use crate::pipeline::scope::{Mode, Prefixes, Rewrite};
+use crate::pipeline::scope::{Prefixes, Rewrite};
 
 /// The format that this release writes. It also reads the formats of all earlier releases.
 const FORMAT: u32 = 6;
@@ -262,18 +263,15 @@ fn encode_scope(scope: &Prefixes) -> Option<checkpointpb::Scope> {
         exclude: exclude.clone(),
         rewrite: rewrite.collect(),
         is_shared: mode.is_shared(),
-        is_of_nodes: *mode == Mode::ZooKeeper,
+        is_of_nodes: mode.traits().has_node_paths,
     })
 }
 
 fn decode_scope(scope: checkpointpb::Scope) -> Prefixes {
+    let mode = decode_mode(&scope);
     let rewrite = scope.rewrite.into_iter();
     Prefixes {
-        mode: match (scope.is_of_nodes, scope.is_shared) {
-            (true, _) => Mode::ZooKeeper,
-            (false, true) => Mode::Shared,
-            (false, false) => Mode::Exclusive,
-        },
+        mode,
         include: scope.include,
         exclude: scope.exclude,
         rewrite: rewrite

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ledger::checkpoint::Holder;
+use crate::pipeline::scope::Mode;
 
 fn checkpoint() -> Checkpoint {
     Checkpoint {

@@ -22,4 +22,4 @@ pub use merged_range::Merged;
 pub use promotion::{Promotion, PromotionStep};
 pub use record::{Basis, Checkpoint, Phase};
 pub use revision_numbering::Numbering;
-pub use source::RecordedSource;
+pub use source::{RecordedSource, SourceTraits};

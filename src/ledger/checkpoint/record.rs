@@ -124,7 +124,7 @@ impl Checkpoint {
     #[must_use]
     pub fn initial(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
         Self {
-            source: RecordedSource::Raft,
+            source: RecordedSource::default(),
             primary,
             member: MemberId(0),
             index: RaftIndex(0),
@@ -152,11 +152,6 @@ impl Checkpoint {
         }
     }
 
-    #[must_use]
-    pub fn is_from_watch(&self) -> bool {
-        matches!(self.source, RecordedSource::Watch(_))
-    }
-
     /// How many revisions `revision` is ahead of the checkpoint; 0 if it is not ahead.
     #[must_use]
     pub fn distance_to(&self, revision: Revision) -> u64 {
@@ -167,10 +162,12 @@ impl Checkpoint {
     /// revisions up to the snapshot, plus any known backlog beyond it.
     pub fn expect_snapshot(&mut self, index: RaftIndex, revision: Revision) {
         let revisions = self.distance_to(revision);
-        let covered = match self.source {
-            _ if self.is_by_content() => self.backlog,
-            RecordedSource::Raft => index.0.saturating_sub(self.index.0),
-            RecordedSource::Watch(_) | RecordedSource::ZooKeeper(_) => revisions,
+        let covered = if self.is_by_content() {
+            self.backlog
+        } else if self.source.traits().has_raft_index {
+            index.0.saturating_sub(self.index.0)
+        } else {
+            revisions
         };
         self.backlog = revisions + self.backlog.saturating_sub(covered);
     }
@@ -190,10 +187,7 @@ impl Checkpoint {
                 (self.term, self.fingerprint) = (term, Some(fingerprint))
             }
             UpdateOrigin::Installed(term) => {
-                // A snapshot with a term came from raft, so the index is a raft index again.
-                if term > Term(0) {
-                    self.source = RecordedSource::Raft;
-                }
+                self.source.note_installed(term);
                 (self.term, self.fingerprint) = (term, None);
                 (self.phase, self.etcd_versions) = (Phase::Streaming, None);
             }
@@ -248,7 +242,7 @@ impl Checkpoint {
     #[must_use]
     pub fn is_other_history(&self, index: RaftIndex, revision: Revision) -> bool {
         let lead = index.0.cast_signed().saturating_sub(revision.0);
-        let has_fallen = matches!(self.source, RecordedSource::Watch(Some(known)) if lead < known);
+        let has_fallen = self.source.index_lead().is_some_and(|least| lead < least);
         self.is_marked_diverged() || (revision > self.revision && has_fallen)
     }
 

@@ -29,7 +29,7 @@ mod validate;
 mod warnings;
 
 pub use error::{ScopeError, ScopeProblem};
-pub use prefixes::{Mode, Prefixes, Rewrite, parse};
+pub use prefixes::{ForeignPrimary, Mode, ModeTraits, Prefixes, Rewrite, parse};
 
 use bytes::Bytes;
 

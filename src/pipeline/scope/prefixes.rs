@@ -31,15 +31,74 @@ pub enum Mode {
     ZooKeeper,
 }
 
+/// The properties of a mode. Code outside `source/` reads these instead of matching on the mode.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "a row of a table")]
+pub struct ModeTraits {
+    /// Other clients also write standby keys in scope.
+    pub is_shared: bool,
+    /// A prefix is a node of a tree, and covers that node and its descendants.
+    pub has_node_paths: bool,
+    /// The source compares its whole scope at each start, so the prefixes may change.
+    pub allows_rescope: bool,
+    /// The source reads the values of damaged keys again when the audit reports them.
+    pub source_repairs_keys: bool,
+    /// Set if the primary is not an etcd cluster.
+    pub foreign_primary: Option<ForeignPrimary>,
+    /// The options that include and exclude prefixes, and the flags that follow them.
+    options: (&'static str, &'static str, &'static str),
+}
+
+/// A primary that is not etcd. It has no revisions, snapshots, leases or users, so its stream
+/// cannot be promoted, resynced or compared at a revision.
+#[derive(Clone, Copy, Debug)]
+pub struct ForeignPrimary {
+    /// The product's name, for messages.
+    pub name: &'static str,
+    /// The option that replaces `--primary-endpoints`.
+    pub servers_option: &'static str,
+}
+
 impl Mode {
     #[must_use]
+    pub fn traits(self) -> ModeTraits {
+        let exclusive = ModeTraits {
+            is_shared: false,
+            has_node_paths: false,
+            allows_rescope: false,
+            source_repairs_keys: false,
+            foreign_primary: None,
+            options: (INCLUDE, EXCLUDE, ""),
+        };
+        match self {
+            Self::Exclusive => exclusive,
+            Self::Shared => ModeTraits {
+                is_shared: true,
+                options: (INCLUDE, EXCLUDE, " --shared"),
+                ..exclusive
+            },
+            Self::ZooKeeper => ModeTraits {
+                is_shared: true,
+                has_node_paths: true,
+                allows_rescope: true,
+                source_repairs_keys: true,
+                foreign_primary: Some(ForeignPrimary {
+                    name: "ZooKeeper",
+                    servers_option: "zookeeper-servers",
+                }),
+                options: ("zookeeper-prefix", "zookeeper-exclude-prefix", ""),
+            },
+        }
+    }
+
+    #[must_use]
     pub fn is_shared(self) -> bool {
-        self != Self::Exclusive
+        self.traits().is_shared
     }
 
     /// The keys that a prefix covers.
     pub(super) fn region(self, prefix: &Bytes) -> Vec<KeyRange> {
-        if self != Self::ZooKeeper || prefix == "/" {
+        if !self.traits().has_node_paths || prefix == "/" {
             return vec![starting_with(prefix)];
         }
         let below = [prefix.as_ref(), b"/"].concat().into();
@@ -112,18 +171,14 @@ impl Prefixes {
 /// Formats the prefixes as command-line options.
 impl fmt::Display for Prefixes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |option: &'static str, prefixes: &[Bytes]| {
+        let format = |option: &'static str, prefixes: &[Bytes]| {
             let prefixes = prefixes.iter().map(|prefix| prefix_syntax::show(prefix));
             let options = prefixes.map(move |prefix| (option, prefix));
             options.collect::<Vec<_>>()
         };
-        let (include, exclude, suffix) = match self.mode {
-            Mode::Exclusive => (INCLUDE, EXCLUDE, ""),
-            Mode::Shared => (INCLUDE, EXCLUDE, " --shared"),
-            Mode::ZooKeeper => ("zookeeper-prefix", "zookeeper-exclude-prefix", ""),
-        };
-        let mut options = shown(include, &self.include);
-        options.extend(shown(exclude, &self.exclude));
+        let (include, exclude, suffix) = self.mode.traits().options;
+        let mut options = format(include, &self.include);
+        options.extend(format(exclude, &self.exclude));
         let rewrites = self.rewrite.iter();
         options.extend(rewrites.map(|rewrite| (REWRITE, rewrite.to_string())));
         if options.is_empty() {

@@ -2,14 +2,14 @@
 //! Pure.
 
 use super::prefix_syntax::show;
-use super::prefixes::{EXCLUDE, INCLUDE, Mode, Prefixes, REWRITE};
+use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, REWRITE};
 
 impl Prefixes {
     /// One warning for each prefix that ends with `*` or a quote. Shells and other tools interpret
     /// those characters, but here they are part of the key.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        if self.mode == Mode::ZooKeeper {
+        if self.mode.traits().has_node_paths {
             // The status already reports a prefix that matches no node.
             return Vec::new();
         }
@@ -78,13 +78,13 @@ mod tests {
             ],
             ..Prefixes::default()
         };
-        let doubts = prefixes.warnings();
-        assert_eq!(doubts.len(), 1, "{doubts:?}");
-        let doubt = &doubts[0];
+        let warnings = prefixes.warnings();
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        let warning = &warnings[0];
         assert!(
-            doubt.starts_with("--include-prefix /registry/*: "),
-            "{doubt}"
+            warning.starts_with("--include-prefix /registry/*: "),
+            "{warning}"
         );
-        assert!(doubt.ends_with("did you mean /registry/?"), "{doubt}");
+        assert!(warning.ends_with("did you mean /registry/?"), "{warning}");
     }
 }

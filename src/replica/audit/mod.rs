@@ -21,7 +21,6 @@ use crate::client::MemberClients;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::reserved;
-use crate::pipeline::scope::Mode;
 use crate::standby::{Auth, Leases, Pages, Standby};
 use crate::text::Escape as _;
 use diff::{Difference, differences};
@@ -334,9 +333,16 @@ impl<S: Standby + Leases> Replica<S> {
         let needed = differences.iter().filter_map(Difference::needs_value);
         let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
         let writes = corrections(differences, self.pipeline.state(), primary).await;
-        match self.options.scope.prefixes().mode {
-            Mode::ZooKeeper => self.auditor.damaged.extend(keys),
-            Mode::Exclusive | Mode::Shared => self.auditor.found.left += count - writes.len(),
+        match self
+            .options
+            .scope
+            .prefixes()
+            .mode
+            .traits()
+            .source_repairs_keys
+        {
+            true => self.auditor.damaged.extend(keys),
+            false => self.auditor.found.left += count - writes.len(),
         }
         if !writes.is_empty() {
             self.repair(writes).await?;

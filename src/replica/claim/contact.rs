@@ -4,8 +4,7 @@
 use super::error::{Claim, ContactError, contact_error};
 use super::overlap;
 use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::{Checkpoint, RecordedSource, StreamRecord};
-use crate::pipeline::scope::Mode;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::replica::read_record;
 use crate::standby::{ClusterHeader, Guard, Standby};
 
@@ -37,7 +36,7 @@ pub async fn first_contact<S: Standby>(
         return Err(ContactError::SameCluster(cluster));
     }
     let (guard, checkpoint) = match read_active_checkpoint(standby, claim.stream).await? {
-        Some((record, guard)) if is_zookeeper_rescope(&record, claim) => {
+        Some((record, guard)) if is_allowed_rescope(&record, claim) => {
             check_no_overlap(standby, claim).await?;
             (guard, Some(rescoped(record, claim)))
         }
@@ -92,9 +91,11 @@ pub(in crate::replica) async fn read_active_checkpoint<S: Standby>(
     }
 }
 
-fn is_zookeeper_rescope(record: &Checkpoint, claim: &Claim<'_>) -> bool {
+fn is_allowed_rescope(record: &Checkpoint, claim: &Claim<'_>) -> bool {
     let wanted = claim.scope.prefixes();
-    record.scope != *wanted && [record.scope.mode, wanted.mode] == [Mode::ZooKeeper; 2]
+    record.scope != *wanted
+        && record.scope.mode == wanted.mode
+        && wanted.mode.traits().allows_rescope
 }
 
 /// A ZooKeeper stream compares its whole scope at each start, so the scope may change. Keys outside
@@ -102,11 +103,7 @@ fn is_zookeeper_rescope(record: &Checkpoint, claim: &Claim<'_>) -> bool {
 fn rescoped(mut record: Checkpoint, claim: &Claim<'_>) -> Checkpoint {
     tracing::warn!(previous = %record.scope, "the prefixes of the stream have changed");
     record.scope = claim.scope.prefixes().clone();
-    if let RecordedSource::ZooKeeper(mark) = &mut record.source {
-        mark.anchors
-            .retain(|anchor| claim.scope.contains(&anchor.path));
-        (mark.is_copied, mark.began_at, mark.peak) = (false, 0, None);
-    }
+    record.source.rescope(claim.scope);
     record
 }
 

@@ -148,7 +148,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ) -> Result<Baseline, InstallError> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);
-        let ledger_scope = match self.checkpoint.is_from_watch() {
+        let source = self.checkpoint.source.traits();
+        let ledger_scope = match source.has_scoped_ledger {
             true => Arc::clone(&scope),
             false => Arc::default(),
         };
@@ -156,13 +157,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         // followed this log.
         let is_followed = self.checkpoint.index > RaftIndex(1);
         // A watch that has found no key may not have counted its second update yet.
-        let is_empty_watch = self.checkpoint.is_from_watch() && by_ledger.keys().len() == 0;
+        let is_empty_watch = !source.has_raft_index && by_ledger.keys().len() == 0;
         Ok(match basis {
             Basis::Ledger | Basis::Revisions => Baseline {
                 before: by_ledger,
                 replicated_revision: Some(self.checkpoint.revision),
                 is_followed: is_followed || is_empty_watch,
-                is_polled: is_followed && self.checkpoint.is_from_watch(),
+                is_polled: is_followed && source.polls_users_and_leases,
                 // Do not replay history over a half-written diff, where it would overwrite later
                 // states, or while much padding is owed, when it would get the wrong revisions.
                 replays: Arc::new(AtomicBool::new(

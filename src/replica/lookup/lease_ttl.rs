@@ -15,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 use crate::client::{Failure, MemberClients};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{LeaseId, RaftIndex};
-use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, Lease};
 use crate::replica::{FollowEnd, Replica};
@@ -134,7 +133,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
         // Only TTLs from the raft log need verification.
-        if self.checkpoint.source != RecordedSource::Raft {
+        if !self.checkpoint.source.traits().has_requested_ttls {
             self.ttl_checks.leases.clear();
         }
         let Some(primary) = primary else {

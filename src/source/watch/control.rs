@@ -5,10 +5,20 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use super::session::WatchSession;
+use crate::ledger::checkpoint::{RecordedSource, SourceTraits};
 use crate::replica::Signal;
 use crate::standby::{EtcdStandby, Failure, Standby as _};
 
 const CHECK_EVERY: Duration = Duration::from_millis(300);
+
+/// The traits of a running source that has signalled that it is not yet in the checkpoint.
+pub(crate) async fn announced_traits(
+    standby: &mut EtcdStandby,
+    stream: &str,
+) -> Result<Option<SourceTraits>, Failure> {
+    let is_announced = Signal::Watching.is_raised(standby, stream).await?;
+    Ok(is_announced.then(|| RecordedSource::Watch(None).traits()))
+}
 
 impl WatchSession<'_> {
     /// `was_raft`: the stored checkpoint is a learner's. That changes only with the next batch,

@@ -22,6 +22,12 @@ const USERS_PER_UPDATE: usize = 200;
 /// The fingerprint of a revision whose events were not seen.
 const UNSEEN: Fingerprint = Fingerprint(0);
 
+impl Checkpoint {
+    pub(in crate::source) fn is_from_watch(&self) -> bool {
+        matches!(self.source, RecordedSource::Watch(_))
+    }
+}
+
 /// Returns a lower bound of the primary's raft index minus its revision, if the checkpoint's
 /// history can be trusted.
 pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {

@@ -35,6 +35,7 @@ mod restore_check;
 mod session;
 mod source;
 pub mod status;
+mod switchover;
 mod users;
 
 pub use events::Interruption;
@@ -46,4 +47,5 @@ pub use primary::WatchedPrimary;
 pub use progress::{Poll, Progress};
 pub use reader::Reader;
 pub(super) use source::WatchSource;
+pub(crate) use switchover::{LastPoll, install_saved, unknown_ttls};
 pub use users::{NOT_ROOT, NOT_SHARED, UserPoller, users_change};

@@ -35,8 +35,8 @@ pub(in crate::status) const SOURCE: &[Family] = &[
 ];
 
 fn of_watch(page: &Page, name: &str) -> f64 {
-    match page.source.name.as_str() {
-        "watch" => page.source.figure(name),
-        _ => 0.0,
+    match page.source.traits().has_watch_metrics {
+        true => page.source.figure(name),
+        false => 0.0,
     }
 }

@@ -1,110 +1,64 @@
-//! The steps of `check`, `promote` and `switch` that differ when the stream's source is a watch.
+//! The steps of `promote` and `switch` for a stream whose source is a watch.
 //!
-//! A watch sees neither a liveness probe nor a freeze, because they create no revision. Commands
-//! therefore wait for a revision, and `switch` itself reads the leases and users of the frozen
-//! primary.
+//! A watch does not see a freeze, because that creates no revision. `switch` therefore reads the
+//! leases and users of the frozen primary itself.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use super::clusters::Clusters;
-use super::promote::take_stream;
-use super::steps::Steps;
+use super::full_copy::target;
+use super::leases::{self, UNKNOWN_TTL};
+use super::mirror::{adopt_checkpoint, next_update, split_change};
+use super::primary::WatchedPrimary;
+use super::users::{UserPoller, users_change};
 use crate::client::log_if_slow;
-use crate::command::stream;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::{AuthState, Change, Rules};
 use crate::pipeline::scope::Scope;
-use crate::replica::lock::lock_lease_id;
-use crate::replica::{self, LedgerParts, Replica, ReplicaStatus, Signal};
-use crate::source::watch::leases::{self, UNKNOWN_TTL};
-use crate::source::watch::{
-    UserPoller, WatchedPrimary, adopt_checkpoint, next_update, split_change, target, users_change,
-};
-use crate::standby::{EtcdStandby, Failure, Leases as _};
-
-const POLLED_WITHIN: Duration = Duration::from_secs(60);
-const POLL_EVERY: Duration = Duration::from_millis(100);
-
-pub(crate) async fn is_watched(standby: &mut EtcdStandby, stream: &str) -> Result<bool, Fatal> {
-    // The order matters: the instance lowers the signal only after it has changed the checkpoint.
-    Ok(Signal::Watching.is_raised(standby, stream).await?
-        || stream::checkpoint(standby, stream).await?.0.is_from_watch())
-}
-
-/// Asks the running instance to poll the users, which it does only after it has verified the
-/// primary's history. Returns the reason if the instance did not poll.
-pub(crate) async fn request_poll(
-    standby: &mut EtcdStandby,
-    stream: &str,
-) -> Result<Option<String>, Fatal> {
-    let began = Instant::now();
-    Signal::Poll.raise(standby, stream).await?;
-    while Signal::Poll.renew(standby, stream).await? && is_watched(standby, stream).await? {
-        if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lock_lease_id(stream)).await? {
-            let why = "the standby does not follow: no syncer watches the primary. See `etcd-syncer status`";
-            return Ok(Some(why.to_owned()));
-        }
-        tokio::time::sleep(POLL_EVERY).await;
-    }
-    Ok(None)
-}
+use crate::replica::{self, LedgerParts, Replica};
+use crate::standby::{EtcdStandby, Failure};
 
 /// The final poll of a watched primary. The users are read once before the freeze, so that clients
 /// do not have to wait for a snapshot.
-pub(super) struct LastPoll {
+pub(crate) struct LastPoll {
     primary: WatchedPrimary,
     users: UserPoller,
     auth: AuthState,
 }
 
 impl LastPoll {
-    /// Returns `None` for a raft source.
-    pub(super) async fn prepare(
-        clusters: &Clusters,
+    pub(crate) async fn prepare(
+        client: &ClusterConfig,
         standby: &mut EtcdStandby,
-    ) -> Result<Option<Self>, Fatal> {
-        let is_watched = is_watched(standby, &clusters.stream).await?;
-        let Some(client) = clusters.primary.as_ref().filter(|_| is_watched) else {
-            return Ok(None);
-        };
+        stream: &str,
+    ) -> Result<Self, Fatal> {
         let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
-        let known = Box::pin(replica::read_recorded_state(
+        let recorded = Box::pin(replica::read_recorded_state(
             standby,
-            &clusters.stream,
+            stream,
             LedgerParts::Leases,
         ))
         .await?;
         let mut users = UserPoller::new(std::env::temp_dir());
-        let reading = Box::pin(users.read(&primary, known.state.auth()));
+        let reading = Box::pin(users.read(&primary, recorded.state.auth()));
         let auth = log_if_slow("reading the primary's users", reading).await;
         let auth = auth.map_err(|failure| primary.cluster.fatal("read the users of", &failure))?;
-        Ok(Some(Self {
+        Ok(Self {
             primary,
             users,
             auth,
-        }))
+        })
     }
 
-    /// Takes over a stream that has reached the primary's last revision, and records the leases,
-    /// the users and the freeze in it.
-    pub(super) async fn finish(
+    /// Records the leases, the users and the freeze in a stream that has reached the primary's last
+    /// revision. Also returns the description of this step.
+    pub(crate) async fn finish(
         mut self,
-        clusters: &Clusters,
+        mut replica: Replica<EtcdStandby>,
         frozen: MemberId,
-        steps: &mut Steps<'_>,
-    ) -> Result<Replica<EtcdStandby>, Fatal> {
-        let mut taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
-        if taken
-            .as_ref()
-            .is_err_and(|error| error.exit == Exit::Fenced)
-        {
-            // The running instance wrote its own last poll in the meantime, so try once more.
-            taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
-        }
-        let mut replica = taken?;
+    ) -> Result<(Replica<EtcdStandby>, String), Fatal> {
         self.check_count(&replica).await?;
         let change = Box::pin(self.poll(&replica)).await;
         let mut parts =
@@ -133,11 +87,11 @@ impl LastPoll {
             .users
             .warning
             .map(|warning| format!("; WARNING: {warning}"));
-        steps.done(format!(
+        let step = format!(
             "read leases and users of the frozen primary{}",
             warning.unwrap_or_default()
-        ));
-        Ok(replica)
+        );
+        Ok((replica, step))
     }
 
     async fn check_count(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
@@ -153,12 +107,12 @@ impl LastPoll {
             .count_in(&ranges)
             .await
             .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
-        let held = replica.checkpoint().revision;
-        if (head, theirs) == (held, ours as u64) {
+        let revision = replica.checkpoint().revision;
+        if (head, theirs) == (revision, ours as u64) {
             return Ok(());
         }
         let message = format!(
-            "the primary has {} at revision {head}, and the standby {ours} at {held}: they differ",
+            "the primary has {} at revision {head}, and the standby {ours} at {revision}: they differ",
             pluralize(theirs, "key")
         );
         Err(Fatal::new(Exit::Failed, message))
@@ -166,9 +120,9 @@ impl LastPoll {
 
     async fn poll(&mut self, replica: &Replica<EtcdStandby>) -> Result<Change, Failure> {
         let (state, cluster) = (replica.state(), &self.primary.cluster);
-        let known = leases::known_in(state);
-        let asked = leases::to_poll(&known, &cluster.leases().await?);
-        let mut change = leases::change_from_poll(&known, cluster.granted_ttls(asked).await?);
+        let recorded = leases::known_in(state);
+        let to_poll = leases::to_poll(&recorded, &cluster.leases().await?);
+        let mut change = leases::change_from_poll(&recorded, cluster.granted_ttls(to_poll).await?);
         self.users.skip_snapshot_pause();
         change.merge(&users_change(
             state,
@@ -180,10 +134,10 @@ impl LastPoll {
 
 /// Installs the snapshot of a surviving member. A watch source needs no term, so this also works
 /// for etcd 3.4.
-pub(super) async fn install(clusters: &Clusters, snapshot: &Path) -> Result<(), Fatal> {
-    let (standby, _) = clusters.standby().await?;
-    let mut replica =
-        Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await?;
+pub(crate) async fn install_saved(
+    mut replica: Replica<EtcdStandby>,
+    snapshot: &Path,
+) -> Result<(), Fatal> {
     let target = target(snapshot, replica.checkpoint().index)
         .map_err(|error| Fatal::new(Exit::Failed, format!("cannot read the snapshot: {error}")))?;
     let installed = Box::pin(replica.install(target, Rules::newest())).await;
@@ -191,7 +145,7 @@ pub(super) async fn install(clusters: &Clusters, snapshot: &Path) -> Result<(), 
 }
 
 /// The step that reports leases whose TTL the watch may not have read before the primary was lost.
-pub(super) fn unknown_ttls(replica: &Replica<EtcdStandby>) -> Option<String> {
+pub(crate) fn unknown_ttls(replica: &Replica<EtcdStandby>) -> Option<String> {
     let count = replica
         .state()
         .leases()

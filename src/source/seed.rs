@@ -1,0 +1,63 @@
+//! The steps of `etcd-syncer seed` that depend on the source that will follow the seeded standby.
+
+use std::fs::File;
+use std::path::Path;
+
+use super::raft::fetch_snapshot::{self, DatabaseOrigin};
+use super::watch::{self, WatchedPrimary};
+use crate::config::{ClusterConfig, SourceKind};
+use crate::etcd::ids::{Revision, Term};
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::RecordedSource;
+use crate::pipeline::scope::Scope;
+use crate::snapshot::Contents;
+
+/// Writes the running primary's database to `file`.
+pub(crate) async fn fetch(
+    kind: SourceKind,
+    primary: &ClusterConfig,
+    file: &File,
+    temp_dir: &Path,
+) -> Result<DatabaseOrigin, Fatal> {
+    match kind {
+        SourceKind::Raft => Box::pin(fetch_snapshot::fetch(primary, file, None)).await,
+        SourceKind::Watch => Box::pin(copy(primary, file, temp_dir)).await,
+    }
+}
+
+async fn copy(
+    client: &ClusterConfig,
+    file: &File,
+    temp_dir: &Path,
+) -> Result<DatabaseOrigin, Fatal> {
+    let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
+    let attempt = watch::CopyAttempt {
+        temp_dir,
+        standby_revision: Revision(0),
+        is_last: true,
+        on_received: &|| (),
+    };
+    if let Some(why) = primary.copy(file, attempt).await?.no_snapshot {
+        tracing::warn!(
+            "the keys were read in pages, so the file has no users and no history: {why}"
+        );
+    }
+    Ok(DatabaseOrigin::of(primary.id))
+}
+
+/// The source and the term for the first checkpoint. Raises the index in `contents` to the lowest
+/// from which the source can resume.
+pub(crate) fn starting_point(
+    kind: SourceKind,
+    origin: &DatabaseOrigin,
+    contents: &mut Contents,
+) -> Result<(RecordedSource, Term), Fatal> {
+    Ok(match kind {
+        SourceKind::Raft => (RecordedSource::Raft, origin.term_of(&contents.raft)?),
+        SourceKind::Watch => {
+            contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
+            let lead = contents.raft.index.0.cast_signed() - contents.revision.0;
+            (RecordedSource::Watch(Some(lead)), Term(0))
+        }
+    })
+}

@@ -1,0 +1,46 @@
+//! The table of how the status of each kind of source is derived and shown. It is keyed by name,
+//! because a page may come from a release that has other sources. Pure.
+
+/// The source of a page that names none: earlier releases had no other.
+pub(super) const DEFAULT_SOURCE: &str = "raft";
+
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "a row of a table")]
+pub struct StatusTraits {
+    /// The page describes a learner, and health is derived from its log. Otherwise health is
+    /// derived from the [`super::SourceView`].
+    pub has_learner: bool,
+    /// The primary has revisions and leases to report.
+    pub has_revisions: bool,
+    /// `check --repair --take` can take over the keys of another stream.
+    pub can_take_keys: bool,
+    /// The source's figures are exported as the `watch_*` metrics.
+    pub has_watch_metrics: bool,
+}
+
+impl StatusTraits {
+    pub(super) fn of(source: &str) -> Self {
+        let unknown = Self {
+            has_learner: false,
+            has_revisions: true,
+            can_take_keys: false,
+            has_watch_metrics: false,
+        };
+        match source {
+            "raft" => Self {
+                has_learner: true,
+                ..unknown
+            },
+            "watch" => Self {
+                has_watch_metrics: true,
+                ..unknown
+            },
+            "zookeeper" => Self {
+                has_revisions: false,
+                can_take_keys: true,
+                ..unknown
+            },
+            _ => unknown,
+        }
+    }
+}
