@@ -4,6 +4,7 @@
 
 pub mod attach;
 pub mod check;
+pub mod freeze_alarms;
 pub mod primary_status;
 pub mod seed;
 pub mod stream;

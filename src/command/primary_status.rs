@@ -12,7 +12,7 @@ use std::time::Duration;
 use etcd_client::GetOptions;
 use futures_util::future;
 
-use super::switchover::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use super::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::login::{PASSWORDS, PasswordSource};
 use super::spelling::is_set;
-use super::values::Listen;
+use super::url::Listen;
 use super::{Config, File, Urls};
 use crate::replica::ReplayLimit;
 use crate::tls::shown_path;

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 
 use super::ConfigError;
 use super::tls_options::TlsOptions;
+use super::url::Listen;
 use super::url::{self, Urls};
-use super::values::{Listen, REQUIRED, listed, required, required_list};
+use super::values::{REQUIRED, listed, required, required_list};
 use crate::tls::{Link, MinVersion, Target, Tls, TlsSettings};
 
 #[derive(Clone, Debug, clap::Args)]

@@ -9,7 +9,6 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
 
-use super::values::Listen;
 use crate::etcd::url::canonical;
 use crate::tls::{Target, UrlError};
 
@@ -20,6 +19,14 @@ pub struct Url<T>(fn(&str) -> Result<T, String>);
 /// The URLs in one comma-separated item: none, one, or several separated by whitespace or
 /// semicolons.
 pub type Urls = Vec<String>;
+
+/// The parsed `--listen-peer-url`.
+#[derive(Clone, Debug)]
+pub(super) struct Listen {
+    pub(super) url: String,
+    pub(super) address: SocketAddr,
+    pub(super) is_tls: bool,
+}
 
 /// Peer URLs of a cluster's members.
 pub(super) const PEER: Url<Urls> = Url(|text| listed(text, |url| with_port(url, PEER_PORT)));

@@ -3,7 +3,6 @@
 
 use std::any::TypeId;
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
@@ -15,14 +14,6 @@ use crate::tls::MinVersion;
 /// The help heading for options without a default. They may be set in the file, so they are not
 /// marked as required for clap.
 pub(super) const REQUIRED: &str = "Required";
-
-/// The parsed `--listen-peer-url`.
-#[derive(Clone, Debug)]
-pub(super) struct Listen {
-    pub(super) url: String,
-    pub(super) address: SocketAddr,
-    pub(super) is_tls: bool,
-}
 
 pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, ConfigError> {
     given.ok_or_else(|| ConfigError::Missing(option, variable(option)))

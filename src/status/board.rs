@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use super::events::Events;
-use super::key_counts::KeysPage;
 use super::learner::LearnerStatus;
 use super::promotion::PromotionPage;
+use super::scope_keys::KeysPage;
 use super::source::SourceView;
 use super::source_kinds::DEFAULT_SOURCE;
 use super::write_rate::{Sample, WriteRate};

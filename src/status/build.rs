@@ -5,11 +5,11 @@ use std::time::{Instant, SystemTime};
 
 use itertools::Itertools as _;
 
-use super::board::{Board, Phase};
+use super::board::{Board, Joined, Phase};
 use super::certificates::CertificatesPage;
 use super::learner::LearnerStatus;
 use super::legacy_leases::LeasesPage;
-use super::members::members;
+use super::members::{MemberPage, members};
 use super::page::{
     BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
     RevisionPage, StatePage, TransportPage,
@@ -62,6 +62,20 @@ impl RevisionPage {
     }
 }
 
+impl LeasesPage {
+    /// Derives the figures from other fields of the page.
+    fn of(page: &Page) -> Self {
+        let changed = |kind| page.entries.get(kind).map_or(0, |tally| tally.with_effect);
+        Self {
+            held: page.primary_state.leases,
+            granted: changed("lease_grant"),
+            revoked: changed("lease_revoke"),
+            compacted: page.revision.standby_compact,
+            ..Self::default()
+        }
+    }
+}
+
 impl Page {
     #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
@@ -73,6 +87,7 @@ impl Page {
         let primary = proof.as_ref().and_then(|proof| proof.committed);
         let (name, waiting_for, halted) = phase_fields(phase);
         let last_heard_seconds = board.last_heard().map(|at| age(at, now));
+        let peer_transport = joined.as_ref().map(|joined| &joined.transport);
         let tallies = apply.tallies.iter();
         let mut page = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -98,7 +113,7 @@ impl Page {
             primary_releases: joined.as_ref().map_or_else(Vec::new, primary_versions),
             member_id: joined.as_ref().map(|joined| joined.member.to_string()),
             url: board.url.clone(),
-            members: members(joined.as_ref(), learner.leader),
+            members: member_pages(joined.as_ref(), &learner),
             is_voter: learner.is_voter,
             is_frozen: apply.is_frozen,
             raft: raft(board, &learner, &apply, primary, last_heard_seconds),
@@ -124,8 +139,8 @@ impl Page {
                 ledger_bytes: apply.ledger_bytes,
             },
             leases: LeasesPage::default(),
-            snapshot: SnapshotPage::of(board, joined.as_ref(), now),
-            transport: transport(joined.as_ref().map(|joined| &joined.transport), &learner),
+            snapshot: SnapshotPage::of(peer_transport, &board.replica, now),
+            transport: transport(peer_transport, &learner),
             standby_trouble: board.replica.write_error.borrow().clone(),
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
@@ -171,10 +186,14 @@ impl Page {
         self.derive_sync_state(proof, missing, ages);
         // While the standby rejects writes, the learner stops responding, so the leader's commit
         // index is not kept up to date here.
-        let is_heard = self.known_lag().is_some() && self.standby_trouble.is_none();
-        let is_told = self.raft.primary_index.is_some() || is_heard;
+        let has_contact = self.known_lag().is_some() && self.standby_trouble.is_none();
+        let is_lag_known = self.raft.primary_index.is_some() || has_contact;
         let since = learner.behind_since.or(learner.last_heard);
-        self.estimate_loss_and_headroom(&board.pace(), is_told.then_some(missing), age_now(since));
+        self.estimate_loss_and_headroom(
+            &board.pace(),
+            is_lag_known.then_some(missing),
+            age_now(since),
+        );
     }
 
     /// Adds connection options to the commands in all messages, and lists those commands.
@@ -268,9 +287,15 @@ fn raft(
     }
 }
 
-fn primary_versions(joined: &super::Joined) -> Vec<String> {
-    let releases = joined.transport.voter_versions();
-    releases.iter().map(ToString::to_string).collect()
+fn member_pages(joined: Option<&Joined>, learner: &LearnerStatus) -> Vec<MemberPage> {
+    joined.map_or_else(Vec::new, |joined| {
+        members(&joined.transport, joined.member, learner.leader)
+    })
+}
+
+fn primary_versions(joined: &Joined) -> Vec<String> {
+    let versions = joined.transport.voter_versions();
+    versions.iter().map(ToString::to_string).collect()
 }
 
 fn transport(transport: Option<&Transport>, learner: &LearnerStatus) -> TransportPage {

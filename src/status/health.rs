@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::page::{LagPage, Page};
+use super::page::{LagPage, LossPage, Page};
+use super::promotion::PromotionPage;
 use super::snapshot::SnapshotPage;
 use crate::etcd::plural::pluralize;
 use crate::replica::{RevisionVerifier, StrayStatus};
@@ -54,6 +55,28 @@ impl Page {
         }
         self.not_in_sync = self.why_not_in_sync(proof, missing, [behind, followed]);
         self.lag = Some(self.lag_of(missing, behind, self.why_lag_unknown()));
+    }
+
+    /// Sets readiness, sync state, lag and loss for the phases `promoting` and `promoted`. Such an
+    /// instance is ready, as restarting it would not help.
+    pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) {
+        let why = match self.phase.as_str() {
+            "promoted" => "the standby was promoted, and nothing is replicated",
+            _ => {
+                "the standby is being promoted. If that was interrupted, run the same command \
+                 again, or with --abort"
+            }
+        };
+        self.not_ready = None;
+        self.not_in_sync = Some(why.into());
+        self.lag = Some(self.lag_of(0, None, Some(why.into())));
+        self.loss = LossPage {
+            unknown: Some(why.into()),
+            ..LossPage::default()
+        };
+        (self.check_every_seconds, self.ordered_writes) = (None, None);
+        (promotion.summary, promotion.warnings) = (promotion.summarize(), promotion.warn());
+        self.promotion = Some(promotion);
     }
 
     /// `unknown` is the reason, if the lag is currently unknown.
@@ -219,8 +242,8 @@ impl Page {
     }
 
     fn why_not_proven(&self, proof: &RevisionVerifier) -> Option<Message> {
-        if let Some(doubt) = proof.unverified_reason() {
-            return Some(doubt.into());
+        if let Some(why) = proof.unverified_reason() {
+            return Some(why.into());
         }
         let last = self.proof.as_ref().map(|last| last.seconds_ago);
         if last.is_some_and(|seconds| seconds <= PROVEN_FOR.as_secs_f64()) {
@@ -268,13 +291,13 @@ fn why_stray(strays: &StrayStatus) -> Option<Message> {
 
 /// Why the leader's messages alone do not show that the standby is in sync.
 fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
-    let told_after = COMMIT_INDEX_KNOWN_AFTER.as_secs_f64();
-    if followed < told_after {
+    let known_after = COMMIT_INDEX_KNOWN_AFTER.as_secs_f64();
+    if followed < known_after {
         return Some("the leader has not said yet how far the primary is".into());
     }
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were already missing at the start may be much older than `behind`.
-    let is_late = behind > LAG_MAX.as_secs_f64() || followed - behind < told_after;
+    let is_late = behind > LAG_MAX.as_secs_f64() || followed - behind < known_after;
     is_late.then(|| lag_message(missing))
 }
 

@@ -7,59 +7,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::board::Board;
 use super::page::Page;
+use super::scope_keys::KeysPage;
 use crate::client::Cluster;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::scope::Scope;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeysPage {
-    /// `None` if `--primary-endpoints` is not set, or no member responds there.
-    pub primary: Option<u64>,
-    pub standby: Option<u64>,
-}
 
 const COUNT_EVERY: Duration = Duration::from_secs(60);
 /// The interval while the standby has no keys in scope, or does not respond.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-impl KeysPage {
-    /// Drops a stale count of zero, taken before the first key in scope was replicated.
-    #[must_use]
-    pub(super) fn without_stale_zero(self, has_keys: bool) -> Self {
-        let known = |count: Option<u64>| count.filter(|keys| *keys > 0 || !has_keys);
-        Self {
-            primary: known(self.primary),
-            standby: known(self.standby),
-        }
-    }
-
-    /// True if the scope matches no key, as far as is known.
-    #[must_use]
-    pub fn is_empty_scope(self) -> bool {
-        self.standby == Some(0) && self.primary.unwrap_or_default() == 0
-    }
-}
-
 impl Page {
     /// The sentence of `sync`, with a warning if the scope matches no key.
     #[must_use]
     pub fn sync_summary_with_warning(&self) -> String {
-        let said = self.sync_summary();
+        let summary = self.sync_summary();
         match self.empty_scope_warning() {
-            Some(remark) => format!("{said}. But {remark}"),
-            None => said,
+            Some(warning) => format!("{summary}. But {warning}"),
+            None => summary,
         }
     }
 
     /// The note shown beside "in sync" if the scope matches no key.
     pub(super) fn empty_scope_warning(&self) -> Option<String> {
-        let is_said = self.not_in_sync.is_none() && self.scope_keys.is_empty_scope();
-        is_said.then(|| {
+        let is_empty = self.not_in_sync.is_none() && self.scope_keys.is_empty_scope();
+        is_empty.then(|| {
             format!(
                 "no key is in scope ({}), so nothing is replicated: see how the primary's keys begin",
                 self.scope
@@ -74,14 +49,14 @@ pub async fn count_keys(
     scope: Arc<Scope>,
     (standby, primary): (Cluster, Option<Cluster>),
 ) {
-    for doubt in scope.prefixes().warnings() {
-        tracing::warn!("{doubt}");
+    for warning in scope.prefixes().warnings() {
+        tracing::warn!("{warning}");
     }
     let theirs: Vec<KeyRange> = scope.parts().map(|(primary, _)| primary.clone()).collect();
     let ours = scope.standby_ranges();
     loop {
-        let asked = tokio::join!(keys(Some(&standby), ours), keys(primary.as_ref(), &theirs));
-        let (standby, primary) = asked;
+        let counts = tokio::join!(keys(Some(&standby), ours), keys(primary.as_ref(), &theirs));
+        let (standby, primary) = counts;
         board.scope_keys.send_replace(KeysPage { primary, standby });
         let is_settled = standby.is_some_and(|keys| keys > 0);
         sleep(if is_settled {
@@ -102,39 +77,4 @@ async fn keys(cluster: Option<&Cluster>, ranges: &[KeyRange]) -> Option<u64> {
         cluster.switch_endpoint();
     });
     counted.ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stale_count_of_zero_is_dropped() {
-        let none = KeysPage {
-            primary: None,
-            standby: Some(0),
-        };
-        assert_eq!(none.without_stale_zero(false), none);
-        assert_eq!(none.without_stale_zero(true), KeysPage::default());
-        let some = KeysPage {
-            primary: Some(2),
-            standby: Some(1),
-        };
-        assert_eq!(some.without_stale_zero(true), some);
-    }
-
-    #[test]
-    fn a_scope_is_empty_if_neither_cluster_has_a_key() {
-        for (primary, standby, expected) in [
-            (Some(0), Some(0), true),
-            (None, Some(0), true),
-            (Some(3), Some(0), false),
-            (Some(0), Some(3), false),
-            (None, None, false),
-            (Some(0), None, false),
-        ] {
-            let keys = KeysPage { primary, standby };
-            assert_eq!(keys.is_empty_scope(), expected, "{keys:?}");
-        }
-    }
 }

@@ -3,8 +3,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::page::Page;
-
 /// The primary's leases, which the standby keeps only in its ledger until it is promoted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LeasesPage {
@@ -28,18 +26,4 @@ pub struct LeasesPage {
     pub compacted: i64,
     /// Why lease operations are delayed: always `None`.
     pub trouble: Option<String>,
-}
-
-impl LeasesPage {
-    /// Derives the figures from other fields of the page.
-    pub(super) fn of(page: &Page) -> Self {
-        let changed = |kind| page.entries.get(kind).map_or(0, |tally| tally.with_effect);
-        Self {
-            held: page.primary_state.leases,
-            granted: changed("lease_grant"),
-            revoked: changed("lease_revoke"),
-            compacted: page.revision.standby_compact,
-            ..Self::default()
-        }
-    }
 }

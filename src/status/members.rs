@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::board::Joined;
 use crate::etcd::ids::MemberId;
+use crate::peer::Transport;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MemberPage {
@@ -23,12 +23,14 @@ pub struct MemberPage {
     pub is_reached: bool,
 }
 
-pub(super) fn members(joined: Option<&Joined>, leader: Option<MemberId>) -> Vec<MemberPage> {
-    let Some(joined) = joined else {
-        return Vec::new();
-    };
-    let streams = joined.transport.streams();
-    let members = joined.transport.members().into_iter();
+/// `us` is the learner's member id.
+pub(super) fn members(
+    transport: &Transport,
+    us: MemberId,
+    leader: Option<MemberId>,
+) -> Vec<MemberPage> {
+    let streams = transport.streams();
+    let members = transport.members().into_iter();
     let members = members.map(|member| {
         let streams = streams.iter().find(|streams| streams.member == member.id);
         MemberPage {
@@ -37,7 +39,7 @@ pub(super) fn members(joined: Option<&Joined>, leader: Option<MemberId>) -> Vec<
             peer_urls: member.peer_urls,
             is_learner: member.is_learner,
             is_leader: Some(member.id) == leader,
-            is_us: member.id == joined.member,
+            is_us: member.id == us,
             reaches_us: streams.is_some_and(|streams| streams.message_served),
             is_reached: streams.is_some_and(|streams| streams.msgapp_dialled),
         }

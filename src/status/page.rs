@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates::CertificatesPage;
 use super::events::EventPage;
-use super::key_counts::KeysPage;
 use super::legacy_leases::LeasesPage;
 use super::members::MemberPage;
 use super::promotion::PromotionPage;
+use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;

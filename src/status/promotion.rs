@@ -1,11 +1,8 @@
-//! The status and metrics of an instance whose standby was promoted, and that guards the old
+//! The status of an instance whose standby was promoted, and that guards the old
 //! primary. Pure.
 
 use serde::{Deserialize, Serialize};
 
-use super::metrics::row::Samples::{Computed, Path};
-use super::metrics::row::{Family, metric};
-use super::page::{LossPage, Page};
 use crate::etcd::plural::pluralize;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -76,7 +73,7 @@ impl PromotionPage {
         };
     }
 
-    fn summarize(&self) -> String {
+    pub(super) fn summarize(&self) -> String {
         let mut text = self.old_primary.name().to_owned();
         match (self.old_primary, &self.detail) {
             (OldPrimaryState::Unreachable, Some(why)) => text += &format!(" ({why})"),
@@ -91,7 +88,7 @@ impl PromotionPage {
         text
     }
 
-    fn warn(&self) -> Vec<String> {
+    pub(super) fn warn(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.old_primary == OldPrimaryState::Writable {
             let cause = self.detail.as_ref().map(|why| format!(" ({why})"));
@@ -125,48 +122,3 @@ impl PromotionPage {
         warnings
     }
 }
-
-impl Page {
-    /// Sets readiness, sync state, lag and loss for the phases `promoting` and `promoted`. Such an
-    /// instance is ready, as restarting it would not help.
-    pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) {
-        let why = match self.phase.as_str() {
-            "promoted" => "the standby was promoted, and nothing is replicated",
-            _ => {
-                "the standby is being promoted. If that was interrupted, run the same command \
-                 again, or with --abort"
-            }
-        };
-        self.not_ready = None;
-        self.not_in_sync = Some(why.into());
-        self.lag = Some(self.lag_of(0, None, Some(why.into())));
-        self.loss = LossPage {
-            unknown: Some(why.into()),
-            ..LossPage::default()
-        };
-        (self.check_every_seconds, self.ordered_writes) = (None, None);
-        (promotion.summary, promotion.warnings) = (promotion.summarize(), promotion.warn());
-        self.promotion = Some(promotion);
-    }
-}
-
-pub(super) const FAMILIES: &[Family] = &[
-    metric(
-        "split_brain",
-        "1 while the old primary accepts writes after a promotion.",
-        Computed(|page| {
-            let state = page.promotion.as_ref().map(|it| it.old_primary);
-            f64::from(state == Some(OldPrimaryState::Writable))
-        }),
-    ),
-    metric(
-        "old_primary_freezes_total",
-        "Times that the old primary accepted writes after a promotion and was frozen.",
-        Path("/promotion/freezes"),
-    ),
-    metric(
-        "leases_left_behind",
-        "Leases that clients still renew on the old primary.",
-        Path("/promotion/leases_left_behind"),
-    ),
-];

@@ -5,8 +5,9 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-use super::board::{Board, Joined};
+use crate::peer::Transport;
 use crate::peer::snapshot::TransferPhase;
+use crate::replica::ReplicaStatus;
 use crate::replica::install::Stage;
 
 /// The progress of the primary's latest snapshot, from transfer to installation.
@@ -51,9 +52,13 @@ impl SnapshotPage {
         self.stage == Stage::Replaying.name()
     }
 
-    pub(super) fn of(board: &Board, joined: Option<&Joined>, now: Instant) -> Option<Self> {
-        let transfer = joined.and_then(|joined| joined.transport.snapshot_progress());
-        let install = board.replica.install.borrow().clone();
+    pub(super) fn of(
+        transport: Option<&Transport>,
+        replica: &ReplicaStatus,
+        now: Instant,
+    ) -> Option<Self> {
+        let transfer = transport.and_then(Transport::snapshot_progress);
+        let install = replica.install.borrow().clone();
         let (transfer, install) = (transfer.as_ref(), install.as_ref());
         let index = transfer.map(|transfer| transfer.offer.index);
         let index = index.or(install.map(|install| install.index))?;

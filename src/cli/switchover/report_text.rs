@@ -3,9 +3,8 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use crate::command::switchover::{
-    Assessment, Clusters, MemberResponse, PromotionReport, replay_unfinished,
-};
+use crate::command::primary_status::MemberResponse;
+use crate::command::switchover::{Assessment, Clusters, PromotionReport, replay_unfinished};
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::plural::pluralize;
 use crate::replica::unix_now;

@@ -5,6 +5,7 @@ use super::checklist::{Check, Checklist};
 use super::primary::PrimaryMembers;
 use super::{data_dir, standby};
 use crate::client::Cluster;
+use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
@@ -32,7 +33,7 @@ async fn check(
     report: &mut Checklist<'_>,
 ) -> Result<(), Fatal> {
     let watched = watch::WatchedPrimary::discover(client, &config.replica.scope).await?;
-    crate::command::switchover::require_one_cluster(client, None).await?;
+    require_one_cluster(client, None).await?;
     let (cluster, revision) = (&watched.cluster, watched.try_watch().await?);
     report.ok(
         "primary",

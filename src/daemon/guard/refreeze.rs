@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::Context;
 use super::exit_condition::OldPrimaryFinding;
 use crate::client::{Cluster, Role, parse_alarm};
-use crate::command::switchover::{nospace_lifts_corrupt, write_blocking_members};
+use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};

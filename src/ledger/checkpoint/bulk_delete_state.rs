@@ -4,7 +4,7 @@
 //! The keys are attached to a temporary lease in the standby. Revoking that lease deletes all of
 //! them in one revision.
 
-use super::{Checkpoint, CheckpointError, Phase};
+use super::CheckpointError;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
@@ -59,25 +59,5 @@ impl Deletion {
             revision: Revision(record.revision),
             next_journal: record.next_journal,
         })
-    }
-}
-
-impl Checkpoint {
-    /// Moves the checkpoint past the bulk deletion. Call once its lease has been revoked.
-    pub fn finish_deletion(&mut self) {
-        let Some(done) = self.deletion.take() else {
-            return;
-        };
-        // In any other phase a snapshot must be installed anyway, so the position is not advanced.
-        if self.phase == Phase::Streaming {
-            self.index = done.index;
-            self.term = done.term;
-            self.fingerprint = Some(done.fingerprint);
-            self.revision = done.revision;
-            self.ledger.next_journal = done.next_journal;
-        }
-        if self.index_before_reset <= self.index {
-            self.index_before_reset = RaftIndex(0);
-        }
     }
 }

@@ -3,6 +3,7 @@
 
 use prost::Message as _;
 
+use super::format::{CheckpointError, FORMAT, FORMAT_WITH_LEASES, FORMAT_WITHOUT_MERGED};
 use super::source::decode_mode;
 use super::{
     Basis, Checkpoint, Deletion, LedgerExtent, Merged, Numbering, Phase, Promotion, RecordedSource,
@@ -14,35 +15,10 @@ use crate::etcd::version::Version;
 use crate::pipeline::VersionRange;
 use crate::pipeline::scope::{Prefixes, Rewrite};
 
-/// The format that this release writes. It also reads the formats of all earlier releases.
-const FORMAT: u32 = 6;
-/// The last format that does not record which revisions were merged.
-const FORMAT_WITHOUT_MERGED: u32 = 4;
-/// The format of releases that attached the standby's keys to leases during replication.
-const FORMAT_WITH_LEASES: u32 = 3;
 const STREAMING: u32 = 1;
 const INSTALLING_BY_LEDGER: u32 = 2;
 const INSTALLING_BY_CONTENT: u32 = 3;
 const INSTALLING_BY_REVISIONS: u32 = 4;
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CheckpointError {
-    #[error("the checkpoint does not decode; it was damaged or written by something else")]
-    Bytes,
-    #[error(
-        "the checkpoint has format {format}, written by etcd-syncer {}, and this is {}, which reads \
-         formats {FORMAT_WITH_LEASES} to {FORMAT}",
-        if version.is_empty() { "of an unknown version" } else { version },
-        env!("CARGO_PKG_VERSION")
-    )]
-    Format { format: u32, version: String },
-    #[error("the checkpoint is in phase {0}, which this version does not know")]
-    Phase(u32),
-    #[error("the checkpoint holds fields that this version does not know")]
-    Unknown,
-    #[error("the standby was promoted, and this stream has ended")]
-    Promoted,
-}
 
 /// The value of a stream's checkpoint key: a checkpoint during replication, or a promotion record
 /// afterwards.

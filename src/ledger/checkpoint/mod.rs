@@ -6,6 +6,7 @@
 mod bulk_delete_state;
 mod codec;
 mod extent;
+mod format;
 mod holder;
 mod merged_range;
 mod promotion;
@@ -15,11 +16,11 @@ mod source;
 pub mod zookeeper;
 
 pub use bulk_delete_state::Deletion;
-pub use codec::{CheckpointError, StreamRecord};
+pub use codec::StreamRecord;
 pub use extent::LedgerExtent;
+pub use format::CheckpointError;
 pub use holder::Holder;
 pub use merged_range::Merged;
 pub use promotion::{Promotion, PromotionStep};
-pub use record::{Basis, Checkpoint, Phase};
-pub use revision_numbering::Numbering;
+pub use record::{Basis, Checkpoint, Numbering, Phase};
 pub use source::{RecordedSource, SourceTraits};

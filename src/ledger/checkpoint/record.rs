@@ -3,7 +3,7 @@
 
 use raft::eraftpb::ConfState;
 
-use super::{Deletion, Holder, LedgerExtent, Numbering, RecordedSource};
+use super::{Deletion, Holder, LedgerExtent, Merged, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal};
@@ -107,6 +107,35 @@ pub enum Basis {
     Revisions,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Numbering {
+    /// The standby has its own revisions, as few as possible. It never becomes aligned again.
+    Own,
+    /// The standby was restored from a database of the primary, or both clusters started empty. It
+    /// gets one transaction per revision.
+    Aligned {
+        /// The revisions in which the standby's history differs from the primary's.
+        merged: Option<Merged>,
+        /// The revision at which this record is expected to commit. Cleared when
+        /// [`Checkpoint::note_committed_at`] has compared it with the actual revision.
+        meant_for: Option<i64>,
+    },
+}
+
+impl Numbering {
+    /// The initial value for a new stream.
+    #[must_use]
+    pub fn new(is_aligned: bool) -> Self {
+        match is_aligned {
+            true => Self::Aligned {
+                merged: None,
+                meant_for: None,
+            },
+            false => Self::Own,
+        }
+    }
+}
+
 /// Stored in place of the learner's member id when the primary's history has diverged from the
 /// standby's.
 const DIVERGED_MEMBER_ID: MemberId = MemberId(u64::MAX);
@@ -204,6 +233,24 @@ impl Checkpoint {
         self.frozen = update.frozen;
         if let Some(members) = &update.members {
             self.set_members(members);
+        }
+        if self.index_before_reset <= self.index {
+            self.index_before_reset = RaftIndex(0);
+        }
+    }
+
+    /// Moves the checkpoint past the bulk deletion. Call once its lease has been revoked.
+    pub fn finish_deletion(&mut self) {
+        let Some(done) = self.deletion.take() else {
+            return;
+        };
+        // In any other phase a snapshot must be installed anyway, so the position is not advanced.
+        if self.phase == Phase::Streaming {
+            self.index = done.index;
+            self.term = done.term;
+            self.fingerprint = Some(done.fingerprint);
+            self.revision = done.revision;
+            self.ledger.next_journal = done.next_journal;
         }
         if self.index_before_reset <= self.index {
             self.index_before_reset = RaftIndex(0);

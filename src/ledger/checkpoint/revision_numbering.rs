@@ -1,37 +1,8 @@
 //! Tracks in the checkpoint whether the standby is aligned with the primary's revisions, and where
 //! its history differs. Pure.
 
-use super::{Checkpoint, Merged};
+use super::{Checkpoint, Merged, Numbering};
 use crate::etcd::ids::Revision;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Numbering {
-    /// The standby has its own revisions, as few as possible. It never becomes aligned again.
-    Own,
-    /// The standby was restored from a database of the primary, or both clusters started empty. It
-    /// gets one transaction per revision.
-    Aligned {
-        /// The revisions in which the standby's history differs from the primary's.
-        merged: Option<Merged>,
-        /// The revision at which this record is expected to commit. Cleared when
-        /// [`Checkpoint::note_committed_at`] has compared it with the actual revision.
-        meant_for: Option<i64>,
-    },
-}
-
-impl Numbering {
-    /// The initial value for a new stream.
-    #[must_use]
-    pub fn new(is_aligned: bool) -> Self {
-        match is_aligned {
-            true => Self::Aligned {
-                merged: None,
-                meant_for: None,
-            },
-            false => Self::Own,
-        }
-    }
-}
 
 impl Checkpoint {
     #[must_use]

@@ -11,9 +11,9 @@ use futures_util::future::join_all;
 
 use super::active::ActiveLearner;
 use super::active::{LearnerChannels, ReplicationState};
+use super::fetch_snapshot::fetch_target;
 use super::saved_snapshot;
 use crate::client::Cluster;
-use crate::command::switchover::fetch_target;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::peer::snapshot::{SpoolFile, TransferPhase};

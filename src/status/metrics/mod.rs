@@ -2,6 +2,7 @@
 //! except for the batch histograms, which the replica fills.
 
 pub(super) mod legacy;
+mod promotion;
 pub(super) mod row;
 pub(super) mod sources;
 pub(super) mod table;

@@ -423,7 +423,7 @@ pub(in crate::status) const ALL: &[(&str, &[Family])] = &[
     ("The two clusters", CLUSTERS),
     ("Snapshots of the primary", SNAPSHOT),
     ("Checks and certificates", CHECKS),
-    ("After a promotion", crate::status::promotion::FAMILIES),
+    ("After a promotion", super::promotion::FAMILIES),
     ("The source", super::sources::SOURCE),
     ("Names", INFO),
     ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),

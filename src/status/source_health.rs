@@ -1,0 +1,111 @@
+//! Derives readiness, sync state, lag and loss for a source that has no learner. Pure.
+
+use std::time::{Duration, Instant};
+
+use super::health::LAG_MAX;
+use super::page::{LossPage, Page};
+use super::source::SourceView;
+use crate::etcd::plural::pluralize;
+use crate::text::{Message, message};
+
+/// After this long without contact with the primary, the standby is not in sync.
+const IN_SYNC_WITHIN: Duration = Duration::from_secs(5);
+
+impl Page {
+    /// Derives readiness, sync state, lag and loss from a source's status.
+    pub(super) fn derive_source_health(&mut self, view: &SourceView, now: Instant) {
+        let behind = view.behind_since.filter(|_| view.missing > 0);
+        let behind = behind.map(|since| now.saturating_duration_since(since).as_secs_f64());
+        self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
+        // The alert for a stalled stream compares these two fields.
+        self.raft.leader_commit = self.raft.durable + view.missing;
+        self.is_frozen = view.is_frozen;
+        self.transport.held_bytes = view.held_bytes;
+        self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
+        let unknown = self.why_not_following(view);
+        if self.phase != "waiting" {
+            self.not_ready = self.why_stopped().or_else(|| unknown.clone());
+        }
+        let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
+        let late = is_late.then(|| {
+            let missing = pluralize(view.missing, "update");
+            message!["the standby lacks {missing} of the primary: wait until it has caught up"]
+        });
+        let reasons = [
+            self.not_ready.clone(),
+            unknown.clone(),
+            view.not_in_sync.clone(),
+            self.why_keys_differ(),
+            late,
+        ];
+        self.not_in_sync = reasons.into_iter().flatten().next();
+        let lag = self.lag_of(view.missing, behind, unknown);
+        self.loss = match self.phase.as_str() {
+            "streaming" | "halted" => LossPage {
+                entries: lag.unknown.is_none().then_some(view.missing),
+                seconds: Some(lag.seconds),
+                ..LossPage::default()
+            },
+            _ => LossPage {
+                unknown: Some("unknown until the stream goes on".into()),
+                ..LossPage::default()
+            },
+        };
+        self.lag = Some(lag);
+    }
+
+    fn why_not_following(&self, view: &SourceView) -> Option<Message> {
+        let silent = match self.raft.last_heard_seconds {
+            Some(seconds) if seconds <= IN_SYNC_WITHIN.as_secs_f64() => None,
+            Some(seconds) => Some(message!["the primary was not heard for {seconds:.0} s"]),
+            None => Some("the primary was not heard yet".into()),
+        };
+        self.why_not_streaming()
+            .or_else(|| view.error.as_deref().map(Message::from))
+            .or(silent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::{Board, Phase};
+
+    #[test]
+    fn in_sync_requires_recent_contact_and_a_small_lag() {
+        let start = Instant::now();
+        let now = start + Duration::from_secs(6);
+        let mut board = Board::new("test", String::new(), Vec::new());
+        board.source_name = "watch";
+        board.phase.send_replace(Phase::Streaming);
+        let summary = |change: &dyn Fn(&mut SourceView)| {
+            let mut view = SourceView {
+                last_heard: Some(now),
+                evidence: "seen".into(),
+                ..SourceView::default()
+            };
+            change(&mut view);
+            board.source.send_replace(view);
+            let page = Page::of(&board, now);
+            (page.sync_summary(), page.not_ready.is_none())
+        };
+        assert_eq!(summary(&|_| ()), ("yes: seen".into(), true));
+        assert_eq!(
+            summary(&|view| view.error = Some("x".into())),
+            ("no: x".into(), false)
+        );
+        assert_eq!(
+            summary(&|view| view.not_in_sync = Some("y".into())),
+            ("no: y".into(), true)
+        );
+        assert_eq!(
+            summary(&|view| view.last_heard = Some(start)),
+            ("no: the primary was not heard for 6 s".into(), false)
+        );
+        let (late, _) = summary(&|view| (view.missing, view.behind_since) = (2, Some(start)));
+        assert!(
+            late.starts_with("no: the standby lacks 2 updates"),
+            "{late}"
+        );
+    }
+}
