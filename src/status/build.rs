@@ -14,6 +14,7 @@ use super::page::{
     BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
     RevisionPage, StatePage, TransportPage,
 };
+use super::phase_name::PhaseName;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
@@ -98,7 +99,7 @@ impl Page {
                 .scope_keys
                 .borrow()
                 .without_stale_zero(apply.has_scope_keys),
-            phase: name.to_owned(),
+            phase: name,
             waiting_for,
             halted,
             promotion: None,
@@ -159,7 +160,7 @@ impl Page {
         learner: &LearnerStatus,
         now: Instant,
     ) {
-        if matches!(self.phase.as_str(), "promoting" | "promoted") {
+        if matches!(self.phase, PhaseName::Promoting | PhaseName::Promoted) {
             self.derive_promotion_health(board.promotion.borrow().clone());
         } else if self.source.traits().has_learner {
             self.derive_raft_health(board, proof, learner, now);
@@ -239,19 +240,19 @@ pub(super) fn since_1970(time: SystemTime) -> f64 {
 }
 
 /// Splits a phase into its name, the reason for waiting, and the reason for halting.
-fn phase_fields(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
+fn phase_fields(phase: Phase) -> (PhaseName, Option<Message>, Option<HaltedPage>) {
     match phase {
-        Phase::Waiting(what) => ("waiting", Some(what), None),
-        Phase::Joining(what) => ("joining", Some(what), None),
-        Phase::Contacting(what) => ("contacting", Some(what), None),
-        Phase::Streaming => ("streaming", None, None),
-        Phase::Installing(waiting_for) => ("installing", waiting_for, None),
-        Phase::Promoting => ("promoting", None, None),
-        Phase::Promoted => ("promoted", None, None),
+        Phase::Waiting(what) => (PhaseName::Waiting, Some(what), None),
+        Phase::Joining(what) => (PhaseName::Joining, Some(what), None),
+        Phase::Contacting(what) => (PhaseName::Contacting, Some(what), None),
+        Phase::Streaming => (PhaseName::Streaming, None, None),
+        Phase::Installing(waiting_for) => (PhaseName::Installing, waiting_for, None),
+        Phase::Promoting => (PhaseName::Promoting, None, None),
+        Phase::Promoted => (PhaseName::Promoted, None, None),
         Phase::Halted(halt) => {
             let exit_code = halt.exit.code();
             (
-                "halted",
+                PhaseName::Halted,
                 None,
                 Some(HaltedPage {
                     reason: halt.reason,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::page::Page;
+use super::phase_name::PhaseName;
 
 /// The time span of a point.
 const EVERY: Duration = Duration::from_secs(10);
@@ -62,12 +63,12 @@ impl Point {
 impl ChartHistory {
     /// Adds a sample. Must be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
-        let is_following = page.phase == "streaming";
+        let is_following = page.phase == PhaseName::Streaming;
         let revision = is_following.then_some(page.revision.primary);
         let before = std::mem::replace(&mut self.revision, revision);
         let point = Point {
             lag_seconds: page.known_lag().map(|lag| lag.seconds),
-            is_in_sync: (page.phase != "waiting").then_some(page.not_in_sync.is_none()),
+            is_in_sync: (page.phase != PhaseName::Waiting).then_some(page.not_in_sync.is_none()),
             // The revision jump caused by an installation must not count as writes on the primary.
             writes: revision
                 .zip(before)

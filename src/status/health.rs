@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::page::{LagPage, LossPage, Page};
+use super::phase_name::PhaseName;
 use super::promotion::PromotionPage;
 use super::snapshot::SnapshotPage;
 use crate::etcd::plural::pluralize;
@@ -50,7 +51,7 @@ impl Page {
         missing: u64,
         [behind, followed]: [Option<f64>; 2],
     ) {
-        if self.phase != "waiting" {
+        if self.phase != PhaseName::Waiting {
             self.not_ready = self.why_not_ready();
         }
         self.not_in_sync = self.why_not_in_sync(proof, missing, [behind, followed]);
@@ -60,9 +61,9 @@ impl Page {
     /// Sets readiness, sync state, lag and loss for the phases `promoting` and `promoted`. Such an
     /// instance is ready, as restarting it would not help.
     pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) {
-        let why = match self.phase.as_str() {
-            "promoted" => "the standby was promoted, and nothing is replicated",
-            _ => {
+        let why = match self.phase == PhaseName::Promoted {
+            true => "the standby was promoted, and nothing is replicated",
+            false => {
                 "the standby is being promoted. If that was interrupted, run the same command \
                  again, or with --abort"
             }
@@ -120,7 +121,7 @@ impl Page {
         // The standby is inconsistent during an installation.
         let installing = || {
             self.why_lag_unknown()
-                .filter(|_| self.phase == "installing")
+                .filter(|_| self.phase == PhaseName::Installing)
         };
         self.why_no_leader_contact().or_else(installing)
     }
@@ -130,7 +131,7 @@ impl Page {
             return Some(message!["halted: ", halted.reason]);
         }
         if let Some(what) = &self.waiting_for {
-            return Some(message![self.phase, ": ", what]);
+            return Some(message![self.phase.as_str(), ": ", what]);
         }
         self.standby_trouble.clone()
     }
@@ -219,10 +220,10 @@ impl Page {
     }
 
     pub(super) fn why_not_streaming(&self) -> Option<Message> {
-        if self.phase != "streaming" {
+        if self.phase != PhaseName::Streaming {
             let what = self.waiting_for.clone();
             let what = what.unwrap_or_else(|| "nothing is replicated meanwhile".into());
-            return Some(message![self.phase, ": ", what]);
+            return Some(message![self.phase.as_str(), ": ", what]);
         }
         if self.is_frozen {
             return Some(message![

@@ -2,6 +2,7 @@
 //! without needing a snapshot (the headroom). Pure.
 
 use super::page::{HeadroomPage, LossPage, Page};
+use super::phase_name::PhaseName;
 use super::write_rate::WriteRate;
 use crate::peer::member_flags::Flags;
 use crate::text::{Command, Message, message};
@@ -52,24 +53,32 @@ impl Page {
 
     fn why_loss_unknown(&self) -> Option<Message> {
         let snapshot = self.snapshot.as_ref();
-        Some(match self.phase.as_str() {
+        Some(match self.phase {
             // After `resync`, the standby is still consistent until the snapshot arrives.
-            "installing" if self.waiting_for.is_some() => message![
+            PhaseName::Installing if self.waiting_for.is_some() => message![
                 "unknown until the snapshot is there: ",
                 Command::syncer("promote --dry-run --force"),
                 " says whether the standby can be promoted now"
             ],
-            "installing" if snapshot.is_some_and(super::SnapshotPage::is_replayed) => message![
-                "the writes since its snapshot: the standby can be promoted, and gets the rest of \
+            PhaseName::Installing if snapshot.is_some_and(super::SnapshotPage::is_replayed) => {
+                message![
+                    "the writes since its snapshot: the standby can be promoted, and gets the rest of \
                  the snapshot first"
-            ],
-            "installing" => message![
+                ]
+            }
+            PhaseName::Installing => message![
                 "everything: the standby is between two states of the primary, and cannot be \
                  promoted until the snapshot is installed"
             ],
-            "waiting" => "unknown here: ask the replica that writes".into(),
-            "streaming" | "halted" if self.raft.durable > 0 => return None,
-            _ => "unknown until the stream goes on".into(),
+            PhaseName::Waiting => "unknown here: ask the replica that writes".into(),
+            PhaseName::Streaming | PhaseName::Halted if self.raft.durable > 0 => return None,
+            PhaseName::Joining
+            | PhaseName::Contacting
+            | PhaseName::Streaming
+            | PhaseName::Halted
+            | PhaseName::Promoting
+            | PhaseName::Promoted
+            | PhaseName::Other(_) => "unknown until the stream goes on".into(),
         })
     }
 }

@@ -9,6 +9,7 @@ use super::certificates::CertificatesPage;
 use super::events::EventPage;
 use super::legacy_leases::LeasesPage;
 use super::members::MemberPage;
+use super::phase_name::PhaseName;
 use super::promotion::PromotionPage;
 use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
@@ -29,9 +30,7 @@ pub struct Page {
     /// The number of keys in scope in each cluster.
     #[serde(default)]
     pub scope_keys: KeysPage,
-    /// `waiting` for the lock, `joining`, `contacting`, `installing`, `streaming`, `halted`,
-    /// `promoting` or `promoted`.
-    pub phase: String,
+    pub phase: PhaseName,
     /// The reason for the delay while waiting, joining or contacting.
     pub waiting_for: Option<Message>,
     pub halted: Option<HaltedPage>,

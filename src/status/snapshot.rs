@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
+use super::snapshot_stage::SnapshotStage;
 use crate::peer::Transport;
 use crate::peer::snapshot::TransferPhase;
 use crate::replica::ReplicaStatus;
@@ -17,8 +18,7 @@ pub struct SnapshotPage {
     pub index: u64,
     /// The sending member, in hexadecimal.
     pub from: Option<String>,
-    /// `receiving`, `failed: ..`, or the stage of the installation.
-    pub stage: String,
+    pub stage: SnapshotStage,
     /// Why the transfer failed, if it did.
     #[serde(default)]
     pub error: Option<String>,
@@ -43,13 +43,12 @@ impl SnapshotPage {
     /// True while the transfer or the installation is in progress.
     #[must_use]
     pub fn is_under_way(&self) -> bool {
-        let over = ["cancelled", "failed", Stage::Done.name()];
-        !over.iter().any(|stage| self.stage.starts_with(stage))
+        self.stage.is_under_way()
     }
 
     #[must_use]
     pub fn is_replayed(&self) -> bool {
-        self.stage == Stage::Replaying.name()
+        self.stage == SnapshotStage::Installing(Stage::Replaying)
     }
 
     pub(super) fn of(
@@ -64,12 +63,14 @@ impl SnapshotPage {
         let index = index.or(install.map(|install| install.index))?;
         let install = install.filter(|install| install.index == index);
         let stage = match (install, transfer.map(|transfer| &transfer.phase)) {
-            (Some(install), _) => install.stage.name().to_owned(),
-            (None, Some(TransferPhase::Failed { why })) => format!("failed: {why}"),
-            (None, Some(TransferPhase::Cancelled(why))) => format!("cancelled: {why}"),
-            (None, Some(TransferPhase::Receiving)) => "receiving".to_owned(),
+            (Some(install), _) => SnapshotStage::Installing(install.stage),
+            (None, Some(TransferPhase::Failed { why })) => SnapshotStage::Failed(why.to_string()),
+            (None, Some(TransferPhase::Cancelled(why))) => {
+                SnapshotStage::Cancelled(why.to_string())
+            }
+            (None, Some(TransferPhase::Receiving)) => SnapshotStage::Receiving,
             (None, Some(TransferPhase::Held | TransferPhase::Installed) | None) => {
-                "received".to_owned()
+                SnapshotStage::Received
             }
         };
         let began = install.map(|install| install.began);

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::health::LAG_MAX;
 use super::page::{LossPage, Page};
+use super::phase_name::PhaseName;
 use super::source::SourceView;
 use crate::etcd::plural::pluralize;
 use crate::text::{Message, message};
@@ -23,7 +24,7 @@ impl Page {
         self.transport.held_bytes = view.held_bytes;
         self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
         let unknown = self.why_not_following(view);
-        if self.phase != "waiting" {
+        if self.phase != PhaseName::Waiting {
             self.not_ready = self.why_stopped().or_else(|| unknown.clone());
         }
         let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
@@ -40,13 +41,13 @@ impl Page {
         ];
         self.not_in_sync = reasons.into_iter().flatten().next();
         let lag = self.lag_of(view.missing, behind, unknown);
-        self.loss = match self.phase.as_str() {
-            "streaming" | "halted" => LossPage {
+        self.loss = match matches!(self.phase, PhaseName::Streaming | PhaseName::Halted) {
+            true => LossPage {
                 entries: lag.unknown.is_none().then_some(view.missing),
                 seconds: Some(lag.seconds),
                 ..LossPage::default()
             },
-            _ => LossPage {
+            false => LossPage {
                 unknown: Some("unknown until the stream goes on".into()),
                 ..LossPage::default()
             },

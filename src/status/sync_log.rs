@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::page::Page;
+use super::phase_name::PhaseName;
 
 /// Being out of sync for a shorter time is not logged.
 const LOG_AFTER: Duration = Duration::from_secs(10);
@@ -40,7 +41,7 @@ impl SyncLog {
     }
 
     fn detect_change(&mut self, now: Instant, page: &Page) -> Option<SyncChange> {
-        if page.phase == "waiting" || page.halted.is_some() || page.promotion.is_some() {
+        if page.phase == PhaseName::Waiting || page.halted.is_some() || page.promotion.is_some() {
             // Logged elsewhere: by the active instance, or by the halt or promotion itself.
             *self = Self::default();
             return None;

@@ -8,7 +8,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use crate::cli::terminal::Screen;
 use crate::etcd::plural::pluralize;
 use crate::etcd::url::canonical;
-use crate::status::{CheckPage, EventPage, KeysPage, Page, SnapshotPage};
+use crate::status::{CheckPage, EventPage, KeysPage, Page, PhaseName, SnapshotPage};
 use crate::text::Escape as _;
 
 const INDENT: usize = 12;
@@ -170,7 +170,7 @@ fn replicas(page: &Page) -> String {
         .iter()
         .filter(|url| canonical(url) != canonical(&page.url));
     let others: Vec<&str> = others.map(String::as_str).collect();
-    if page.phase == "waiting" {
+    if page.phase == PhaseName::Waiting {
         return match &page.not_ready {
             None => format!("{} could take over", page.url),
             Some(why) => format!("{} COULD NOT take over: {why}", page.url),

@@ -4,6 +4,7 @@
 use super::row::Samples::{Computed, Path, Paths, Series};
 use super::row::{Family, metric};
 use crate::status::page::Page;
+use crate::status::phase_name::PhaseName;
 
 /// Whether the standby is in sync, and its lag.
 pub(in crate::status) const SYNC: &[Family] = &[
@@ -21,8 +22,10 @@ pub(in crate::status) const SYNC: &[Family] = &[
         "phase",
         "1 for the phase that the process is in, 0 for the others.",
         Series(&["phase"], |page| {
-            let is = |phase: &'static str| (vec![phase], f64::from(page.phase == phase));
-            PHASES.map(is).into()
+            let phases = PhaseName::ALL.iter();
+            phases
+                .map(|phase| (vec![phase.as_str()], f64::from(page.phase == *phase)))
+                .collect()
         }),
     ),
     // An unknown lag is infinite, so that alerts fire.
@@ -427,18 +430,6 @@ pub(in crate::status) const ALL: &[(&str, &[Family])] = &[
     ("The source", super::sources::SOURCE),
     ("Names", INFO),
     ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),
-];
-
-/// Every value of the label `phase`.
-const PHASES: [&str; 8] = [
-    "waiting",
-    "joining",
-    "contacting",
-    "installing",
-    "streaming",
-    "halted",
-    "promoting",
-    "promoted",
 ];
 
 /// Converts an age to seconds since the Unix epoch; 0 for never.

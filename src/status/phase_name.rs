@@ -1,0 +1,84 @@
+//! The field `phase` of the status page. Pure.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A [`super::Phase`] without its details.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum PhaseName {
+    Waiting,
+    Joining,
+    Contacting,
+    Installing,
+    Streaming,
+    Halted,
+    Promoting,
+    Promoted,
+    /// A phase of another etcd-syncer release.
+    Other(String),
+}
+
+impl PhaseName {
+    /// The phases of this release.
+    pub(super) const ALL: &[Self] = &[
+        Self::Waiting,
+        Self::Joining,
+        Self::Contacting,
+        Self::Installing,
+        Self::Streaming,
+        Self::Halted,
+        Self::Promoting,
+        Self::Promoted,
+    ];
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Joining => "joining",
+            Self::Contacting => "contacting",
+            Self::Installing => "installing",
+            Self::Streaming => "streaming",
+            Self::Halted => "halted",
+            Self::Promoting => "promoting",
+            Self::Promoted => "promoted",
+            Self::Other(name) => name,
+        }
+    }
+}
+
+impl From<String> for PhaseName {
+    fn from(name: String) -> Self {
+        let found = Self::ALL.iter().find(|phase| phase.as_str() == name);
+        found.cloned().unwrap_or(Self::Other(name))
+    }
+}
+
+impl From<PhaseName> for String {
+    fn from(phase: PhaseName) -> Self {
+        phase.as_str().to_owned()
+    }
+}
+
+impl fmt::Display for PhaseName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_and_unknown_phases_round_trip_as_strings() {
+        let unknown = PhaseName::Other("draining".to_owned());
+        for phase in PhaseName::ALL.iter().chain([&unknown]) {
+            let json = serde_json::to_string(phase).unwrap();
+            assert_eq!(json, format!("\"{phase}\""));
+            assert_eq!(serde_json::from_str::<PhaseName>(&json).unwrap(), *phase);
+        }
+    }
+}
