@@ -25,7 +25,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let done = super::runtime()?.block_on(log_if_slow("marking the stream", resyncing));
     let before = done.map_err(|error| Fatal::new(exit(&error), error));
     let before = before.map_err(|fatal| fatal.completed(&connections))?;
-    let again = match before.member {
+    let again = match before.member.stored_id() {
         // After `switch --back`, no learner has been added yet.
         MemberId(0) => "add the learner to the primary".to_owned(),
         member => format!("remove learner {member} from the primary and add it again"),

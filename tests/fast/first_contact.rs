@@ -24,7 +24,7 @@ fn scope(include: &[&str], rewrite: &[&str]) -> Scope {
 
 fn checkpoint(scope: Prefixes) -> Vec<u8> {
     let checkpoint = Checkpoint {
-        member: MemberId(2),
+        member: MemberId(2).into(),
         index: RaftIndex(3),
         term: Term(1),
         writer: 7,

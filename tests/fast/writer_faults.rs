@@ -63,7 +63,7 @@ fn batches() -> Vec<Vec<Write>> {
 fn checkpoint(process: u64, batch: usize) -> Checkpoint {
     let number = u64::try_from(batch).unwrap();
     Checkpoint {
-        member: MEMBER,
+        member: MEMBER.into(),
         index: RaftIndex(number),
         term: Term(1),
         writer: process,

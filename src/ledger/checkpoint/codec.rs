@@ -84,7 +84,7 @@ impl Checkpoint {
             promotion,
             source: self.source.encode(),
             primary_cluster_id: self.primary.0,
-            member_id: self.member.0,
+            member_id: self.member.stored_id().0,
             index: self.index.0,
             term: self.term.0,
             members: Some(checkpointpb::Members {
@@ -164,7 +164,7 @@ impl Checkpoint {
         Ok(Self {
             source: RecordedSource::decode(record.source),
             primary: ClusterId(record.primary_cluster_id),
-            member: MemberId(record.member_id),
+            member: MemberId(record.member_id).into(),
             index: RaftIndex(record.index),
             term: Term(record.term),
             voters: ids(members.voters),

@@ -1,14 +1,14 @@
 //! Tests of the checkpoint's stored format.
 
 use super::*;
-use crate::ledger::checkpoint::Holder;
+use crate::ledger::checkpoint::{Holder, RecordedLearner};
 use crate::pipeline::scope::Mode;
 
 fn checkpoint() -> Checkpoint {
     Checkpoint {
         source: RecordedSource::Watch(Some(-7)),
         primary: ClusterId(u64::MAX),
-        member: MemberId(2),
+        member: MemberId(2).into(),
         index: RaftIndex(3),
         term: Term(4),
         voters: vec![MemberId(1), MemberId(u64::MAX)],
@@ -113,6 +113,24 @@ fn unknown_formats_phases_and_fields_are_rejected() {
         Checkpoint::decode(b""),
         Err(CheckpointError::Format { .. })
     ));
+}
+
+#[test]
+fn the_learner_is_stored_as_a_member_id() {
+    for (member, stored) in [
+        (RecordedLearner::None, 0),
+        (RecordedLearner::Member(MemberId(2)), 2),
+        (RecordedLearner::Diverged, u64::MAX),
+    ] {
+        let written = Checkpoint {
+            member,
+            ..checkpoint()
+        };
+        let bytes = written.encode();
+        let record = checkpointpb::Checkpoint::decode(&*bytes).unwrap();
+        assert_eq!(record.member_id, stored);
+        assert_eq!(Checkpoint::decode(&bytes), Ok(written));
+    }
 }
 
 #[test]

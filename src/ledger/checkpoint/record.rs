@@ -3,7 +3,7 @@
 
 use raft::eraftpb::ConfState;
 
-use super::{Deletion, Holder, LedgerExtent, Merged, RecordedSource};
+use super::{Deletion, Holder, LedgerExtent, Merged, RecordedLearner, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal};
@@ -15,8 +15,7 @@ use crate::pipeline::scope::{Prefixes, Scope};
 pub struct Checkpoint {
     pub source: RecordedSource,
     pub primary: ClusterId,
-    /// The learner's member id in the primary.
-    pub member: MemberId,
+    pub member: RecordedLearner,
     /// The standby contains the effects of exactly the entries up to this index; 0 before the first
     /// entry.
     pub index: RaftIndex,
@@ -136,10 +135,6 @@ impl Numbering {
     }
 }
 
-/// Stored in place of the learner's member id when the primary's history has diverged from the
-/// standby's.
-const DIVERGED_MEMBER_ID: MemberId = MemberId(u64::MAX);
-
 impl Checkpoint {
     /// # Errors
     /// If the stored prefixes are not a valid scope for this release.
@@ -155,7 +150,7 @@ impl Checkpoint {
         Self {
             source: RecordedSource::default(),
             primary,
-            member: MemberId(0),
+            member: RecordedLearner::None,
             index: RaftIndex(0),
             term: Term(0),
             voters: Vec::new(),
@@ -275,12 +270,12 @@ impl Checkpoint {
     /// Records that the primary's history has diverged from the standby's, so that no later
     /// instance resumes automatically, whatever its member id.
     pub fn mark_diverged(&mut self) {
-        self.member = DIVERGED_MEMBER_ID;
+        self.member = RecordedLearner::Diverged;
     }
 
     #[must_use]
     pub fn is_marked_diverged(&self) -> bool {
-        self.member == DIVERGED_MEMBER_ID
+        self.member == RecordedLearner::Diverged
     }
 
     /// True if a member with this raft index and revision is known to have a different history.

@@ -127,12 +127,12 @@ impl<S: Standby> Claimable<S> {
     /// Records the learner's member id in the primary.
     #[must_use]
     pub fn of_member(mut self, member: MemberId) -> Self {
-        let before = self.checkpoint.member;
+        let before = self.checkpoint.member.stored_id();
         // A seeded database has no member id yet.
         if before != member && before != MemberId(0) && !self.is_first() {
             tracing::info!(%before, now = %member, "we were added to the primary again");
         }
-        self.checkpoint.member = member;
+        self.checkpoint.member = member.into();
         self
     }
 

@@ -7,7 +7,7 @@ use super::active::ActiveLearner;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Halt};
-use crate::ledger::checkpoint::{self, Checkpoint};
+use crate::ledger::checkpoint::{self, Checkpoint, RecordedLearner};
 use crate::peer::member_lookup::Enrollment;
 use crate::peer::removed_member::{self, MemberHistory};
 use crate::source::raft::learner::{self, NewHistory};
@@ -24,26 +24,23 @@ impl ActiveLearner<'_> {
         joined: &Enrollment,
         checkpoint: &Checkpoint,
     ) -> Result<Option<source::NewHistory>, Stop> {
-        let (us, before) = (joined.identity.us, checkpoint.member);
-        let holds_nothing =
-            checkpoint.index == RaftIndex(0) && checkpoint.phase == checkpoint::Phase::Streaming;
-        // A stream that was replayed from files has no member id.
-        if before == us || before == MemberId(0) || holds_nothing || checkpoint.is_by_content() {
+        let (us, index) = (joined.identity.us, checkpoint.index);
+        let is_empty = index == RaftIndex(0) && checkpoint.phase == checkpoint::Phase::Streaming;
+        if is_empty || checkpoint.is_by_content() {
             return Ok(None);
         }
-        let index = checkpoint.index;
-        let why = if checkpoint.is_marked_diverged() {
-            Some(NewHistory::FoundBefore { index })
-        } else {
-            let Some(known) = self
-                .cx
-                .unless_stopped(self.query_former_member(joined, before))
-                .await
-            else {
-                return Err(Stop::Cancelled);
-            };
-            self.cx.contacting("asking the standby");
-            learner::check_member_history(us, (before, index), known)
+        let why = match checkpoint.member {
+            // A stream that was replayed from files has no member id.
+            RecordedLearner::None => None,
+            RecordedLearner::Member(before) if before == us => None,
+            RecordedLearner::Member(before) => {
+                let querying = self.query_former_member(joined, before);
+                let history = self.cx.unless_stopped(querying).await;
+                let history = history.ok_or(Stop::Cancelled)?;
+                self.cx.contacting("asking the standby");
+                learner::check_member_history(us, (before, index), history)
+            }
+            RecordedLearner::Diverged => Some(NewHistory::FoundBefore { index }),
         };
         Ok(why.map(|why| source::NewHistory {
             evidence: why.to_string(),

@@ -9,10 +9,10 @@ use super::events::RevisionEvents;
 use super::leases::{KnownLeases, Ttls, UNKNOWN_TTL, change_from_poll, is_keyless, known_in};
 use super::packed_keys::{KeyState, PackedKeys};
 use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{LeaseId, MemberId, Revision, Term};
+use crate::etcd::ids::{LeaseId, Revision, Term};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
+use crate::ledger::checkpoint::{Checkpoint, RecordedLearner, RecordedSource};
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, Digest, KeyMeta, Position, PrimaryState, Row, Value};
 use crate::pipeline::scope::Scope;
@@ -44,7 +44,7 @@ pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
 /// Converts a checkpoint of the raft source into one of the watch source. The index continues as a
 /// plain counter.
 pub fn adopt_checkpoint(checkpoint: &mut Checkpoint) {
-    checkpoint.member = MemberId(0);
+    checkpoint.member = RecordedLearner::None;
     if checkpoint.source == RecordedSource::Raft {
         checkpoint.source = RecordedSource::Watch(index_lead(checkpoint));
         (

@@ -368,7 +368,7 @@ impl Run {
         let position = after.state.position();
         let expected = Checkpoint {
             primary: PRIMARY,
-            member: MEMBER,
+            member: MEMBER.into(),
             index: position.index,
             term: found.term,
             voters: after.voters.clone(),

@@ -34,7 +34,7 @@ fn recovery(cluster: &Cluster, members: &[usize]) -> Result<Recovery> {
 /// The checkpoint of an empty standby.
 fn empty_checkpoint(primary: ClusterId) -> Checkpoint {
     Checkpoint {
-        member: MemberId(1),
+        member: MemberId(1).into(),
         ..Checkpoint::initial(primary, [1; 32], Prefixes::default())
     }
 }

@@ -287,7 +287,7 @@ mod tests {
             basis: etcd_syncer::ledger::checkpoint::Basis::Ledger,
         };
         Checkpoint {
-            member: MemberId(1),
+            member: MemberId(1).into(),
             index: RaftIndex(revision.unsigned_abs() - 1),
             revision: Revision(revision),
             phase: if is_installing {

@@ -76,7 +76,7 @@ async fn primary_is_refused_as_its_own_standby() -> Result<()> {
 
 fn checkpoint(primary: u64, member: u64, index: u64) -> Checkpoint {
     Checkpoint {
-        member: MemberId(member),
+        member: MemberId(member).into(),
         index: RaftIndex(index),
         term: Term(1),
         writer: 7,
