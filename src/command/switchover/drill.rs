@@ -34,7 +34,7 @@ pub struct DrillOptions {
     pub dir: PathBuf,
 }
 
-/// The time limit, from the start of the drill, for the copy to respond.
+/// The time limit, from the start of its process, for the copy to respond.
 const START_MAX: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 const HOST: &str = "127.0.0.1";
@@ -64,6 +64,8 @@ pub async fn drill(
     };
     let (pair, tls) = certified.unzip();
     let copy = LocalEtcd::start(place, &folder, &snapshot, pair.as_ref())?;
+    // Downloading and restoring a large database can take longer than `START_MAX`.
+    let started = Instant::now();
     let standby = ClusterConfig {
         endpoints: vec![copy.url.clone()],
         session: clusters.standby.session.as_user(user).with_tls(tls),
@@ -78,7 +80,7 @@ pub async fn drill(
     let known = loop {
         match Box::pin(assess(&rehearsal)).await {
             Ok(known) => break known,
-            Err(error) if began.elapsed() > START_MAX => return Err(copy.explain(&error)),
+            Err(error) if started.elapsed() > START_MAX => return Err(copy.explain(&error)),
             Err(_) => tokio::time::sleep(POLL_EVERY).await,
         }
     };
