@@ -18,6 +18,7 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::plural::pluralize;
 use crate::peer::reachability::ReachabilityProbe;
 use crate::peer::{self, Transport};
+use crate::text::Escape as _;
 use crate::tls::{HttpServer, Target};
 
 /// How long to wait for a member's connection. A member abandons a connection attempt after two
@@ -241,7 +242,11 @@ async fn probe_voters(
             }
             Ok(()) => door.refusals(),
         };
-        let found = format!("{} does not reach {}: {why}", member.name, knock.url);
+        let found = format!(
+            "{} does not reach {}: {why}",
+            member.name.escaped(),
+            knock.url
+        );
         let remedy = "look at firewalls, at the name as the member resolves it, and at its log";
         report.error("members reach us", found, Some(remedy.into()));
         if !is_us {

@@ -5,6 +5,7 @@ mod limits;
 mod ordered_writes;
 
 use etcd_client::AlarmType;
+use itertools::Itertools as _;
 
 use self::limits::RequestLimits;
 use super::check_rules::{self, Fit, QUOTA_BYTES, TXN_OPS};
@@ -17,7 +18,7 @@ use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
-use crate::text::{Command, message};
+use crate::text::{Command, Escape as _, message};
 
 pub(super) async fn check(
     config: &Config,
@@ -206,7 +207,7 @@ async fn check_limits(
 
 fn warn_unreachable(side: &str, silent: &[String], report: &mut Checklist<'_>) {
     if !silent.is_empty() {
-        let names = silent.join(", ");
+        let names = silent.iter().map(|name| name.escaped()).join(", ");
         let found = format!("what {names} of the {side} can take is not known, as no answer came");
         let remedy = format!("name its client URL in --{side}-endpoints, or bring it back");
         report.warning("limits", found, Some(remedy.into()));
@@ -224,7 +225,7 @@ fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut 
     let found = format!(
         "the primary's database holds {}, and {} of the standby has room for {}",
         size(used),
-        least.name,
+        least.name.escaped(),
         size(least.quota_bytes)
     );
     let quota = used.saturating_mul(2).max(QUOTA_BYTES);
@@ -255,11 +256,11 @@ async fn check_requests(
         Fit::All => {}
         Fit::AlmostAll => {
             let found = format!(
-                "the primary takes requests of {longest_said}, and member {:?} of the standby \
+                "the primary takes requests of {longest_said}, and member {} of the standby \
                  {least_said}: the \
                  stream writes a checkpoint and the names of the keys with each, and halts at one that \
                  does not fit then",
-                least.name
+                least.name.in_quotes()
             );
             report.warning("limits", found, Some(remedy.into()));
         }
@@ -267,9 +268,35 @@ async fn check_requests(
             let found = format!(
                 "the primary takes requests of {longest_said}, and {} of the standby only \
                  {least_said}: the stream halts at the first entry that does not fit",
-                least.name
+                least.name.escaped()
             );
             report.error("limits", found, Some(remedy.into()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::attach::checklist::Check;
+    use crate::etcd::command_hints::Connections;
+
+    #[test]
+    fn member_names_are_escaped() {
+        let name = "a\n`b`".to_owned();
+        let mut show = |_: &Check| ();
+        let mut report = Checklist::new(Connections::default(), &mut show);
+        warn_unreachable("standby", std::slice::from_ref(&name), &mut report);
+        let member = RequestLimits {
+            name,
+            request_bytes: 1,
+            quota_bytes: 1,
+        };
+        check_quota(&[member], Some(2), &mut report);
+        let checks = report.into_checks();
+        assert_eq!(checks.len(), 2);
+        for check in checks {
+            assert!(check.found.contains(r"a\n\x60b\x60"), "{}", check.found);
         }
     }
 }
