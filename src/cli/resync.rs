@@ -25,14 +25,14 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let done = super::runtime()?.block_on(log_if_slow("marking the stream", resyncing));
     let before = done.map_err(|error| Fatal::new(exit(&error), error));
     let before = before.map_err(|fatal| fatal.completed(&connections))?;
-    let again = match before.member {
+    let again = match before.member.stored_id() {
         // After `switch --back`, no learner has been added yet.
         MemberId(0) => "add the learner to the primary".to_owned(),
         member => format!("remove learner {member} from the primary and add it again"),
     };
-    let at_once = match before.is_from_watch() {
-        true => String::new(),
-        false => format!(
+    let at_once = match before.source.traits().waits_for_snapshots {
+        false => String::new(),
+        true => format!(
             "\nA leader sends a snapshot when its log no longer reaches back to it. To get one at once, \
              make another member the leader (`etcdctl move-leader`), or {again}."
         ),

@@ -2,8 +2,8 @@
 //! standby: the next transaction stores the change.
 
 use super::Replica;
-use crate::etcd::ids::{MemberId, Revision, Term};
-use crate::ledger::checkpoint::RecordedSource;
+use crate::etcd::ids::{Revision, Term};
+use crate::ledger::checkpoint::{RecordedLearner, RecordedSource};
 
 impl<S> Replica<S> {
     /// Records the source's own progress. Progress that is valid only together with an update must
@@ -14,7 +14,7 @@ impl<S> Replica<S> {
 
     /// Records that the stream has no learner in the primary.
     pub fn clear_member(&mut self) {
-        self.checkpoint.member = MemberId(0);
+        self.checkpoint.member = RecordedLearner::None;
     }
 
     /// Switches from the raft log to `source`, and drops the fields that describe a log entry. The

@@ -5,15 +5,16 @@ use std::time::{Instant, SystemTime};
 
 use itertools::Itertools as _;
 
-use super::board::{Board, Phase};
+use super::board::{Board, Joined, Phase};
 use super::certificates::CertificatesPage;
 use super::learner::LearnerStatus;
 use super::legacy_leases::LeasesPage;
-use super::members::members;
+use super::members::{MemberPage, members};
 use super::page::{
     BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
     RevisionPage, StatePage, TransportPage,
 };
+use super::phase_name::PhaseName;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
@@ -62,6 +63,20 @@ impl RevisionPage {
     }
 }
 
+impl LeasesPage {
+    /// Derives the figures from other fields of the page.
+    fn of(page: &Page) -> Self {
+        let changed = |kind| page.entries.get(kind).map_or(0, |tally| tally.with_effect);
+        Self {
+            held: page.primary_state.leases,
+            granted: changed("lease_grant"),
+            revoked: changed("lease_revoke"),
+            compacted: page.revision.standby_compact,
+            ..Self::default()
+        }
+    }
+}
+
 impl Page {
     #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
@@ -73,6 +88,7 @@ impl Page {
         let primary = proof.as_ref().and_then(|proof| proof.committed);
         let (name, waiting_for, halted) = phase_fields(phase);
         let last_heard_seconds = board.last_heard().map(|at| age(at, now));
+        let peer_transport = joined.as_ref().map(|joined| &joined.transport);
         let tallies = apply.tallies.iter();
         let mut page = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -83,7 +99,7 @@ impl Page {
                 .scope_keys
                 .borrow()
                 .without_stale_zero(apply.has_scope_keys),
-            phase: name.to_owned(),
+            phase: name,
             waiting_for,
             halted,
             promotion: None,
@@ -98,7 +114,7 @@ impl Page {
             primary_releases: joined.as_ref().map_or_else(Vec::new, primary_versions),
             member_id: joined.as_ref().map(|joined| joined.member.to_string()),
             url: board.url.clone(),
-            members: members(joined.as_ref(), learner.leader),
+            members: member_pages(joined.as_ref(), &learner),
             is_voter: learner.is_voter,
             is_frozen: apply.is_frozen,
             raft: raft(board, &learner, &apply, primary, last_heard_seconds),
@@ -124,8 +140,8 @@ impl Page {
                 ledger_bytes: apply.ledger_bytes,
             },
             leases: LeasesPage::default(),
-            snapshot: SnapshotPage::of(board, joined.as_ref(), now),
-            transport: transport(joined.as_ref().map(|joined| &joined.transport), &learner),
+            snapshot: SnapshotPage::of(peer_transport, &board.replica, now),
+            transport: transport(peer_transport, &learner),
             standby_trouble: board.replica.write_error.borrow().clone(),
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
@@ -144,9 +160,9 @@ impl Page {
         learner: &LearnerStatus,
         now: Instant,
     ) {
-        if matches!(self.phase.as_str(), "promoting" | "promoted") {
+        if matches!(self.phase, PhaseName::Promoting | PhaseName::Promoted) {
             self.derive_promotion_health(board.promotion.borrow().clone());
-        } else if self.source.is_raft() {
+        } else if self.source.traits().has_learner {
             self.derive_raft_health(board, proof, learner, now);
         } else {
             self.derive_source_health(&board.source.borrow(), now);
@@ -171,10 +187,14 @@ impl Page {
         self.derive_sync_state(proof, missing, ages);
         // While the standby rejects writes, the learner stops responding, so the leader's commit
         // index is not kept up to date here.
-        let is_heard = self.known_lag().is_some() && self.standby_trouble.is_none();
-        let is_told = self.raft.primary_index.is_some() || is_heard;
+        let has_contact = self.known_lag().is_some() && self.standby_trouble.is_none();
+        let is_lag_known = self.raft.primary_index.is_some() || has_contact;
         let since = learner.behind_since.or(learner.last_heard);
-        self.estimate_loss_and_headroom(&board.pace(), is_told.then_some(missing), age_now(since));
+        self.estimate_loss_and_headroom(
+            &board.pace(),
+            is_lag_known.then_some(missing),
+            age_now(since),
+        );
     }
 
     /// Adds connection options to the commands in all messages, and lists those commands.
@@ -220,19 +240,19 @@ pub(super) fn since_1970(time: SystemTime) -> f64 {
 }
 
 /// Splits a phase into its name, the reason for waiting, and the reason for halting.
-fn phase_fields(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
+fn phase_fields(phase: Phase) -> (PhaseName, Option<Message>, Option<HaltedPage>) {
     match phase {
-        Phase::Waiting(what) => ("waiting", Some(what), None),
-        Phase::Joining(what) => ("joining", Some(what), None),
-        Phase::Contacting(what) => ("contacting", Some(what), None),
-        Phase::Streaming => ("streaming", None, None),
-        Phase::Installing(waiting_for) => ("installing", waiting_for, None),
-        Phase::Promoting => ("promoting", None, None),
-        Phase::Promoted => ("promoted", None, None),
+        Phase::Waiting(what) => (PhaseName::Waiting, Some(what), None),
+        Phase::Joining(what) => (PhaseName::Joining, Some(what), None),
+        Phase::Contacting(what) => (PhaseName::Contacting, Some(what), None),
+        Phase::Streaming => (PhaseName::Streaming, None, None),
+        Phase::Installing(waiting_for) => (PhaseName::Installing, waiting_for, None),
+        Phase::Promoting => (PhaseName::Promoting, None, None),
+        Phase::Promoted => (PhaseName::Promoted, None, None),
         Phase::Halted(halt) => {
             let exit_code = halt.exit.code();
             (
-                "halted",
+                PhaseName::Halted,
                 None,
                 Some(HaltedPage {
                     reason: halt.reason,
@@ -268,9 +288,15 @@ fn raft(
     }
 }
 
-fn primary_versions(joined: &super::Joined) -> Vec<String> {
-    let releases = joined.transport.voter_versions();
-    releases.iter().map(ToString::to_string).collect()
+fn member_pages(joined: Option<&Joined>, learner: &LearnerStatus) -> Vec<MemberPage> {
+    joined.map_or_else(Vec::new, |joined| {
+        members(&joined.transport, joined.member, learner.leader)
+    })
+}
+
+fn primary_versions(joined: &Joined) -> Vec<String> {
+    let versions = joined.transport.voter_versions();
+    versions.iter().map(ToString::to_string).collect()
 }
 
 fn transport(transport: Option<&Transport>, learner: &LearnerStatus) -> TransportPage {

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates::CertificatesPage;
 use super::events::EventPage;
-use super::key_counts::KeysPage;
 use super::legacy_leases::LeasesPage;
 use super::members::MemberPage;
+use super::phase_name::PhaseName;
 use super::promotion::PromotionPage;
+use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
@@ -29,9 +30,7 @@ pub struct Page {
     /// The number of keys in scope in each cluster.
     #[serde(default)]
     pub scope_keys: KeysPage,
-    /// `waiting` for the lock, `joining`, `contacting`, `installing`, `streaming`, `halted`,
-    /// `promoting` or `promoted`.
-    pub phase: String,
+    pub phase: PhaseName,
     /// The reason for the delay while waiting, joining or contacting.
     pub waiting_for: Option<Message>,
     pub halted: Option<HaltedPage>,

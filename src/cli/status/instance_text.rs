@@ -8,7 +8,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use crate::cli::terminal::Screen;
 use crate::etcd::plural::pluralize;
 use crate::etcd::url::canonical;
-use crate::status::{CheckPage, EventPage, KeysPage, Page, SnapshotPage};
+use crate::status::{CheckPage, EventPage, KeysPage, Page, PhaseName, SnapshotPage};
 use crate::text::Escape as _;
 
 const INDENT: usize = 12;
@@ -42,7 +42,7 @@ fn replication(page: &Page, screen: Screen) -> Vec<String> {
         line("in sync", &in_sync(page, screen)),
         line("stream", &phase(page)),
         line("at risk", &loss(page)),
-        match page.source.is_raft() {
+        match page.source.traits().has_learner {
             true => line("log", &headroom(page)),
             false => line("source", &page.source.name),
         },
@@ -170,13 +170,13 @@ fn replicas(page: &Page) -> String {
         .iter()
         .filter(|url| canonical(url) != canonical(&page.url));
     let others: Vec<&str> = others.map(String::as_str).collect();
-    if page.phase == "waiting" {
+    if page.phase == PhaseName::Waiting {
         return match &page.not_ready {
             None => format!("{} could take over", page.url),
             Some(why) => format!("{} COULD NOT take over: {why}", page.url),
         };
     }
-    if !page.source.is_raft() {
+    if !page.source.traits().has_learner {
         return format!("{} writes", page.url);
     }
     if us.is_none() {
@@ -260,7 +260,7 @@ fn standby(page: &Page) -> String {
             format!("{} of the primary", pluralize(count(state.keys), "key"))
         }
     };
-    if page.source.is_zookeeper() {
+    if !page.source.traits().has_revisions {
         return format!("{cluster}: {keys} (counted once a minute)");
     }
     format!(

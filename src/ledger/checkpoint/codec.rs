@@ -3,6 +3,8 @@
 
 use prost::Message as _;
 
+use super::format::{CheckpointError, FORMAT, FORMAT_WITH_LEASES, FORMAT_WITHOUT_MERGED};
+use super::source::decode_mode;
 use super::{
     Basis, Checkpoint, Deletion, LedgerExtent, Merged, Numbering, Phase, Promotion, RecordedSource,
 };
@@ -11,37 +13,12 @@ use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
 use crate::etcd::version::Version;
 use crate::pipeline::VersionRange;
-use crate::pipeline::scope::{Mode, Prefixes, Rewrite};
+use crate::pipeline::scope::{Prefixes, Rewrite};
 
-/// The format that this release writes. It also reads the formats of all earlier releases.
-const FORMAT: u32 = 6;
-/// The last format that does not record which revisions were merged.
-const FORMAT_WITHOUT_MERGED: u32 = 4;
-/// The format of releases that attached the standby's keys to leases during replication.
-const FORMAT_WITH_LEASES: u32 = 3;
 const STREAMING: u32 = 1;
 const INSTALLING_BY_LEDGER: u32 = 2;
 const INSTALLING_BY_CONTENT: u32 = 3;
 const INSTALLING_BY_REVISIONS: u32 = 4;
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CheckpointError {
-    #[error("the checkpoint does not decode; it was damaged or written by something else")]
-    Bytes,
-    #[error(
-        "the checkpoint has format {format}, written by etcd-syncer {}, and this is {}, which reads \
-         formats {FORMAT_WITH_LEASES} to {FORMAT}",
-        if version.is_empty() { "of an unknown version" } else { version },
-        env!("CARGO_PKG_VERSION")
-    )]
-    Format { format: u32, version: String },
-    #[error("the checkpoint is in phase {0}, which this version does not know")]
-    Phase(u32),
-    #[error("the checkpoint holds fields that this version does not know")]
-    Unknown,
-    #[error("the standby was promoted, and this stream has ended")]
-    Promoted,
-}
 
 /// The value of a stream's checkpoint key: a checkpoint during replication, or a promotion record
 /// afterwards.
@@ -107,7 +84,7 @@ impl Checkpoint {
             promotion,
             source: self.source.encode(),
             primary_cluster_id: self.primary.0,
-            member_id: self.member.0,
+            member_id: self.member.stored_id().0,
             index: self.index.0,
             term: self.term.0,
             members: Some(checkpointpb::Members {
@@ -187,7 +164,7 @@ impl Checkpoint {
         Ok(Self {
             source: RecordedSource::decode(record.source),
             primary: ClusterId(record.primary_cluster_id),
-            member: MemberId(record.member_id),
+            member: MemberId(record.member_id).into(),
             index: RaftIndex(record.index),
             term: Term(record.term),
             voters: ids(members.voters),
@@ -262,18 +239,15 @@ fn encode_scope(scope: &Prefixes) -> Option<checkpointpb::Scope> {
         exclude: exclude.clone(),
         rewrite: rewrite.collect(),
         is_shared: mode.is_shared(),
-        is_of_nodes: *mode == Mode::ZooKeeper,
+        is_of_nodes: mode.traits().has_node_paths,
     })
 }
 
 fn decode_scope(scope: checkpointpb::Scope) -> Prefixes {
+    let mode = decode_mode(&scope);
     let rewrite = scope.rewrite.into_iter();
     Prefixes {
-        mode: match (scope.is_of_nodes, scope.is_shared) {
-            (true, _) => Mode::ZooKeeper,
-            (false, true) => Mode::Shared,
-            (false, false) => Mode::Exclusive,
-        },
+        mode,
         include: scope.include,
         exclude: scope.exclude,
         rewrite: rewrite

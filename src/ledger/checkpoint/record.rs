@@ -3,7 +3,7 @@
 
 use raft::eraftpb::ConfState;
 
-use super::{Deletion, Holder, LedgerExtent, Numbering, RecordedSource};
+use super::{Deletion, Holder, LedgerExtent, Merged, RecordedLearner, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal};
@@ -15,8 +15,7 @@ use crate::pipeline::scope::{Prefixes, Scope};
 pub struct Checkpoint {
     pub source: RecordedSource,
     pub primary: ClusterId,
-    /// The learner's member id in the primary.
-    pub member: MemberId,
+    pub member: RecordedLearner,
     /// The standby contains the effects of exactly the entries up to this index; 0 before the first
     /// entry.
     pub index: RaftIndex,
@@ -107,9 +106,34 @@ pub enum Basis {
     Revisions,
 }
 
-/// Stored in place of the learner's member id when the primary's history has diverged from the
-/// standby's.
-const DIVERGED_MEMBER_ID: MemberId = MemberId(u64::MAX);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Numbering {
+    /// The standby has its own revisions, as few as possible. It never becomes aligned again.
+    Own,
+    /// The standby was restored from a database of the primary, or both clusters started empty. It
+    /// gets one transaction per revision.
+    Aligned {
+        /// The revisions in which the standby's history differs from the primary's.
+        merged: Option<Merged>,
+        /// The revision at which this record is expected to commit. Cleared when
+        /// [`Checkpoint::note_committed_at`] has compared it with the actual revision.
+        meant_for: Option<i64>,
+    },
+}
+
+impl Numbering {
+    /// The initial value for a new stream.
+    #[must_use]
+    pub fn new(is_aligned: bool) -> Self {
+        match is_aligned {
+            true => Self::Aligned {
+                merged: None,
+                meant_for: None,
+            },
+            false => Self::Own,
+        }
+    }
+}
 
 impl Checkpoint {
     /// # Errors
@@ -124,9 +148,9 @@ impl Checkpoint {
     #[must_use]
     pub fn initial(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
         Self {
-            source: RecordedSource::Raft,
+            source: RecordedSource::default(),
             primary,
-            member: MemberId(0),
+            member: RecordedLearner::None,
             index: RaftIndex(0),
             term: Term(0),
             voters: Vec::new(),
@@ -152,11 +176,6 @@ impl Checkpoint {
         }
     }
 
-    #[must_use]
-    pub fn is_from_watch(&self) -> bool {
-        matches!(self.source, RecordedSource::Watch(_))
-    }
-
     /// How many revisions `revision` is ahead of the checkpoint; 0 if it is not ahead.
     #[must_use]
     pub fn distance_to(&self, revision: Revision) -> u64 {
@@ -167,10 +186,12 @@ impl Checkpoint {
     /// revisions up to the snapshot, plus any known backlog beyond it.
     pub fn expect_snapshot(&mut self, index: RaftIndex, revision: Revision) {
         let revisions = self.distance_to(revision);
-        let covered = match self.source {
-            _ if self.is_by_content() => self.backlog,
-            RecordedSource::Raft => index.0.saturating_sub(self.index.0),
-            RecordedSource::Watch(_) | RecordedSource::ZooKeeper(_) => revisions,
+        let covered = if self.is_by_content() {
+            self.backlog
+        } else if self.source.traits().has_raft_index {
+            index.0.saturating_sub(self.index.0)
+        } else {
+            revisions
         };
         self.backlog = revisions + self.backlog.saturating_sub(covered);
     }
@@ -190,10 +211,7 @@ impl Checkpoint {
                 (self.term, self.fingerprint) = (term, Some(fingerprint))
             }
             UpdateOrigin::Installed(term) => {
-                // A snapshot with a term came from raft, so the index is a raft index again.
-                if term > Term(0) {
-                    self.source = RecordedSource::Raft;
-                }
+                self.source.note_installed(term);
                 (self.term, self.fingerprint) = (term, None);
                 (self.phase, self.etcd_versions) = (Phase::Streaming, None);
             }
@@ -210,6 +228,24 @@ impl Checkpoint {
         self.frozen = update.frozen;
         if let Some(members) = &update.members {
             self.set_members(members);
+        }
+        if self.index_before_reset <= self.index {
+            self.index_before_reset = RaftIndex(0);
+        }
+    }
+
+    /// Moves the checkpoint past the bulk deletion. Call once its lease has been revoked.
+    pub fn finish_deletion(&mut self) {
+        let Some(done) = self.deletion.take() else {
+            return;
+        };
+        // In any other phase a snapshot must be installed anyway, so the position is not advanced.
+        if self.phase == Phase::Streaming {
+            self.index = done.index;
+            self.term = done.term;
+            self.fingerprint = Some(done.fingerprint);
+            self.revision = done.revision;
+            self.ledger.next_journal = done.next_journal;
         }
         if self.index_before_reset <= self.index {
             self.index_before_reset = RaftIndex(0);
@@ -234,12 +270,12 @@ impl Checkpoint {
     /// Records that the primary's history has diverged from the standby's, so that no later
     /// instance resumes automatically, whatever its member id.
     pub fn mark_diverged(&mut self) {
-        self.member = DIVERGED_MEMBER_ID;
+        self.member = RecordedLearner::Diverged;
     }
 
     #[must_use]
     pub fn is_marked_diverged(&self) -> bool {
-        self.member == DIVERGED_MEMBER_ID
+        self.member == RecordedLearner::Diverged
     }
 
     /// True if a member with this raft index and revision is known to have a different history.
@@ -248,7 +284,7 @@ impl Checkpoint {
     #[must_use]
     pub fn is_other_history(&self, index: RaftIndex, revision: Revision) -> bool {
         let lead = index.0.cast_signed().saturating_sub(revision.0);
-        let has_fallen = matches!(self.source, RecordedSource::Watch(Some(known)) if lead < known);
+        let has_fallen = self.source.index_lead().is_some_and(|least| lead < least);
         self.is_marked_diverged() || (revision > self.revision && has_fallen)
     }
 

@@ -22,7 +22,6 @@ use crate::client::MemberClients;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::reserved;
-use crate::pipeline::scope::Mode;
 use crate::standby::{Auth, Leases, Standby};
 use crate::text::Escape as _;
 use auditor::{AuditStep, PASSES_MAX};
@@ -173,9 +172,10 @@ impl<S: Standby + Leases> Replica<S> {
         let needed = differences.iter().filter_map(Difference::needs_value);
         let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
         let writes = corrections(differences, self.pipeline.state(), primary).await;
-        match self.options.scope.prefixes().mode {
-            Mode::ZooKeeper => self.auditor.note_damaged(keys),
-            Mode::Exclusive | Mode::Shared => self.auditor.note_unrepaired(count - writes.len()),
+        let mode = self.options.scope.prefixes().mode;
+        match mode.traits().source_repairs_keys {
+            true => self.auditor.note_damaged(keys),
+            false => self.auditor.note_unrepaired(count - writes.len()),
         }
         if !writes.is_empty() {
             self.repair(writes).await?;

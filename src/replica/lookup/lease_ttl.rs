@@ -3,7 +3,6 @@
 use tokio_util::sync::CancellationToken;
 
 use crate::client::MemberClients;
-use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::Change;
 use crate::replica::{FollowEnd, Replica};
@@ -23,7 +22,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
         // Only TTLs from the raft log need verification.
-        if self.checkpoint.source != RecordedSource::Raft {
+        if !self.checkpoint.source.traits().has_requested_ttls {
             self.ttl_checks.clear();
         }
         let Some(primary) = primary else {

@@ -36,6 +36,7 @@ mod restore_check;
 mod session;
 mod source;
 pub mod status;
+mod switchover;
 mod users;
 
 pub use events::Interruption;
@@ -48,4 +49,5 @@ pub use progress::{Poll, Progress};
 pub use reader::Reader;
 pub use replicate::adopt_checkpoint;
 pub(super) use source::WatchSource;
+pub(crate) use switchover::{LastPoll, install_saved, unknown_ttls};
 pub use users::{NOT_ROOT, NOT_SHARED, UserPoller, users_change};

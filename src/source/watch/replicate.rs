@@ -27,6 +27,8 @@ use crate::text::{ToMessage, message};
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// The longest pause between comparisons that follow each other closely.
 const COMPARE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// After this many failed snapshots, the copy is read in pages.
+const SNAPSHOT_ATTEMPTS: u32 = 3;
 
 /// Converts a checkpoint of the raft source into one of the watch source.
 pub fn adopt_checkpoint(replica: &mut Replica<EtcdStandby>) {
@@ -35,8 +37,6 @@ pub fn adopt_checkpoint(replica: &mut Replica<EtcdStandby>) {
         replica.leave_raft_log(RecordedSource::Watch(index_lead(replica.checkpoint())));
     }
 }
-/// After this many failed snapshots, the copy is read in pages.
-const SNAPSHOT_ATTEMPTS: u32 = 3;
 
 impl WatchSession<'_> {
     /// The endpoints expose only a namespace, which the next session follows like a prefix.
