@@ -19,6 +19,7 @@ mod released_tests;
 mod replay;
 mod resync;
 mod run;
+mod runtime;
 mod seed;
 mod signals_and_logging;
 mod snapshot_progress;
@@ -142,11 +143,12 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
 }
 
 /// Creates the async runtime for a subcommand, and sets up minimal logging if there is none yet.
-fn runtime() -> Result<tokio::runtime::Runtime, Fatal> {
+fn runtime() -> Result<runtime::Runtime, Fatal> {
     signals_and_logging::start_minimal_log();
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
+        .map(runtime::Runtime)
         .map_err(|error| Fatal::new(Exit::Failed, format!("start the runtime: {error}")))
 }
 

@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
+
 use super::{Cluster, Failure};
 use crate::etcd::pb::etcdpb;
 
@@ -32,17 +34,18 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::call`], and while the members have not agreed on a cluster version.
-    pub async fn accepts_password_hashes(&self) -> Result<bool, Failure> {
-        let asked = self.call(|mut to| async move { to.client.status().await });
-        let version = asked.await?.version().to_owned();
-        let mut numbers = version
-            .split('.')
-            .map(|part| part.parse::<u32>().unwrap_or(0));
-        match (numbers.next(), numbers.next()) {
-            (Some(3), Some(minor)) => self.is_at_least_3_5(minor).await,
-            (Some(major), Some(_)) => Ok(major > 3),
-            _ => Ok(false),
-        }
+    pub fn accepts_password_hashes(&self) -> BoxFuture<'_, Result<bool, Failure>> {
+        Box::pin(async move {
+            let version = self.try_status().await?.version().to_owned();
+            let mut numbers = version
+                .split('.')
+                .map(|part| part.parse::<u32>().unwrap_or(0));
+            match (numbers.next(), numbers.next()) {
+                (Some(3), Some(minor)) => self.is_at_least_3_5(minor).await,
+                (Some(major), Some(_)) => Ok(major > 3),
+                _ => Ok(false),
+            }
+        })
     }
 
     /// Checks the cluster version, which is that of the oldest member. A 3.4 member silently drops

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, ResponseHeader, Txn, TxnResponse};
+use futures_util::future::BoxFuture;
 
 use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
 use crate::etcd::ids::ClusterId;
@@ -42,29 +43,33 @@ impl Cluster {
     /// # Errors
     /// The first endpoint's failure if none responds. A rejection by the cluster is returned at
     /// once.
-    pub async fn find_reachable_endpoint(&self) -> Result<ClusterHeader, Failure> {
-        let mut first = None;
-        for _ in self.endpoints() {
-            let asked = self.call(|to| async move {
-                let mut kv = to.client.kv_client();
-                let counted = GetOptions::new().with_count_only();
-                kv.get("-", Some(counted)).await
-            });
-            match asked.await {
-                Ok(answer) => return about(answer.header()),
-                // The primary's user may have permissions for a prefix only.
-                Err(failure) if failure.is_permission_denied() && self.role() == Role::PRIMARY => {
-                    let status = self.status().await.map_err(|_| failure)?;
-                    return about(status.header());
-                }
-                Err(failure @ Failure::Refused(_)) => return Err(failure),
-                Err(failure) => {
-                    first.get_or_insert(failure);
-                    self.switch_endpoint();
+    pub fn find_reachable_endpoint(&self) -> BoxFuture<'_, Result<ClusterHeader, Failure>> {
+        Box::pin(async move {
+            let mut first = None;
+            for _ in self.endpoints() {
+                let asked = self.call(|to| async move {
+                    let mut kv = to.client.kv_client();
+                    let counted = GetOptions::new().with_count_only();
+                    kv.get("-", Some(counted)).await
+                });
+                match asked.await {
+                    Ok(answer) => return about(answer.header()),
+                    // The primary's user may have permissions for a prefix only.
+                    Err(failure)
+                        if failure.is_permission_denied() && self.role() == Role::PRIMARY =>
+                    {
+                        let status = self.status().await.map_err(|_| failure)?;
+                        return about(status.header());
+                    }
+                    Err(failure @ Failure::Refused(_)) => return Err(failure),
+                    Err(failure) => {
+                        first.get_or_insert(failure);
+                        self.switch_endpoint();
+                    }
                 }
             }
-        }
-        Err(first.unwrap_or(Failure::Unknown("no endpoint".to_owned())))
+            Err(first.unwrap_or(Failure::Unknown("no endpoint".to_owned())))
+        })
     }
 
     /// Like `find_reachable_endpoint`, for a command that cannot continue without the cluster.
@@ -73,7 +78,7 @@ impl Cluster {
     /// [`Fatal`], with a message that distinguishes an unreachable cluster from a rejection.
     pub async fn require_reachable(self) -> Result<Self, Fatal> {
         let name = self.role().name;
-        let message = match Box::pin(self.find_reachable_endpoint()).await {
+        let message = match self.find_reachable_endpoint().await {
             Ok(_) => return Ok(self),
             Err(Failure::Refused(why)) => format!("the {name} does not let us in: {why}"),
             Err(failure) => format!("the {name} does not answer: {}", failure.reason()),

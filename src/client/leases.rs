@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use etcd_client::proto::{PbLeaseLeasesResponse, PbLeaseTimeToLiveResponse};
 use etcd_client::{Error, LeaseGrantOptions, LeaseKeepAliveStream, LeaseKeeper};
-use futures_util::future::{self, Either};
+use futures_util::future::{self, BoxFuture, Either};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Cluster, Failure};
@@ -50,24 +50,29 @@ pub struct RemainingTtl {
 impl Cluster {
     /// Grants leases with the given ids and TTLs in seconds. Returns one result per lease, in
     /// order; [`Failure::AlreadyDone`] for a lease that exists.
-    pub async fn grant(&self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
-        let all = |failure: &Failure| leases.iter().map(|_| Err(failure.clone())).collect();
-        if leases.len() >= BULK_LEASES_MIN {
-            self.switch_to_leader().await;
-        }
-        let connection = match self.connection().await {
-            Ok(connection) => connection,
-            Err(failure) => return all(&failure),
-        };
-        let grants = leases.iter().copied().map(|(id, ttl)| {
-            let mut client = connection.client.lease_client();
-            let options = LeaseGrantOptions::new().with_id(id.0);
-            async move {
-                let granting = client.grant(ttl, Some(options));
-                self.attempt(granting).await.map(drop)
+    pub fn grant<'a>(
+        &'a self,
+        leases: &'a [(LeaseId, i64)],
+    ) -> BoxFuture<'a, Vec<Result<(), Failure>>> {
+        Box::pin(async move {
+            let all = |failure: &Failure| leases.iter().map(|_| Err(failure.clone())).collect();
+            if leases.len() >= BULK_LEASES_MIN {
+                self.switch_to_leader().await;
             }
-        });
-        stream::iter(grants).buffered(IN_FLIGHT_MAX).collect().await
+            let connection = match self.connection().await {
+                Ok(connection) => connection,
+                Err(failure) => return all(&failure),
+            };
+            let grants = leases.iter().copied().map(|(id, ttl)| {
+                let mut client = connection.client.lease_client();
+                let options = LeaseGrantOptions::new().with_id(id.0);
+                async move {
+                    let granting = client.grant(ttl, Some(options));
+                    self.attempt(granting).await.map(drop)
+                }
+            });
+            stream::iter(grants).buffered(IN_FLIGHT_MAX).collect().await
+        })
     }
 
     /// Lists the ids of all leases.
@@ -80,51 +85,57 @@ impl Cluster {
 
     /// Looks up each lease's granted TTL and whether it has keys; None for a lease that does not
     /// exist.
-    pub async fn describe_leases(
-        &self,
-        leases: &[LeaseId],
-    ) -> Result<Vec<Option<GrantedLease>>, Failure> {
-        let asked = leases.iter().copied();
-        let asked = asked.map(|lease| self.describe_lease(lease));
-        let asked = stream::iter(asked).buffered(IN_FLIGHT_MAX);
-        let answers: Vec<_> = asked.collect().await;
-        answers.into_iter().collect()
+    pub fn describe_leases<'a>(
+        &'a self,
+        leases: &'a [LeaseId],
+    ) -> BoxFuture<'a, Result<Vec<Option<GrantedLease>>, Failure>> {
+        Box::pin(async move {
+            let asked = leases.iter().copied();
+            let asked = asked.map(|lease| self.describe_lease(lease));
+            let asked = stream::iter(asked).buffered(IN_FLIGHT_MAX);
+            let answers: Vec<_> = asked.collect().await;
+            answers.into_iter().collect()
+        })
     }
 
     /// Returns each lease's granted TTL in seconds; None for a lease that does not exist. Needs no
     /// permission for the attached keys.
-    pub async fn granted_ttls(
+    pub fn granted_ttls(
         &self,
         leases: Vec<LeaseId>,
-    ) -> Result<BTreeMap<LeaseId, Option<i64>>, Failure> {
-        let asked = leases.into_iter().map(|lease| async move {
-            let answer = self.time_to_live(lease, false).await?;
-            Ok((lease, answer.map(|answer| answer.granted_ttl)))
-        });
-        stream::iter(asked)
-            .buffer_unordered(IN_FLIGHT_MAX)
-            .try_collect()
-            .await
+    ) -> BoxFuture<'_, Result<BTreeMap<LeaseId, Option<i64>>, Failure>> {
+        Box::pin(async move {
+            let asked = leases.into_iter().map(|lease| async move {
+                let answer = self.time_to_live(lease, false).await?;
+                Ok((lease, answer.map(|answer| answer.granted_ttl)))
+            });
+            stream::iter(asked)
+                .buffer_unordered(IN_FLIGHT_MAX)
+                .try_collect()
+                .await
+        })
     }
 
     /// Returns each lease's remaining time; None for a lease that does not exist. Needs no
     /// permission for the attached keys.
-    pub async fn remaining_ttls(
-        &self,
-        leases: &[LeaseId],
-    ) -> Result<Vec<Option<RemainingTtl>>, Failure> {
-        let asked = leases.iter().copied().map(|lease| async move {
-            let response = self.time_to_live(lease, false).await?;
-            Ok(response.map(|response| RemainingTtl {
-                seconds: response.ttl,
-                granted: response.granted_ttl,
-                term: Term(response.header.map_or(0, |header| header.raft_term)),
-            }))
-        });
-        stream::iter(asked)
-            .buffered(IN_FLIGHT_MAX)
-            .try_collect()
-            .await
+    pub fn remaining_ttls<'a>(
+        &'a self,
+        leases: &'a [LeaseId],
+    ) -> BoxFuture<'a, Result<Vec<Option<RemainingTtl>>, Failure>> {
+        Box::pin(async move {
+            let asked = leases.iter().copied().map(|lease| async move {
+                let response = self.time_to_live(lease, false).await?;
+                Ok(response.map(|response| RemainingTtl {
+                    seconds: response.ttl,
+                    granted: response.granted_ttl,
+                    term: Term(response.header.map_or(0, |header| header.raft_term)),
+                }))
+            });
+            stream::iter(asked)
+                .buffered(IN_FLIGHT_MAX)
+                .try_collect()
+                .await
+        })
     }
 
     /// Returns the keys attached to a lease; empty if the lease does not exist.
@@ -159,34 +170,41 @@ impl Cluster {
     }
 
     /// Renews leases once. Returns each lease's TTL; None for a lease that does not exist.
-    pub async fn renew(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
-        if leases.len() < BULK_LEASES_MIN {
-            return self.renew_on_one_stream(leases).await;
-        }
-        self.switch_to_leader().await;
-        let parts = leases.chunks(leases.len().div_ceil(STREAMS));
-        let renewed = future::try_join_all(parts.map(|part| self.renew_on_one_stream(part)));
-        Ok(renewed.await?.concat())
+    pub fn renew<'a>(
+        &'a self,
+        leases: &'a [LeaseId],
+    ) -> BoxFuture<'a, Result<Vec<Option<i64>>, Failure>> {
+        Box::pin(async move {
+            if leases.len() < BULK_LEASES_MIN {
+                return self.renew_on_one_stream(leases).await;
+            }
+            self.switch_to_leader().await;
+            let parts = leases.chunks(leases.len().div_ceil(STREAMS));
+            let renewed = future::try_join_all(parts.map(|part| self.renew_on_one_stream(part)));
+            Ok(renewed.await?.concat())
+        })
     }
 
     /// Revokes leases, which deletes their keys. A lease that does not exist is not an error.
     ///
     /// # Errors
     /// As [`Self::call`]. Some of the leases may have been revoked.
-    pub async fn revoke(&self, leases: &[LeaseId]) -> Result<(), Failure> {
-        let ends = leases.iter().copied().map(|lease| async move {
-            let asked = self.call(|to| async move {
-                let mut client = to.client.lease_client();
-                client.revoke(lease.0).await
+    pub fn revoke<'a>(&'a self, leases: &'a [LeaseId]) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let ends = leases.iter().copied().map(|lease| async move {
+                let asked = self.call(|to| async move {
+                    let mut client = to.client.lease_client();
+                    client.revoke(lease.0).await
+                });
+                match asked.await {
+                    Ok(_) | Err(Failure::LeaseNotFound(_)) => Ok(()),
+                    Err(failure) => Err(failure),
+                }
             });
-            match asked.await {
-                Ok(_) | Err(Failure::LeaseNotFound(_)) => Ok(()),
-                Err(failure) => Err(failure),
-            }
-        });
-        let ended: Vec<Result<(), Failure>> =
-            stream::iter(ends).buffered(IN_FLIGHT_MAX).collect().await;
-        ended.into_iter().collect()
+            let ended: Vec<Result<(), Failure>> =
+                stream::iter(ends).buffered(IN_FLIGHT_MAX).collect().await;
+            ended.into_iter().collect()
+        })
     }
 
     async fn renew_on_one_stream(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {

@@ -7,10 +7,11 @@ use std::time::Duration;
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, HashKvResponse, MemberAddOptions, StatusResponse,
 };
-use futures_util::future;
+use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, StreamExt};
 
 use super::{Cluster, Failure};
+use crate::etcd::auth_session::Connection;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
@@ -23,10 +24,13 @@ const HASH_KV_TIMEOUT: Duration = Duration::from_secs(600);
 impl Cluster {
     /// Returns the status of the member at the current endpoint.
     pub async fn status(&self) -> Result<StatusResponse, Fatal> {
-        let asked =
-            self.call_with_retry(|to| async move { to.client.maintenance_client().status().await });
-        let answer = asked.await;
-        answer.map_err(|failure| self.fatal("ask for the status of", &failure))
+        let response = self.call_with_retry(request_status).await;
+        response.map_err(|failure| self.fatal("ask for the status of", &failure))
+    }
+
+    /// Like `status`, but makes one attempt and returns the `Failure`.
+    pub async fn try_status(&self) -> Result<StatusResponse, Failure> {
+        self.call(request_status).await
     }
 
     /// Returns the commit index of the member at the current endpoint.
@@ -36,21 +40,21 @@ impl Cluster {
 
     /// Switches to the leader's endpoint, if it is among the configured ones. The leader serves
     /// lease requests without forwarding them.
-    pub(super) async fn switch_to_leader(&self) {
-        if self.endpoints().len() < 2 {
-            return;
-        }
-        let asked = self.endpoints().iter().map(|endpoint| async move {
-            let member = self.member(endpoint);
-            let status = member.call(|to| async move { to.client.clone().status().await });
-            let status = status.await.ok()?;
-            let id = status.header()?.member_id();
-            (status.leader() == id).then_some(endpoint)
-        });
-        let answers = future::join_all(asked).await;
-        if let Some(leader) = answers.into_iter().flatten().next() {
-            self.switch_to(leader);
-        }
+    pub(super) fn switch_to_leader(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.endpoints().len() < 2 {
+                return;
+            }
+            let asked = self.endpoints().iter().map(|endpoint| async move {
+                let status = self.member(endpoint).try_status().await.ok()?;
+                let id = status.header()?.member_id();
+                (status.leader() == id).then_some(endpoint)
+            });
+            let answers = future::join_all(asked).await;
+            if let Some(leader) = answers.into_iter().flatten().next() {
+                self.switch_to(leader);
+            }
+        })
     }
 
     /// Lists the active alarms, each as a member id and an alarm type.
@@ -108,21 +112,25 @@ impl Cluster {
     }
 
     /// Lists the members, sorted by id.
-    pub async fn member_list(&self) -> Result<Vec<Member>, Fatal> {
-        let asked = self
-            .call_with_retry(|to| async move { to.client.cluster_client().member_list().await });
-        let listed = asked.await;
-        let listed = listed.map_err(|failure| self.fatal("list the members of", &failure))?;
-        let members = listed.members().iter().map(|member| Member {
-            id: MemberId(member.id()),
-            peer_urls: member.peer_urls().to_vec(),
-            name: member.name().to_owned(),
-            client_urls: member.client_urls().to_vec(),
-            is_learner: member.is_learner(),
-        });
-        let mut members: Vec<Member> = members.collect();
-        members.sort_by_key(|member| member.id);
-        Ok(members)
+    pub fn member_list(&self) -> BoxFuture<'_, Result<Vec<Member>, Fatal>> {
+        Box::pin(async move {
+            let asked =
+                self.call_with_retry(
+                    |to| async move { to.client.cluster_client().member_list().await },
+                );
+            let listed = asked.await;
+            let listed = listed.map_err(|failure| self.fatal("list the members of", &failure))?;
+            let members = listed.members().iter().map(|member| Member {
+                id: MemberId(member.id()),
+                peer_urls: member.peer_urls().to_vec(),
+                name: member.name().to_owned(),
+                client_urls: member.client_urls().to_vec(),
+                is_learner: member.is_learner(),
+            });
+            let mut members: Vec<Member> = members.collect();
+            members.sort_by_key(|member| member.id);
+            Ok(members)
+        })
     }
 
     /// Adds a learner with these peer URLs, and returns its id if the response has one. Not
@@ -163,20 +171,23 @@ impl Cluster {
 
     /// Runs `HashKV` on the member at the current endpoint: a hash of all keys and their history up
     /// to `revision`. The member's writes are blocked meanwhile.
-    pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Fatal> {
-        let failed = |why: &str| {
-            let name = self.role().name;
-            Fatal::new(
-                Exit::Failed,
-                format!("cannot compute a digest of the {name}: {why}"),
-            )
-        };
-        let connection = self.connection().await;
-        let connection = connection.map_err(|failure| failed(failure.reason()))?;
-        let mut client = connection.client.maintenance_client();
-        let asked = tokio::time::timeout(HASH_KV_TIMEOUT, client.hash_kv(revision)).await;
-        let answer = asked.map_err(|_| failed(&format!("no answer within {HASH_KV_TIMEOUT:?}")))?;
-        answer.map_err(|error| failed(Failure::of(&error).reason()))
+    pub fn hash_kv(&self, revision: i64) -> BoxFuture<'_, Result<HashKvResponse, Fatal>> {
+        Box::pin(async move {
+            let failed = |why: &str| {
+                let name = self.role().name;
+                Fatal::new(
+                    Exit::Failed,
+                    format!("cannot compute a digest of the {name}: {why}"),
+                )
+            };
+            let connection = self.connection().await;
+            let connection = connection.map_err(|failure| failed(failure.reason()))?;
+            let mut client = connection.client.maintenance_client();
+            let asked = tokio::time::timeout(HASH_KV_TIMEOUT, client.hash_kv(revision)).await;
+            let answer =
+                asked.map_err(|_| failed(&format!("no answer within {HASH_KV_TIMEOUT:?}")))?;
+            answer.map_err(|error| failed(Failure::of(&error).reason()))
+        })
     }
 
     /// Lists all leases, each with the result of calling `read` on its granted TTL in seconds and
@@ -198,6 +209,10 @@ impl Cluster {
         let there = answers.into_iter().filter_map(Result::transpose);
         there.collect::<Result<_, _>>().map_err(failed)
     }
+}
+
+async fn request_status(to: Connection) -> Result<StatusResponse, etcd_client::Error> {
+    to.client.maintenance_client().status().await
 }
 
 /// Parses an alarm such as `memberID:7 alarm:CORRUPT` from the errors in a member's status.

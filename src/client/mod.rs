@@ -4,19 +4,23 @@
 //! single members.
 //!
 //! ```text
-//! call   one attempt at the current endpoint, with a timeout and a login if required
-//! ask    retries `call` at one endpoint after another, until the retry deadline
+//! call              one attempt at the current endpoint, with a timeout and a login if required
+//! call_with_retry   repeats `call` at one endpoint after another, until the retry deadline
 //! ```
 //!
 //! The client uses one endpoint at a time, because a writer that must keep its order gains nothing
-//! from load balancing. Only idempotent requests may go through `call_with_retry`. A request that is rejected
-//! for a missing or stale token was not applied, so with credentials it is sent again after a
-//! login.
+//! from load balancing. Only idempotent requests may go through `call_with_retry`. A request that
+//! is rejected for a missing or stale token was not applied, so with credentials it is sent again
+//! after a login.
+//!
+//! Requests return a `BoxFuture`. Otherwise the future of every caller would contain tonic's, and
+//! the compiler would check and generate that code again for each of them.
 //!
 //! No request of this client can crash a member of any version. `AuthStatus` could: members of 3.5
 //! and later propose it to the raft log, and members of 3.4.0 to 3.4.30 crash when they apply it.
 //! [`Cluster::auth_status`] therefore sends it only if all members run 3.5 or later.
 
+mod auth_errors;
 mod cluster_version;
 mod failure;
 mod kv;
@@ -31,6 +35,7 @@ use std::future::Future;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures_util::future::{BoxFuture, FutureExt as _};
 use prost::Message;
 
 pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
@@ -46,11 +51,15 @@ pub use watch::{Watch, WatchMessage, to_stored_key_value};
 use crate::etcd::auth_session::{self, AuthSession, Connection, LoginOutcome};
 use crate::etcd::grpc_channel::ChannelTimeouts;
 use crate::exit::{Exit, Fatal};
-use crate::text::{Command, Escape as _, Side, message};
+use crate::text::{Side, message};
 
 /// Must exceed etcd's `--grpc-keepalive-min-time` (5 s): etcd closes connections that ping more
 /// often.
 const PING_EVERY: Duration = Duration::from_secs(6);
+
+/// Starts one attempt at a request.
+type Request<'a, T> =
+    dyn Fn(Connection) -> BoxFuture<'a, Result<T, etcd_client::Error>> + Sync + 'a;
 
 /// Whether a cluster is the primary or the standby, for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,14 +163,14 @@ impl Cluster {
     /// Returns a client that logs in as another user, with the same password.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
-        let place = EndpointState {
+        let state = EndpointState {
             endpoint: self.endpoint_state().endpoint,
             ..EndpointState::default()
         };
         Self {
             options: self.options.clone(),
             session: self.session.as_user(name),
-            endpoint_state: Mutex::new(place),
+            endpoint_state: Mutex::new(state),
         }
     }
 
@@ -197,10 +206,10 @@ impl Cluster {
 
     /// Switches away from `endpoint`, unless a concurrent request has already done so.
     fn switch_from(&self, endpoint: usize) {
-        let mut place = self.endpoint_state();
-        if place.endpoint == endpoint {
-            place.connection = None;
-            place.endpoint = (endpoint + 1) % self.options.endpoints.len().max(1);
+        let mut state = self.endpoint_state();
+        if state.endpoint == endpoint {
+            state.connection = None;
+            state.endpoint = (endpoint + 1) % self.options.endpoints.len().max(1);
         }
     }
 
@@ -208,10 +217,10 @@ impl Cluster {
     fn switch_to(&self, endpoint: &str) {
         let endpoints = &self.options.endpoints;
         if let Some(at) = endpoints.iter().position(|one| one == endpoint) {
-            let mut place = self.endpoint_state();
-            if place.endpoint != at {
-                place.endpoint = at;
-                place.connection = None;
+            let mut state = self.endpoint_state();
+            if state.endpoint != at {
+                state.endpoint = at;
+                state.connection = None;
             }
         }
     }
@@ -228,12 +237,33 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Failure`] indicates whether the request may have been applied.
-    pub async fn call<T, F>(&self, request: impl Fn(Connection) -> F) -> Result<T, Failure>
+    pub fn call<'a, T: Send + 'a, F>(
+        &'a self,
+        request: impl Fn(Connection) -> F + Send + Sync + 'a,
+    ) -> BoxFuture<'a, Result<T, Failure>>
     where
-        F: Future<Output = Result<T, etcd_client::Error>>,
+        F: Future<Output = Result<T, etcd_client::Error>> + Send + 'a,
     {
+        let request = move |to| request(to).boxed();
+        Box::pin(async move { self.call_dyn(&request).await })
+    }
+
+    /// Sends an idempotent request, and retries it at one endpoint after another until the retry
+    /// deadline.
+    pub fn call_with_retry<'a, T: Send + 'a, F>(
+        &'a self,
+        request: impl Fn(Connection) -> F + Send + Sync + 'a,
+    ) -> BoxFuture<'a, Result<T, Failure>>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>> + Send + 'a,
+    {
+        let request = move |to| request(to).boxed();
+        Box::pin(async move { self.retry_dyn(&request).await })
+    }
+
+    async fn call_dyn<T>(&self, request: &Request<'_, T>) -> Result<T, Failure> {
         let connection = self.connection().await?;
-        let first = self.attempt(Box::pin(request(connection.clone()))).await;
+        let first = self.attempt(request(connection.clone())).await;
         let Err(failure) = &first else {
             return first;
         };
@@ -245,23 +275,15 @@ impl Cluster {
         {
             return first;
         }
-        self.attempt(Box::pin(request(connection))).await
+        self.attempt(request(connection)).await
     }
 
-    /// Sends an idempotent request, and retries it at one endpoint after another until the retry
-    /// deadline.
-    pub async fn call_with_retry<T, F>(
-        &self,
-        request: impl Fn(Connection) -> F,
-    ) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<T, etcd_client::Error>>,
-    {
+    async fn retry_dyn<T>(&self, request: &Request<'_, T>) -> Result<T, Failure> {
         let mut wait = RetryTimer::new(self.options.retry_timeout);
         loop {
             let endpoint = self.endpoint_state().endpoint;
-            let failure = match self.call(&request).await {
-                Ok(answer) => return Ok(answer),
+            let failure = match self.call_dyn(request).await {
+                Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
             let what = format!("the {} to answer", self.options.role.name);
@@ -302,23 +324,26 @@ impl Cluster {
         &self,
         request: impl Future<Output = Result<T, etcd_client::Error>>,
     ) -> Result<T, Failure> {
-        self.with_timeout(request).await?.map_err(|error| {
-            let etcd_client::Error::GRpcStatus(status) = &error else {
-                return Failure::of(&error).with_endpoint(self.endpoint());
-            };
-            if auth_session::requires_login(status) {
-                self.session.note_refused();
-                if self.session.credentials().is_none()
-                    && !auth_session::is_stale_auth_revision(status)
-                {
-                    return Failure::Refused(self.missing_login_message(status.message()).into());
-                }
+        let response = self.with_timeout(request).await?;
+        response.map_err(|error| self.classify(&error))
+    }
+
+    /// Converts a request's error, and records it if the cluster requires a login.
+    fn classify(&self, error: &etcd_client::Error) -> Failure {
+        let etcd_client::Error::GRpcStatus(status) = error else {
+            return Failure::of(error).with_endpoint(self.endpoint());
+        };
+        if auth_session::requires_login(status) {
+            self.session.note_refused();
+            if self.session.credentials().is_none() && !auth_session::is_stale_auth_revision(status)
+            {
+                return Failure::Refused(self.missing_login_message(status.message()).into());
             }
-            if status.message().contains("permission denied") {
-                return Failure::Refused(self.missing_root_message(status.message()));
-            }
-            Failure::of(&error).with_endpoint(self.endpoint())
-        })
+        }
+        if status.message().contains("permission denied") {
+            return Failure::Refused(self.missing_root_message(status.message()));
+        }
+        Failure::of(error).with_endpoint(self.endpoint())
     }
 
     /// Returns a connection to the current endpoint. Logs in first if the token was rejected or is
@@ -338,8 +363,8 @@ impl Cluster {
 
     /// Like `connection`, but never logs in. A member without a quorum cannot serve a login.
     pub async fn connection_without_login(&self) -> Result<Connection, Failure> {
-        let known = self.endpoint_state().connection.clone();
-        if let Some(connection) = known {
+        let cached = self.endpoint_state().connection.clone();
+        if let Some(connection) = cached {
             return Ok(connection);
         }
         let connection = self.connect().await?;
@@ -347,107 +372,64 @@ impl Cluster {
         Ok(connection)
     }
 
-    async fn connect(&self) -> Result<Connection, Failure> {
-        let patience = ChannelTimeouts {
-            connect: self.options.timeout,
-            ping: Some(PING_EVERY),
-        };
-        let (endpoint, needs_leader) = (self.endpoint(), self.options.needs_leader);
-        let connecting = self.session.connect(endpoint, needs_leader, patience);
-        let connected = Box::pin(connecting).await;
-        connected
-            .map_err(|error| Failure::NotApplied(self.annotate_with_endpoint(&error.to_string())))
+    fn connect(&self) -> BoxFuture<'_, Result<Connection, Failure>> {
+        Box::pin(async move {
+            let timeouts = ChannelTimeouts {
+                connect: self.options.timeout,
+                ping: Some(PING_EVERY),
+            };
+            let (endpoint, needs_leader) = (self.endpoint(), self.options.needs_leader);
+            let connected = self.session.connect(endpoint, needs_leader, timeouts).await;
+            connected.map_err(|error| {
+                Failure::NotApplied(self.annotate_with_endpoint(&error.to_string()))
+            })
+        })
     }
 
     /// Obtains a new token.
-    pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Failure> {
-        let log_in = async {
-            let login = self.session.log_in(connection).await;
-            login.map_err(etcd_client::Error::GRpcStatus)
-        };
-        match self.with_timeout(Box::pin(log_in)).await? {
-            Ok(login) => Ok(login),
-            Err(error) => Err(match Failure::of(&error) {
-                // Only the login's outcome is unknown: the caller's request was not sent.
-                Failure::Unknown(what) | Failure::NotApplied(what) => {
-                    Failure::NotApplied(self.annotate_with_endpoint(&what))
-                }
-                Failure::Refused(what) => {
-                    Failure::Refused(self.login_rejected_message(&what).into())
-                }
-                same @ (Failure::NoSpace(_)
-                | Failure::TooLarge(_)
-                | Failure::TooManyOps(_)
-                | Failure::Diverged(_)
-                | Failure::LeaseNotFound(_)
-                | Failure::AlreadyDone(_)) => same,
-            }),
-        }
+    pub fn log_in<'a>(
+        &'a self,
+        connection: &'a Connection,
+    ) -> BoxFuture<'a, Result<LoginOutcome, Failure>> {
+        Box::pin(async move {
+            let log_in = async {
+                let login = self.session.log_in(connection).await;
+                login.map_err(etcd_client::Error::GRpcStatus)
+            };
+            match self.with_timeout(log_in).await? {
+                Ok(login) => Ok(login),
+                Err(error) => Err(match Failure::of(&error) {
+                    // Only the login's outcome is unknown: the caller's request was not sent.
+                    Failure::Unknown(what) | Failure::NotApplied(what) => {
+                        Failure::NotApplied(self.annotate_with_endpoint(&what))
+                    }
+                    Failure::Refused(what) => {
+                        Failure::Refused(self.login_rejected_message(&what).into())
+                    }
+                    same @ (Failure::NoSpace(_)
+                    | Failure::TooLarge(_)
+                    | Failure::TooManyOps(_)
+                    | Failure::Diverged(_)
+                    | Failure::LeaseNotFound(_)
+                    | Failure::AlreadyDone(_)) => same,
+                }),
+            }
+        })
     }
 
     /// Applies the request timeout.
     async fn with_timeout<T>(&self, request: impl Future<Output = T>) -> Result<T, Failure> {
+        let response = tokio::time::timeout(self.options.timeout, request).await;
+        response.map_err(|_| self.timeout_failure())
+    }
+
+    fn timeout_failure(&self) -> Failure {
         let timeout = self.options.timeout;
-        let answer = tokio::time::timeout(timeout, request).await;
-        answer.map_err(|_| {
-            Failure::Unknown(self.annotate_with_endpoint(&format!("nothing within {timeout:?}")))
-        })
+        Failure::Unknown(self.annotate_with_endpoint(&format!("nothing within {timeout:?}")))
     }
 
     fn annotate_with_endpoint(&self, what: &str) -> String {
         format!("{what} from {}", self.endpoint())
-    }
-
-    fn login_rejected_message(&self, what: &str) -> String {
-        let Role { name, options, .. } = self.options.role;
-        let user = self.session.credentials().map(|user| user.name.as_str());
-        let user = user.unwrap_or_default().in_quotes();
-        let mut text = format!(
-            "{what}: it does not let user {user} in; {options}user and {options}password-file must \
-             name a user of the {name} that has role root, and its password"
-        );
-        if let Some(credentials) = self.session.credentials() {
-            let password = String::from_utf8_lossy(credentials.password.expose());
-            if password.trim() != password {
-                text += ". The password begins or ends with a blank: remove it if it is not meant";
-            }
-        }
-        if self.options.role == Role::STANDBY {
-            text += ". If the standby was promoted, that user was removed";
-        }
-        text
-    }
-
-    fn missing_root_message(&self, what: &str) -> crate::text::Message {
-        let named = self.session.credentials().map(|user| user.name.clone());
-        // On a standby, the client certificate's user may not exist yet.
-        let certified = self
-            .session
-            .certificate_user()
-            .filter(|_| self.options.role == Role::PRIMARY);
-        match named.or(certified) {
-            Some(user) => {
-                let grant = Command::etcdctl(self.options.role.side, "user grant-role");
-                let (grant, user) = (grant.as_root().names([&user, "root"]), user.in_quotes());
-                message!["{what}: user {user} needs role root there: ", grant]
-            }
-            None => self.missing_login_message(what).into(),
-        }
-    }
-
-    fn missing_login_message(&self, what: &str) -> String {
-        let Role { name, options, .. } = self.options.role;
-        match self.session.certificate_user().map(|user| user.in_quotes()) {
-            Some(user) => format!(
-                "{what}: the {name} has auth enabled and does not let us in by our certificate, as \
-                 {user}: start its members with --client-cert-auth and give that user role root, \
-                 or set {options}password-file"
-            ),
-            None => format!(
-                "{what}: the {name} has auth enabled, and no user to log in as is configured: set \
-                 {options}user and {options}password-file, or {options}cert, to a user with role root"
-            ),
-        }
     }
 
     /// Builds the error "cannot `what` the primary" (or standby), with the reason for the failure.
@@ -467,6 +449,6 @@ where
     Q: Message + Send + Sync + 'static,
     A: Message + Default + Send + Sync + 'static,
 {
-    let answer = to.call(path, request).await;
-    answer.map_err(etcd_client::Error::GRpcStatus)
+    let response = to.call(path, request).await;
+    response.map_err(etcd_client::Error::GRpcStatus)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::StatusResponse;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use itertools::Itertools as _;
 
 use super::{Cluster, ClusterOptions, Failure, Role};
@@ -60,13 +60,15 @@ impl MemberClients {
     }
 
     /// Returns the cluster id of each endpoint that responds within `patience`.
-    pub async fn clusters(&self, patience: Duration) -> Vec<(String, ClusterId)> {
-        let asked = self.0.iter().map(|member| async move {
-            let asked = tokio::time::timeout(patience, Box::pin(member.read_status_twice()));
-            let answer = asked.await.ok()?.ok()?;
-            Some((member.endpoint().to_owned(), answer.0))
-        });
-        join_all(asked).await.into_iter().flatten().collect()
+    pub fn clusters(&self, patience: Duration) -> BoxFuture<'_, Vec<(String, ClusterId)>> {
+        Box::pin(async move {
+            let asked = self.0.iter().map(|member| async move {
+                let asked = tokio::time::timeout(patience, member.read_status_twice());
+                let answer = asked.await.ok()?.ok()?;
+                Some((member.endpoint().to_owned(), answer.0))
+            });
+            join_all(asked).await.into_iter().flatten().collect()
+        })
     }
 
     /// Reads the status of all endpoints concurrently. Omits endpoints that do not respond or that
@@ -74,46 +76,52 @@ impl MemberClients {
     ///
     /// # Errors
     /// If no status could be read and a member responded with "permission denied".
-    pub async fn read(&self, expected: ClusterId) -> Result<Vec<StatusReading>, Failure> {
-        let asked = self.0.iter().map(|member| async move {
-            let asked = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(member.read_status_twice()));
-            let endpoint = member.endpoint();
-            match asked.await {
-                Ok(Ok((cluster, reading))) if cluster == expected => return Some(Ok(reading)),
-                Ok(Ok((cluster, _))) => {
-                    tracing::warn!(endpoint, %cluster, "a primary endpoint is another cluster");
+    pub fn read(&self, expected: ClusterId) -> BoxFuture<'_, Result<Vec<StatusReading>, Failure>> {
+        Box::pin(async move {
+            let asked = self.0.iter().map(|member| async move {
+                let asked = tokio::time::timeout(REQUEST_TIMEOUT, member.read_status_twice());
+                let endpoint = member.endpoint();
+                match asked.await {
+                    Ok(Ok((cluster, reading))) if cluster == expected => return Some(Ok(reading)),
+                    Ok(Ok((cluster, _))) => {
+                        tracing::warn!(endpoint, %cluster, "a primary endpoint is another cluster");
+                    }
+                    Ok(Err(failure)) if failure.is_permission_denied() => {
+                        return Some(Err(failure));
+                    }
+                    Ok(Err(failure)) => tracing::debug!(endpoint, %failure, "ask the primary"),
+                    Err(_) => tracing::debug!(endpoint, "the primary does not answer"),
                 }
-                Ok(Err(failure)) if failure.is_permission_denied() => return Some(Err(failure)),
-                Ok(Err(failure)) => tracing::debug!(endpoint, %failure, "ask the primary"),
-                Err(_) => tracing::debug!(endpoint, "the primary does not answer"),
+                // Reuse a connection only after a valid response.
+                member.switch_endpoint();
+                None
+            });
+            let results = join_all(asked).await.into_iter().flatten();
+            let (readings, mut denials): (Vec<_>, Vec<_>) = results.partition_result();
+            match denials.pop() {
+                Some(denial) if readings.is_empty() => Err(denial),
+                Some(_) | None => Ok(readings),
             }
-            // Reuse a connection only after a valid response.
-            member.switch_endpoint();
-            None
-        });
-        let results = join_all(asked).await.into_iter().flatten();
-        let (readings, mut denials): (Vec<_>, Vec<_>) = results.partition_result();
-        match denials.pop() {
-            Some(denial) if readings.is_empty() => Err(denial),
-            Some(_) | None => Ok(readings),
-        }
+        })
     }
 
     /// Reads the keys concurrently from the first endpoint that responds for all of them. A value
     /// is None if the key does not exist, and all are None if no endpoint responds.
-    pub async fn values(&self, keys: &[Bytes]) -> Vec<Option<Bytes>> {
-        for member in &self.0 {
-            let asked = keys.iter().map(|key| member.read(key));
-            let answers: Result<Vec<_>, Failure> = join_all(asked).await.into_iter().collect();
-            match answers {
-                Ok(found) => {
-                    let found = found.into_iter();
-                    return found.map(|stored| stored.map(|it| it.value)).collect();
+    pub fn values<'a>(&'a self, keys: &'a [Bytes]) -> BoxFuture<'a, Vec<Option<Bytes>>> {
+        Box::pin(async move {
+            for member in &self.0 {
+                let asked = keys.iter().map(|key| member.read(key));
+                let answers: Result<Vec<_>, Failure> = join_all(asked).await.into_iter().collect();
+                match answers {
+                    Ok(found) => {
+                        let found = found.into_iter();
+                        return found.map(|stored| stored.map(|it| it.value)).collect();
+                    }
+                    Err(_) => member.switch_endpoint(),
                 }
-                Err(_) => member.switch_endpoint(),
             }
-        }
-        vec![None; keys.len()]
+            vec![None; keys.len()]
+        })
     }
 
     /// Returns a lease's granted TTL in seconds, from the first endpoint that responds; None if the
@@ -153,29 +161,30 @@ impl MemberClients {
     }
 
     /// True if etcdctl needs a password, according to the first member that responds.
-    pub async fn requires_password(&self) -> bool {
-        for member in &self.0 {
-            let Ok(connection) = member.connection_without_login().await else {
-                continue;
-            };
-            let mut client = connection.client.kv_client();
-            match member.attempt(client.get("-", None)).await {
-                Ok(_) => return member.session().has_token(),
-                Err(failure) if failure.requires_login() || failure.is_permission_denied() => {
-                    return true;
+    pub fn requires_password(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            for member in &self.0 {
+                let Ok(connection) = member.connection_without_login().await else {
+                    continue;
+                };
+                let mut client = connection.client.kv_client();
+                match member.attempt(client.get("-", None)).await {
+                    Ok(_) => return member.session().has_token(),
+                    Err(failure) if failure.requires_login() || failure.is_permission_denied() => {
+                        return true;
+                    }
+                    Err(_) => {}
                 }
-                Err(_) => {}
             }
-        }
-        false
+            false
+        })
     }
 }
 
 impl Cluster {
     async fn read_status_twice(&self) -> Result<(ClusterId, StatusReading), Failure> {
-        let asked = || self.call(|to| async move { to.client.maintenance_client().status().await });
-        let (cluster, member, first) = parse_status(&asked().await?)?;
-        let (_, other, second) = parse_status(&asked().await?)?;
+        let (cluster, member, first) = parse_status(&self.try_status().await?)?;
+        let (_, other, second) = parse_status(&self.try_status().await?)?;
         if member != other {
             let what = format!("{member} and {other} answer in turn");
             return Err(Failure::Unknown(what));

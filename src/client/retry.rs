@@ -1,9 +1,12 @@
 //! Retries with backoff until a deadline, and periodic log messages for operations that take long.
 
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, Either, select};
 use tokio::time::Instant;
 
 use crate::etcd::backoff::Backoff;
@@ -18,18 +21,18 @@ const LONGEST_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct RetryTimer {
     began: Instant,
-    patience: Duration,
+    timeout: Duration,
     next_log_after: Duration,
     backoff: Backoff,
 }
 
 impl RetryTimer {
-    /// The deadline is `patience` from now.
+    /// The deadline is `timeout` from now.
     #[must_use]
-    pub fn new(patience: Duration) -> Self {
+    pub fn new(timeout: Duration) -> Self {
         Self {
             began: Instant::now(),
-            patience,
+            timeout,
             next_log_after: FIRST_LOG_DELAY,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
         }
@@ -37,36 +40,45 @@ impl RetryTimer {
 
     /// Sleeps before the next attempt. Returns false at once if the sleep would pass the deadline.
     /// For the log, `what` describes the awaited event and `why` is the last attempt's error.
-    pub async fn wait_for_retry(&mut self, what: &str, why: &(dyn Display + Sync)) -> bool {
-        let wait = self.backoff.next_wait();
-        let passed = self.began.elapsed();
-        if passed + wait > self.patience {
-            return false;
-        }
-        if passed >= self.next_log_after {
-            self.next_log_after = passed + LOG_INTERVAL;
-            let (now, most) = (passed.as_secs(), self.patience.as_secs());
-            tracing::warn!("waiting for {what} for {now} s now, at most {most} s: {why}");
-        }
-        tokio::time::sleep(wait).await;
-        true
+    pub fn wait_for_retry<'a>(
+        &'a mut self,
+        what: &'a str,
+        why: &'a (dyn Display + Sync),
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let wait = self.backoff.next_wait();
+            let passed = self.began.elapsed();
+            if passed + wait > self.timeout {
+                return false;
+            }
+            if passed >= self.next_log_after {
+                self.next_log_after = passed + LOG_INTERVAL;
+                let (now, most) = (passed.as_secs(), self.timeout.as_secs());
+                tracing::warn!("waiting for {what} for {now} s now, at most {most} s: {why}");
+            }
+            tokio::time::sleep(wait).await;
+            true
+        })
     }
 }
 
 /// Awaits `work`, and logs a warning at intervals while it is still running.
 pub async fn log_if_slow<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let began = Instant::now();
-    let mut word = tokio::time::interval_at(began + FIRST_LOG_DELAY, LOG_INTERVAL);
-    let mut work = std::pin::pin!(work);
-    loop {
-        tokio::select! {
-            biased;
-            done = &mut work => return done,
-            _ = word.tick() => {
-                tracing::warn!("still {what}, for {} s now", began.elapsed().as_secs());
-            }
-        }
+    let warnings = warn_at_intervals(what, Instant::now());
+    match select(pin!(work), warnings).await {
+        Either::Left((done, _)) => done,
+        Either::Right((never, _)) => match never {},
     }
+}
+
+fn warn_at_intervals(what: &str, began: Instant) -> BoxFuture<'_, Infallible> {
+    Box::pin(async move {
+        let mut interval = tokio::time::interval_at(began + FIRST_LOG_DELAY, LOG_INTERVAL);
+        loop {
+            interval.tick().await;
+            tracing::warn!("still {what}, for {} s now", began.elapsed().as_secs());
+        }
+    })
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use etcd_client::{GetOptions, SnapshotStreaming};
+use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, Failure};
@@ -66,31 +67,36 @@ impl Cluster {
     /// # Errors
     /// [`Fatal`]. The file may contain part of the snapshot.
     pub async fn save(&self, file: File) -> Result<u64, Fatal> {
-        Box::pin(self.download(file, u64::MAX))
-            .await
-            .map_err(|why| {
-                let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
-                Fatal::new(Exit::Failed, message)
-            })
+        self.download(file, u64::MAX).await.map_err(|why| {
+            let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
+            Fatal::new(Exit::Failed, message)
+        })
     }
 
     /// Like `save`, with a size limit and an error that the caller can match on.
-    pub async fn download(&self, file: File, bytes_max: u64) -> Result<u64, SnapshotError> {
-        let opened = self
-            .call_with_retry(|to| async move { to.client.maintenance_client().snapshot().await });
-        let parts = Box::pin(opened).await?;
-        let stalled = async {
-            loop {
-                sleep(PROBE_EVERY).await;
-                if let Err(stalled) = self.probe().await {
-                    return stalled;
+    pub fn download(
+        &self,
+        file: File,
+        bytes_max: u64,
+    ) -> BoxFuture<'_, Result<u64, SnapshotError>> {
+        Box::pin(async move {
+            let opened = self.call_with_retry(|to| async move {
+                to.client.maintenance_client().snapshot().await
+            });
+            let parts = opened.await?;
+            let stalled = async {
+                loop {
+                    sleep(PROBE_EVERY).await;
+                    if let Err(stalled) = self.probe().await {
+                        return stalled;
+                    }
                 }
+            };
+            tokio::select! {
+                received = receive(parts, file, bytes_max) => received,
+                stalled = stalled => Err(stalled.into()),
             }
-        };
-        tokio::select! {
-            received = Box::pin(receive(parts, file, bytes_max)) => received,
-            stalled = Box::pin(stalled) => Err(stalled.into()),
-        }
+        })
     }
 
     /// Checks that the member at the current endpoint serves reads, with a serializable read, which
@@ -99,24 +105,26 @@ impl Cluster {
     ///
     /// Each probe opens a new connection, so that the response does not queue behind a snapshot,
     /// and so that probes through a load balancer reach each member in turn.
-    pub async fn probe(&self) -> Result<Option<MemberId>, Stalled> {
-        let member = self.member(self.endpoint());
-        let reading = async {
-            let connection = member.connection().await?;
-            // Use a random key: grpc-proxy would serve a repeated key from its cache.
-            let key = format!("-{:x}", fastrand::u64(..));
-            let options = GetOptions::new().with_serializable().with_count_only();
-            let read = connection.client.kv_client().get(key, Some(options)).await;
-            read.map_err(|error| Failure::of(&error))
-        };
-        let read = timeout(STALLED_AFTER, Box::pin(reading)).await;
-        match read.map_err(|_| Stalled)? {
-            Ok(response) => Ok(response.header().map(|header| MemberId(header.member_id()))),
-            Err(failure) => {
-                tracing::debug!(reason = failure.reason(), "cannot probe a member");
-                Ok(None)
+    pub fn probe(&self) -> BoxFuture<'_, Result<Option<MemberId>, Stalled>> {
+        Box::pin(async move {
+            let member = self.member(self.endpoint());
+            let reading = async {
+                let connection = member.connection().await?;
+                // Use a random key: grpc-proxy would serve a repeated key from its cache.
+                let key = format!("-{:x}", fastrand::u64(..));
+                let options = GetOptions::new().with_serializable().with_count_only();
+                let read = connection.client.kv_client().get(key, Some(options)).await;
+                read.map_err(|error| Failure::of(&error))
+            };
+            let read = timeout(STALLED_AFTER, reading).await;
+            match read.map_err(|_| Stalled)? {
+                Ok(response) => Ok(response.header().map(|header| MemberId(header.member_id()))),
+                Err(failure) => {
+                    tracing::debug!(reason = failure.reason(), "cannot probe a member");
+                    Ok(None)
+                }
             }
-        }
+        })
     }
 }
 

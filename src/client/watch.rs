@@ -42,7 +42,7 @@ impl Cluster {
             let created = stream.message().await?;
             Ok((stream, created))
         });
-        let (stream, created) = Box::pin(opening).await?;
+        let (stream, created) = opening.await?;
         let created = require_open(created.map(|created| created.0))?;
         Ok((Watch(stream), revision(&created)))
     }

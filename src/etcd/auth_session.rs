@@ -15,12 +15,13 @@
 //! use, separately on each member. `server/auth/jwt.go`: a JWT expires a fixed time after it was
 //! issued.
 
-use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use etcd_client::{Client, ConnectOptions};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -30,7 +31,7 @@ use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 
 use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel};
-use crate::etcd::grpc_codec::SmallBuffers;
+use crate::etcd::grpc_codec::{self, Encode, RawCodec};
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
 use crate::tls::Tls;
@@ -67,8 +68,9 @@ pub enum LoginOutcome {
 
 #[derive(Clone)]
 pub struct Connection {
-    /// The `etcd-client` client, boxed because it is large.
-    pub client: Box<Client>,
+    /// The `etcd-client` client, shared because it is large and every request clones the
+    /// connection.
+    pub client: Arc<Client>,
     channel: WithToken,
     leader_required: bool,
 }
@@ -158,17 +160,17 @@ impl AuthSession {
         &self,
         endpoint: &str,
         leader_required: bool,
-        patience: ChannelTimeouts,
+        timeouts: ChannelTimeouts,
     ) -> Result<Connection, etcd_client::Error> {
         let channel = WithToken {
-            channel: EndpointChannel::new(endpoint, self.tls.clone(), patience)?,
+            channel: EndpointChannel::new(endpoint, self.tls.clone(), timeouts)?,
             token: self.token.clone(),
         };
         let boxed = BoxCloneSyncService::new(channel.clone());
         let options = ConnectOptions::new().with_require_leader(leader_required);
         let client = Client::from_channel(etcd_client::Channel::Custom(boxed), Some(options));
         Ok(Connection {
-            client: Box::new(Box::pin(client).await?),
+            client: Arc::new(Box::pin(client).await?),
             channel,
             leader_required,
         })
@@ -297,19 +299,30 @@ impl Connection {
         Q: prost::Message + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
-        let mut grpc = tonic::client::Grpc::new(self.channel.clone())
-            .max_decoding_message_size(RESPONSE_BYTES_MAX);
-        grpc.ready()
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
-        let mut request = tonic::Request::new(request);
-        if self.leader_required {
-            let value = tonic::metadata::MetadataValue::from_static("true");
-            request.metadata_mut().insert("hasleader", value);
-        }
-        let path = PathAndQuery::from_static(path);
-        let codec = SmallBuffers::<Q, A>(PhantomData);
-        Ok(grpc.unary(request, path, codec).await?.into_inner())
+        let response = self.call_encoded(path, grpc_codec::encode(request)).await?;
+        grpc_codec::decode(response)
+    }
+
+    /// Not generic, so that tonic's client is compiled once and not for each type of message.
+    fn call_encoded(
+        &self,
+        path: &'static str,
+        request: Encode,
+    ) -> BoxFuture<'_, Result<Bytes, Status>> {
+        Box::pin(async move {
+            let mut grpc = tonic::client::Grpc::new(self.channel.clone())
+                .max_decoding_message_size(RESPONSE_BYTES_MAX);
+            grpc.ready()
+                .await
+                .map_err(|error| Status::unavailable(error.to_string()))?;
+            let mut request = tonic::Request::new(request);
+            if self.leader_required {
+                let value = tonic::metadata::MetadataValue::from_static("true");
+                request.metadata_mut().insert("hasleader", value);
+            }
+            let path = PathAndQuery::from_static(path);
+            Ok(grpc.unary(request, path, RawCodec).await?.into_inner())
+        })
     }
 }
 

@@ -39,12 +39,12 @@ impl EndpointChannel {
     pub(super) fn new(
         endpoint: &str,
         tls: Option<Tls>,
-        patience: ChannelTimeouts,
+        timeouts: ChannelTimeouts,
     ) -> Result<Self, etcd_client::Error> {
         let target = Target::parse(endpoint);
         let target = target.map_err(|why| etcd_client::Error::InvalidArgs(why.to_string()))?;
         let mut endpoint = Endpoint::from_shared(endpoint.to_owned())?;
-        if let Some(ping) = patience.ping {
+        if let Some(ping) = timeouts.ping {
             endpoint = endpoint
                 .http2_keep_alive_interval(ping)
                 .keep_alive_timeout(ping)
@@ -57,10 +57,10 @@ impl EndpointChannel {
             let (target, tls, latest) = (target.clone(), tls.clone(), connections.clone());
             async move {
                 let connecting = Stream::connect(&target, tls.as_ref(), Some(b"h2"));
-                let connected = timeout(patience.connect, Box::pin(connecting)).await;
+                let connected = timeout(timeouts.connect, connecting).await;
                 let stream = connected.unwrap_or_else(|_| {
                     let who = target.authority().to_owned();
-                    Err(ConnectionError::ConnectTimeout(who, patience.connect))
+                    Err(ConnectionError::ConnectTimeout(who, timeouts.connect))
                 });
                 let stream = stream.map_err(|error| ConnectError(error.into()))?;
                 *latest.0.lock().unwrap_or_else(PoisonError::into_inner) = stream.refusal();

@@ -103,6 +103,16 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         order: Order,
         mut visit: impl FnMut(Element<'_>) -> Result<(), RecordDecodeError>,
     ) -> Result<(), DatabaseError> {
+        self.each_dyn(name, order, &mut visit)
+    }
+
+    /// Takes a trait object, so that the tree walk is not compiled again for each visitor.
+    fn each_dyn(
+        &mut self,
+        name: &'static str,
+        order: Order,
+        visit: &mut dyn FnMut(Element<'_>) -> Result<(), RecordDecodeError>,
+    ) -> Result<(), DatabaseError> {
         let bucket = self.unread.remove(name.as_bytes());
         let bucket = bucket.ok_or(DatabaseError::NoBucket(name))?;
         self.walker.walk(bucket, order, |element| {

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, SendRequest};
@@ -75,7 +76,7 @@ impl HttpCall {
         url: &str,
         limit: Duration,
     ) -> Result<Exchange, HttpError> {
-        within(limit, Box::pin(self.start(tls, url))).await
+        within(limit, self.start(tls, url)).await
     }
 
     /// Sends the request and reads the whole response, all within `limit`.
@@ -105,24 +106,30 @@ impl HttpCall {
         within(limit, Box::pin(reading)).await
     }
 
-    async fn start(self, tls: Option<&Tls>, url: &str) -> Result<Exchange, HttpError> {
-        let target = Target::parse(url)?;
-        let stream = Box::pin(Stream::connect(&target, tls, None)).await?;
-        let (mut sender, connection) = Builder::new()
-            .max_buf_size(RECEIVE_BUFFER_BYTES)
-            .handshake(TokioIo::new(stream.with_write_timeout()))
-            .await?;
-        // Queue the request before starting the connection's task: hyper reports why a connection
-        // broke only to a pending request.
-        let answering = sender.send_request(self.request(&target)?);
-        let connection = HttpConnection {
-            target,
-            sender,
-            _task: AbortOnDropHandle::new(tokio::spawn(connection)),
-        };
-        Ok(Exchange {
-            response: answering.await?,
-            connection,
+    fn start<'a>(
+        self,
+        tls: Option<&'a Tls>,
+        url: &'a str,
+    ) -> BoxFuture<'a, Result<Exchange, HttpError>> {
+        Box::pin(async move {
+            let target = Target::parse(url)?;
+            let stream = Stream::connect(&target, tls, None).await?;
+            let (mut sender, connection) = Builder::new()
+                .max_buf_size(RECEIVE_BUFFER_BYTES)
+                .handshake(TokioIo::new(stream.with_write_timeout()))
+                .await?;
+            // Queue the request before starting the connection's task: hyper reports why a connection
+            // broke only to a pending request.
+            let answering = sender.send_request(self.request(&target)?);
+            let connection = HttpConnection {
+                target,
+                sender,
+                _task: AbortOnDropHandle::new(tokio::spawn(connection)),
+            };
+            Ok(Exchange {
+                response: answering.await?,
+                connection,
+            })
         })
     }
 
@@ -172,7 +179,7 @@ impl HttpConnection {
 
 async fn within<T>(
     limit: Duration,
-    work: impl Future<Output = Result<T, HttpError>>,
+    work: BoxFuture<'_, Result<T, HttpError>>,
 ) -> Result<T, HttpError> {
     let done = timeout(limit, work).await;
     done.unwrap_or(Err(HttpError::Timeout { waited: limit }))

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Sleep, sleep};
@@ -66,40 +67,42 @@ impl Stream {
     }
 
     /// `protocol` is the ALPN protocol.
-    pub async fn connect(
-        target: &Target,
-        tls: Option<&Tls>,
-        protocol: Option<&[u8]>,
-    ) -> Result<Self, ConnectionError> {
-        let who = target.authority();
-        let unreachable = |why| {
-            let who = who.to_owned();
-            ConnectionError::Unreachable { who, why }
-        };
-        let addresses = lookup_host((target.host.as_str(), target.port)).await;
-        let addresses: Vec<_> = addresses
-            .map_err(|why| ConnectionError::Unresolved {
-                host: target.host.clone(),
-                why,
-            })?
-            .collect();
-        let tcp = TcpStream::connect(addresses.as_slice()).await;
-        let tcp = tcp.map_err(unreachable)?;
-        set_up(&tcp).map_err(unreachable)?;
-        let (inner, ends) = match (target.is_tls, tls) {
-            (false, _) => {
-                let ends = ConnectionInfo::new(who, None, None, &tcp);
-                (Either::Left(tcp), ends)
-            }
-            (true, Some(tls)) => {
-                let (stream, ends) = tls.connect(tcp, &target.host, who, protocol).await?;
-                (Either::Right(Box::new(stream)), ends)
-            }
-            (true, None) => return Err(ConnectionError::TlsNotConfigured(who.to_owned())),
-        };
-        let beginning = OpeningState::Waiting(Box::new(ends));
-        let grpc_server = (protocol == Some(b"h2")).then(|| who.to_owned());
-        Ok(Self::new(inner, beginning, grpc_server))
+    pub fn connect<'a>(
+        target: &'a Target,
+        tls: Option<&'a Tls>,
+        protocol: Option<&'a [u8]>,
+    ) -> BoxFuture<'a, Result<Self, ConnectionError>> {
+        Box::pin(async move {
+            let who = target.authority();
+            let unreachable = |why| {
+                let who = who.to_owned();
+                ConnectionError::Unreachable { who, why }
+            };
+            let addresses = lookup_host((target.host.as_str(), target.port)).await;
+            let addresses: Vec<_> = addresses
+                .map_err(|why| ConnectionError::Unresolved {
+                    host: target.host.clone(),
+                    why,
+                })?
+                .collect();
+            let tcp = TcpStream::connect(addresses.as_slice()).await;
+            let tcp = tcp.map_err(unreachable)?;
+            set_up(&tcp).map_err(unreachable)?;
+            let (inner, ends) = match (target.is_tls, tls) {
+                (false, _) => {
+                    let ends = ConnectionInfo::new(who, None, None, &tcp);
+                    (Either::Left(tcp), ends)
+                }
+                (true, Some(tls)) => {
+                    let (stream, ends) = tls.connect(tcp, &target.host, who, protocol).await?;
+                    (Either::Right(Box::new(stream)), ends)
+                }
+                (true, None) => return Err(ConnectionError::TlsNotConfigured(who.to_owned())),
+            };
+            let beginning = OpeningState::Waiting(Box::new(ends));
+            let grpc_server = (protocol == Some(b"h2")).then(|| who.to_owned());
+            Ok(Self::new(inner, beginning, grpc_server))
+        })
     }
 
     #[must_use]

@@ -97,6 +97,6 @@ async fn query_member(
         });
         is_there = found == meta;
     }
-    let status = member.call(|mut to| async move { to.client.status().await });
+    let status = member.try_status();
     Ok((is_there, RaftIndex(status.await?.raft_index())))
 }

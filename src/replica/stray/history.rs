@@ -203,9 +203,7 @@ impl<'a> History<'a> {
     }
 
     async fn orders_progress(self) -> bool {
-        let asking = self
-            .cluster
-            .call(|mut to| async move { to.client.status().await });
+        let asking = self.cluster.try_status();
         match asking.await {
             Ok(status) => {
                 Version::parse(status.version()).is_some_and(Version::sends_progress_after_events)

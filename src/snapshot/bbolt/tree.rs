@@ -159,7 +159,7 @@ impl<S: PageSource> Walker<'_, S> {
         let mut level = TreeLevel::of_root(root);
         for _ in 0..DEPTH_MAX {
             if order == Order::File {
-                level.pages.sort_unstable_by_key(|page| page.id);
+                level.sort_by_file_order();
             }
             level = self.walk_level(&level, &mut visit)?;
             if level.pages.is_empty() {
@@ -266,6 +266,11 @@ struct LevelPage {
 }
 
 impl TreeLevel {
+    /// Not part of the generic walk, which would get a copy of the sort for each visitor.
+    fn sort_by_file_order(&mut self) {
+        self.pages.sort_unstable_by_key(|page| page.id);
+    }
+
     fn of_root(id: u64) -> Self {
         Self {
             pages: vec![LevelPage {

@@ -68,7 +68,8 @@ fn replaces(urls: &[String], endpoints: &[String]) -> bool {
 async fn read(cluster: &Cluster) -> Result<Option<MemberUrls>, Failure> {
     let mut result = Ok(None);
     for _ in cluster.endpoints() {
-        let asked = cluster.call(|mut to| async move { to.client.member_list().await });
+        let asked =
+            cluster.call(|to| async move { to.client.cluster_client().member_list().await });
         result = Box::pin(asked).await.map(|response| {
             let voters = response.members().iter().filter(|it| !it.is_learner());
             let urls = voters.flat_map(|member| member.client_urls());

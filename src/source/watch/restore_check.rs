@@ -79,9 +79,7 @@ impl WatchedPrimary {
 
     /// Returns `None` if the request is denied, as a managed service may do.
     pub(super) async fn status(&self) -> Result<Option<StatusResponse>, Failure> {
-        let asked = self
-            .cluster
-            .call(|to| async move { to.client.maintenance_client().status().await });
+        let asked = self.cluster.try_status();
         match Box::pin(asked).await {
             Err(Failure::Refused(_)) => Ok(None),
             status => status.map(Some),

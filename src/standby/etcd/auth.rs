@@ -6,6 +6,7 @@
 //! texts.
 
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use futures_util::stream::{self, StreamExt as _};
 use prost::Message;
 
@@ -245,72 +246,76 @@ impl EtcdStandby {
         Q: Message + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
-        let request = async {
-            let answer = connection.call(path, request).await;
-            answer.map_err(etcd_client::Error::GRpcStatus)
-        };
-        self.cluster.attempt(Box::pin(request)).await
+        let response = connection.call(path, request);
+        let response = response.map_err(etcd_client::Error::GRpcStatus);
+        self.cluster.attempt(response.boxed()).await
     }
 
     /// Makes one attempt at one change.
-    async fn attempt(&self, to: &Connection, call: &AuthCall) -> Result<(), Failure> {
-        let answer: Result<Done, Failure> = match call {
-            AuthCall::Enable => self.send_on(to, ENABLE, etcdpb::AuthEnableRequest {}).await,
-            AuthCall::Disable => {
-                let request = etcdpb::AuthDisableRequest {};
-                self.send_on(to, DISABLE, request).await
-            }
-            AuthCall::AddUser { name, first } => {
-                let request = self.add_user(name, *first)?;
-                self.send_on(to, USER_ADD, request).await
-            }
-            AuthCall::DeleteUser { name } => {
-                let name = name.clone();
-                let request = etcdpb::AuthUserDeleteRequest { name };
-                self.send_on(to, USER_DELETE, request).await
-            }
-            AuthCall::SetPassword { name, password } => {
-                let request = self.set_password(name, password)?;
-                self.send_on(to, USER_CHANGE_PASSWORD, request).await
-            }
-            AuthCall::GrantRole { user, role } => {
-                let (user, role) = (user.clone(), role.clone());
-                let request = etcdpb::AuthUserGrantRoleRequest { user, role };
-                self.send_on(to, USER_GRANT_ROLE, request).await
-            }
-            AuthCall::RevokeRole { user, role } => {
-                let (name, role) = (user.clone(), role.clone());
-                let request = etcdpb::AuthUserRevokeRoleRequest { name, role };
-                self.send_on(to, USER_REVOKE_ROLE, request).await
-            }
-            AuthCall::AddRole { name } => {
-                let name = name.clone();
-                let request = etcdpb::AuthRoleAddRequest { name };
-                self.send_on(to, ROLE_ADD, request).await
-            }
-            AuthCall::DeleteRole { name } => {
-                let role = name.clone();
-                let request = etcdpb::AuthRoleDeleteRequest { role };
-                self.send_on(to, ROLE_DELETE, request).await
-            }
-            AuthCall::GrantPermission { role, permission } => {
-                let request = grant(role, permission);
-                self.send_on(to, ROLE_GRANT_PERMISSION, request).await
-            }
-            AuthCall::RevokePermission {
-                role,
-                key,
-                range_end,
-            } => {
-                let request = etcdpb::AuthRoleRevokePermissionRequest {
-                    role: role.clone(),
-                    key: key.clone(),
-                    range_end: range_end.clone(),
-                };
-                self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
-            }
-        };
-        answer.map(drop)
+    fn attempt<'a>(
+        &'a self,
+        to: &'a Connection,
+        call: &'a AuthCall,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let answer: Result<Done, Failure> = match call {
+                AuthCall::Enable => self.send_on(to, ENABLE, etcdpb::AuthEnableRequest {}).await,
+                AuthCall::Disable => {
+                    let request = etcdpb::AuthDisableRequest {};
+                    self.send_on(to, DISABLE, request).await
+                }
+                AuthCall::AddUser { name, first } => {
+                    let request = self.add_user(name, *first)?;
+                    self.send_on(to, USER_ADD, request).await
+                }
+                AuthCall::DeleteUser { name } => {
+                    let name = name.clone();
+                    let request = etcdpb::AuthUserDeleteRequest { name };
+                    self.send_on(to, USER_DELETE, request).await
+                }
+                AuthCall::SetPassword { name, password } => {
+                    let request = self.set_password(name, password)?;
+                    self.send_on(to, USER_CHANGE_PASSWORD, request).await
+                }
+                AuthCall::GrantRole { user, role } => {
+                    let (user, role) = (user.clone(), role.clone());
+                    let request = etcdpb::AuthUserGrantRoleRequest { user, role };
+                    self.send_on(to, USER_GRANT_ROLE, request).await
+                }
+                AuthCall::RevokeRole { user, role } => {
+                    let (name, role) = (user.clone(), role.clone());
+                    let request = etcdpb::AuthUserRevokeRoleRequest { name, role };
+                    self.send_on(to, USER_REVOKE_ROLE, request).await
+                }
+                AuthCall::AddRole { name } => {
+                    let name = name.clone();
+                    let request = etcdpb::AuthRoleAddRequest { name };
+                    self.send_on(to, ROLE_ADD, request).await
+                }
+                AuthCall::DeleteRole { name } => {
+                    let role = name.clone();
+                    let request = etcdpb::AuthRoleDeleteRequest { role };
+                    self.send_on(to, ROLE_DELETE, request).await
+                }
+                AuthCall::GrantPermission { role, permission } => {
+                    let request = grant(role, permission);
+                    self.send_on(to, ROLE_GRANT_PERMISSION, request).await
+                }
+                AuthCall::RevokePermission {
+                    role,
+                    key,
+                    range_end,
+                } => {
+                    let request = etcdpb::AuthRoleRevokePermissionRequest {
+                        role: role.clone(),
+                        key: key.clone(),
+                        range_end: range_end.clone(),
+                    };
+                    self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
+                }
+            };
+            answer.map(drop)
+        })
     }
 
     /// The request to add a user. The password is empty only for a `no_password` user.

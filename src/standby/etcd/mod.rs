@@ -99,8 +99,9 @@ impl EtcdStandby {
             None => self.txn_ops_max().await?,
         };
         self.txn_ops_max = Some(limit);
-        let ops =
-            Box::pin(copies.operations(&self.cluster, &transaction.writes, self.adoption)).await?;
+        let ops = copies
+            .operations(&self.cluster, &transaction.writes, self.adoption)
+            .await?;
         let count = ops.len();
         // The operations include the ledger's records, so the slots reserved for those are free for
         // the per-key conditions.
@@ -164,7 +165,7 @@ impl Standby for EtcdStandby {
         let mut survey = copies
             .survey(&self.cluster, self.scope.standby_ranges())
             .await?;
-        let owned = Box::pin(copies.owned(&self.cluster, &survey.shadowed)).await?;
+        let owned = copies.owned(&self.cluster, &survey.shadowed).await?;
         survey
             .shadowed
             .retain(|key| owned.get(key).is_none_or(|(_, owner)| owner.is_stream()));
@@ -265,13 +266,13 @@ impl Standby for EtcdStandby {
         record: Option<&(Bytes, i64)>,
         to: i64,
     ) -> Result<i64, Failure> {
-        Box::pin(self.pad(&request::padding(padding, record, to), to)).await
+        self.pad(&request::padding(padding, record, to), to).await
     }
 
     async fn compact(&mut self, revision: i64) -> Result<(), Failure> {
         let asked = self
             .cluster
-            .call(|mut to| async move { to.client.compact(revision, None).await });
+            .call(|to| async move { to.client.kv_client().compact(revision, None).await });
         match asked.await {
             Ok(_) | Err(Failure::AlreadyDone(_)) => Ok(()),
             Err(failure) => Err(failure),

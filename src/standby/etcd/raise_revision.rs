@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use etcd_client::proto::PbTxnResponse;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 
 use super::EtcdStandby;
@@ -83,35 +84,42 @@ impl EtcdStandby {
 
     /// Sends up to `count` copies of a transaction. The returned response has the highest revision,
     /// and `succeeded` only if all copies succeeded.
-    async fn repeat(&mut self, txn: &TxnRequest, count: u64) -> Result<Sent, Failure> {
-        let count = usize::try_from(count).unwrap_or(usize::MAX).min(ROUND_MAX);
-        if self.ordered.is_available() {
-            let later = std::iter::repeat_n(txn.clone(), count.saturating_sub(1));
-            return Box::pin(self.ordered.send(&self.cluster, txn.clone(), later)).await;
-        }
-        let (cluster, connection) = (&self.cluster, &self.cluster.connection().await?);
-        let copies = (0..count).map(|_| {
-            cluster.attempt(Box::pin(async {
-                let response = connection.call(request::TXN, txn.clone()).await;
-                response.map_err(etcd_client::Error::GRpcStatus)
-            }))
-        });
-        let mut responses = stream::iter(copies).buffer_unordered(IN_FLIGHT);
-        let revision = |response: &PbTxnResponse| response.header.as_ref().map(|it| it.revision);
-        let mut latest = PbTxnResponse::default();
-        while let Some(response) = responses.next().await {
-            let response: PbTxnResponse = response?;
-            latest.succeeded = response.succeeded;
-            if revision(&response) > revision(&latest) {
-                latest.header = response.header;
+    fn repeat<'a>(
+        &'a mut self,
+        txn: &'a TxnRequest,
+        count: u64,
+    ) -> BoxFuture<'a, Result<Sent, Failure>> {
+        Box::pin(async move {
+            let count = usize::try_from(count).unwrap_or(usize::MAX).min(ROUND_MAX);
+            if self.ordered.is_available() {
+                let later = std::iter::repeat_n(txn.clone(), count.saturating_sub(1));
+                return self.ordered.send(&self.cluster, txn.clone(), later).await;
             }
-            if !latest.succeeded {
-                break;
+            let (cluster, connection) = (&self.cluster, &self.cluster.connection().await?);
+            let copies = (0..count).map(|_| {
+                cluster.attempt(Box::pin(async {
+                    let response = connection.call(request::TXN, txn.clone()).await;
+                    response.map_err(etcd_client::Error::GRpcStatus)
+                }))
+            });
+            let mut responses = stream::iter(copies).buffer_unordered(IN_FLIGHT);
+            let revision =
+                |response: &PbTxnResponse| response.header.as_ref().map(|it| it.revision);
+            let mut latest = PbTxnResponse::default();
+            while let Some(response) = responses.next().await {
+                let response: PbTxnResponse = response?;
+                latest.succeeded = response.succeeded;
+                if revision(&response) > revision(&latest) {
+                    latest.header = response.header;
+                }
+                if !latest.succeeded {
+                    break;
+                }
             }
-        }
-        Ok(Sent {
-            proposed: 0,
-            response: latest,
+            Ok(Sent {
+                proposed: 0,
+                response: latest,
+            })
         })
     }
 }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use hyper::{Method, StatusCode};
 
@@ -175,9 +176,7 @@ pub(super) struct LeaderStatus {
 
 impl LeaderStatus {
     pub(super) async fn of(cluster: &Cluster) -> Result<Self, Failure> {
-        let status =
-            cluster.call(|to| async move { to.client.maintenance_client().status().await });
-        let status = status.await?;
+        let status = cluster.try_status().await?;
         match (status.header(), Version::parse(status.version())) {
             (Some(header), Some(version)) if status.leader() != 0 => Ok(Self {
                 cluster: ClusterId(header.cluster_id()),
@@ -212,14 +211,16 @@ impl Leader {
     }
 
     /// Returns once raft has accepted the message, which does not guarantee that it is applied.
-    pub(super) async fn propose(&mut self, message: Bytes) -> Result<(), LeaderError> {
-        let call = handshake::post_as_outsider(self.cluster, self.version, message);
-        let status = self.member.send(call).await?.status;
-        self.used = Instant::now();
-        if status == StatusCode::NO_CONTENT {
-            return Ok(());
-        }
-        let url = self.member.url.clone();
-        Err(LeaderError::Refused { url, status })
+    pub(super) fn propose(&mut self, message: Bytes) -> BoxFuture<'_, Result<(), LeaderError>> {
+        Box::pin(async move {
+            let call = handshake::post_as_outsider(self.cluster, self.version, message);
+            let status = self.member.send(call).await?.status;
+            self.used = Instant::now();
+            if status == StatusCode::NO_CONTENT {
+                return Ok(());
+            }
+            let url = self.member.url.clone();
+            Err(LeaderError::Refused { url, status })
+        })
     }
 }

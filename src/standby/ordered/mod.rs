@@ -21,6 +21,7 @@ mod proposal;
 mod validation;
 
 use etcd_client::proto::PbTxnResponse;
+use futures_util::future::BoxFuture;
 
 pub use fallback::{OrderedStatus, PeerPort};
 
@@ -114,7 +115,7 @@ impl OrderedWriter {
         self.leader.take_if(|leader| Some(leader.term) < term);
         // The write has shown that there is a leader, and that the login is accepted.
         if has_more && proposed == 0 && self.leader.is_none() {
-            Box::pin(self.connect(cluster)).await;
+            self.connect(cluster).await;
         }
         if let Some(leader) = &mut self.leader {
             leader.limits.note_accepted(&last);
@@ -163,21 +164,23 @@ impl OrderedWriter {
             let Some(message) = proposal.take() else {
                 return (count, last);
             };
-            if let Err(error) = Box::pin(leader.propose(message)).await {
+            if let Err(error) = leader.propose(message).await {
                 self.note_failure(&error);
                 return (0, first);
             }
         }
     }
 
-    async fn connect(&mut self, cluster: &Cluster) {
-        let Some(port) = self.port.as_ref().filter(|port| port.is_available()) else {
-            return;
-        };
-        match port.connect(cluster).await {
-            Ok(leader) => self.leader = Some(Box::new(leader)),
-            Err(error) => port.fall_back(&error),
-        }
+    fn connect<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(port) = self.port.as_ref().filter(|port| port.is_available()) else {
+                return;
+            };
+            match port.connect(cluster).await {
+                Ok(leader) => self.leader = Some(Box::new(leader)),
+                Err(error) => port.fall_back(&error),
+            }
+        })
     }
 
     fn note_failure(&mut self, error: &LeaderError) {

@@ -19,6 +19,7 @@ mod ownership;
 mod read;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 pub use other_writers::{KeySample, OtherWriters, Survey, SurveyCounts};
 pub use ownership::{Adoption, Copies, KeyAndCopy, KeyState, Owner, Ownership};
@@ -33,54 +34,58 @@ use ownership::is_reserved;
 impl Copies {
     /// Reads the keys that `writes` affect, and returns the operations that the ownership rule
     /// allows.
-    pub(super) async fn operations(
-        &self,
-        cluster: &Cluster,
-        writes: &[Nested<Write>],
+    pub(super) fn operations<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        writes: &'a [Nested<Write>],
         adoption: Adoption,
-    ) -> Result<Vec<Conditional>, Failure> {
-        let (mut ops, mut puts, mut deletes, mut ranges) = (vec![], vec![], vec![], vec![]);
-        for write in flattened(writes) {
-            ops.push(self.write(write));
-            match write {
-                Write::Put(put) if !is_reserved(&put.key) => puts.push(put),
-                Write::Delete(range) if !is_reserved(range.start()) => match range.as_single() {
-                    Some(key) => deletes.push(key.clone()),
-                    None => ranges.push(range.clone()),
-                },
-                Write::Put(_) | Write::Delete(_) => {}
+    ) -> BoxFuture<'a, Result<Vec<Conditional>, Failure>> {
+        Box::pin(async move {
+            let (mut ops, mut puts, mut deletes, mut ranges) = (vec![], vec![], vec![], vec![]);
+            for write in flattened(writes) {
+                ops.push(self.write(write));
+                match write {
+                    Write::Put(put) if !is_reserved(&put.key) => puts.push(put),
+                    Write::Delete(range) if !is_reserved(range.start()) => {
+                        match range.as_single() {
+                            Some(key) => deletes.push(key.clone()),
+                            None => ranges.push(range.clone()),
+                        }
+                    }
+                    Write::Put(_) | Write::Delete(_) => {}
+                }
             }
-        }
-        let keys: Vec<Bytes> = puts
-            .iter()
-            .map(|put| &put.key)
-            .chain(&deletes)
-            .cloned()
-            .collect();
-        let mut pairs = self.pairs(cluster, &keys, Detail::Revisions).await?;
-        ops.extend(deletes.iter().filter_map(|key| pairs.get(key)?.delete(key)));
-        let delete = |key: Bytes, pair: KeyAndCopy| ops.extend(pair.delete(&key));
-        self.scan(cluster, &ranges, Detail::Revisions, delete)
-            .await?;
+            let keys: Vec<Bytes> = puts
+                .iter()
+                .map(|put| &put.key)
+                .chain(&deletes)
+                .cloned()
+                .collect();
+            let mut pairs = self.pairs(cluster, &keys, Detail::Revisions).await?;
+            ops.extend(deletes.iter().filter_map(|key| pairs.get(key)?.delete(key)));
+            let delete = |key: Bytes, pair: KeyAndCopy| ops.extend(pair.delete(&key));
+            self.scan(cluster, &ranges, Detail::Revisions, delete)
+                .await?;
 
-        let restored = select(&puts, &pairs, |put, standing| {
-            put.value == Value::Kept && standing == Ownership::Deleted
-        });
-        let contested = select(&puts, &pairs, |_, standing| {
-            adoption != Adoption::Never
-                && matches!(standing, Ownership::Foreign | Ownership::Shadowed)
-        });
-        pairs.extend(self.pairs(cluster, &restored, Detail::Values).await?);
-        let owned = self.owned(cluster, &contested).await?;
-        for put in puts {
-            let adopted = owned
-                .get(&put.key)
-                .filter(|(pair, owner)| adoption.allows(put, pair, owner));
-            let adopted = adopted.map(|(pair, _)| pair);
-            let pair = adopted.or(pairs.get(&put.key)).cloned().unwrap_or_default();
-            ops.extend(pair.put(put, adopted.is_some()));
-        }
-        Ok(ops)
+            let restored = select(&puts, &pairs, |put, standing| {
+                put.value == Value::Kept && standing == Ownership::Deleted
+            });
+            let contested = select(&puts, &pairs, |_, standing| {
+                adoption != Adoption::Never
+                    && matches!(standing, Ownership::Foreign | Ownership::Shadowed)
+            });
+            pairs.extend(self.pairs(cluster, &restored, Detail::Values).await?);
+            let owned = self.owned(cluster, &contested).await?;
+            for put in puts {
+                let adopted = owned
+                    .get(&put.key)
+                    .filter(|(pair, owner)| adoption.allows(put, pair, owner));
+                let adopted = adopted.map(|(pair, _)| pair);
+                let pair = adopted.or(pairs.get(&put.key)).cloned().unwrap_or_default();
+                ops.extend(pair.put(put, adopted.is_some()));
+            }
+            Ok(ops)
+        })
     }
 }
 

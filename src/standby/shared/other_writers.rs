@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_client::{WatchFilterType, WatchOptions, WatchStream};
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -74,18 +74,24 @@ pub struct Survey {
 }
 
 impl Copies {
-    pub async fn survey(&self, cluster: &Cluster, scope: &[KeyRange]) -> Result<Survey, Failure> {
-        let mut survey = Survey::default();
-        let scan = self.scan(cluster, scope, Detail::Revisions, |key, pair| {
-            match pair.ownership() {
-                Ownership::Deleted => survey.vacated.push(key),
-                Ownership::Shadowed => survey.shadowed.push(key),
-                Ownership::Foreign => survey.foreign.push(key),
-                Ownership::Absent | Ownership::Owned => {}
-            }
-        });
-        scan.await?;
-        Ok(survey)
+    pub fn survey<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        scope: &'a [KeyRange],
+    ) -> BoxFuture<'a, Result<Survey, Failure>> {
+        Box::pin(async move {
+            let mut survey = Survey::default();
+            let scan = self.scan(cluster, scope, Detail::Revisions, |key, pair| {
+                match pair.ownership() {
+                    Ownership::Deleted => survey.vacated.push(key),
+                    Ownership::Shadowed => survey.shadowed.push(key),
+                    Ownership::Foreign => survey.foreign.push(key),
+                    Ownership::Absent | Ownership::Owned => {}
+                }
+            });
+            scan.await?;
+            Ok(survey)
+        })
     }
 }
 
@@ -138,20 +144,21 @@ impl OtherWriters {
         let revision = cluster.read_header().await?.revision;
         let mut watches = Vec::new();
         for range in scope {
-            let opening = cluster.call(|mut to| async move {
+            let opening = cluster.call(|to| async move {
                 let options = WatchOptions::new()
                     .with_range(range.request_end())
                     .with_start_revision(revision + 1)
                     .with_filters([WatchFilterType::NoPut])
                     .with_fragment();
-                to.client.watch(range.start().as_ref(), Some(options)).await
+                let mut client = to.client.watch_client();
+                client.watch(range.start().as_ref(), Some(options)).await
             });
             watches.push(self.collect(opening.await?));
         }
         let surveys = async {
             loop {
                 let began = Instant::now();
-                Box::pin(self.survey(cluster, copies, scope)).await?;
+                self.survey(cluster, copies, scope).await?;
                 let pause = began.elapsed() * SURVEY_PAUSE_FACTOR;
                 let pause = pause.clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX);
                 let _is_early = timeout(pause, self.outdated.notified()).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use etcd_client::proto::PbTxnOpResponse;
 use etcd_client::{GetOptions, Txn, TxnOp};
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 
 use super::ownership::{Copies, KeyAndCopy, KeyState, Owner, Ownership};
 use crate::client::{Cluster, Failure};
@@ -39,30 +39,32 @@ impl Detail {
 
 impl Copies {
     /// Reads each key and its copy. Keys for which neither exists are omitted.
-    pub async fn pairs(
-        &self,
-        cluster: &Cluster,
-        keys: &[Bytes],
+    pub fn pairs<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        keys: &'a [Bytes],
         detail: Detail,
-    ) -> Result<Pairs, Failure> {
-        let ranges: Vec<KeyRange> = keys.iter().map(KeyRange::single).collect();
-        let (mut pairs, mut rest, mut size) = (Pairs::new(), ranges.as_slice(), KEYS_AT_ONCE);
-        while !rest.is_empty() {
-            let (now, later) = rest.split_at(rest.len().min(size * REQUESTS_AT_ONCE));
-            let reads: Vec<_> = now
-                .chunks(size)
-                .map(|some| self.read(cluster, some, detail))
-                .collect();
-            match try_join_all(reads).await {
-                Ok(found) => {
-                    pairs.extend(found.into_iter().flat_map(|(pairs, _)| pairs));
-                    rest = later;
+    ) -> BoxFuture<'a, Result<Pairs, Failure>> {
+        Box::pin(async move {
+            let ranges: Vec<KeyRange> = keys.iter().map(KeyRange::single).collect();
+            let (mut pairs, mut rest, mut size) = (Pairs::new(), ranges.as_slice(), KEYS_AT_ONCE);
+            while !rest.is_empty() {
+                let (now, later) = rest.split_at(rest.len().min(size * REQUESTS_AT_ONCE));
+                let reads: Vec<_> = now
+                    .chunks(size)
+                    .map(|some| self.read(cluster, some, detail))
+                    .collect();
+                match try_join_all(reads).await {
+                    Ok(found) => {
+                        pairs.extend(found.into_iter().flat_map(|(pairs, _)| pairs));
+                        rest = later;
+                    }
+                    Err(Failure::TooManyOps(_) | Failure::TooLarge(_)) if size > 1 => size /= 2,
+                    Err(failure) => return Err(failure),
                 }
-                Err(Failure::TooManyOps(_) | Failure::TooLarge(_)) if size > 1 => size /= 2,
-                Err(failure) => return Err(failure),
             }
-        }
-        Ok(pairs)
+            Ok(pairs)
+        })
     }
 
     /// Visits the pairs in `ranges` in key order, reading a page at a time.
@@ -116,7 +118,7 @@ impl Copies {
             .iter()
             .flat_map(|range| [get(range), get(&self.range(range))]);
         let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
-        let mut responses = Box::pin(cluster.txn(&txn)).await?.0.responses.into_iter();
+        let mut responses = cluster.txn(&txn).await?.0.responses.into_iter();
         let (mut pairs, mut ends) = (Pairs::new(), Vec::new());
         for (range, is_copy) in ranges
             .iter()
@@ -147,40 +149,42 @@ impl Copies {
     }
 
     /// Reads the value, copy and owner of each of `keys` that exists.
-    pub async fn owned(
-        &self,
-        cluster: &Cluster,
-        keys: &[Bytes],
-    ) -> Result<BTreeMap<Bytes, (KeyAndCopy, Owner)>, Failure> {
-        let pairs = self.pairs(cluster, keys, Detail::Values).await?.into_iter();
-        let owned = pairs.filter_map(|(key, pair)| {
-            let owner = match pair.public.as_ref()?.lease {
-                LeaseId(0) => Owner::Unknown,
-                _ => Owner::Lease,
-            };
-            Some((key, (pair, owner)))
-        });
-        let mut owned: BTreeMap<_, _> = owned.collect();
-        if owned.is_empty() {
-            return Ok(owned);
-        }
-        for name in stream_names(cluster).await? {
-            let lock = cluster.describe_leases(&[lock_lease_id(&name)]).await?;
-            for (key, theirs) in Self::of(&name)
-                .pairs(cluster, keys, Detail::Revisions)
-                .await?
-            {
-                if theirs.ownership() == Ownership::Owned
-                    && let Some((_, owner)) = owned.get_mut(&key)
+    pub fn owned<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        keys: &'a [Bytes],
+    ) -> BoxFuture<'a, Result<BTreeMap<Bytes, (KeyAndCopy, Owner)>, Failure>> {
+        Box::pin(async move {
+            let pairs = self.pairs(cluster, keys, Detail::Values).await?.into_iter();
+            let owned = pairs.filter_map(|(key, pair)| {
+                let owner = match pair.public.as_ref()?.lease {
+                    LeaseId(0) => Owner::Unknown,
+                    _ => Owner::Lease,
+                };
+                Some((key, (pair, owner)))
+            });
+            let mut owned: BTreeMap<_, _> = owned.collect();
+            if owned.is_empty() {
+                return Ok(owned);
+            }
+            for name in stream_names(cluster).await? {
+                let lock = cluster.describe_leases(&[lock_lease_id(&name)]).await?;
+                for (key, theirs) in Self::of(&name)
+                    .pairs(cluster, keys, Detail::Revisions)
+                    .await?
                 {
-                    *owner = match lock.iter().any(Option::is_some) {
-                        true => Owner::RunningStream,
-                        false => Owner::StoppedStream(name.clone()),
-                    };
+                    if theirs.ownership() == Ownership::Owned
+                        && let Some((_, owner)) = owned.get_mut(&key)
+                    {
+                        *owner = match lock.iter().any(Option::is_some) {
+                            true => Owner::RunningStream,
+                            false => Owner::StoppedStream(name.clone()),
+                        };
+                    }
                 }
             }
-        }
-        Ok(owned)
+            Ok(owned)
+        })
     }
 
     /// The subset of `keys` that no lease and no stream will ever delete.

@@ -77,7 +77,7 @@ async fn connect_member(url: &str, session: &AuthSession) -> Option<(MemberId, R
         needs_leader: false,
     };
     let member = Cluster::new(options, session.clone());
-    let asked = member.call(|to| async move { to.client.maintenance_client().status().await });
+    let asked = member.try_status();
     let status = Box::pin(asked).await.ok()?;
     let quota = u64::try_from(status.db_size_quota()).ok();
     let greeted = ReachableMember {
