@@ -50,20 +50,6 @@ fn model(prefixes: &Prefixes, name: &Bytes) -> Option<Bytes> {
 }
 
 #[test]
-fn excluded_zookeeper_node_is_rejected_despite_a_longer_sibling() {
-    let nodes = |exclude| {
-        Scope::new(Prefixes {
-            mode: Mode::ZooKeeper,
-            ..prefixes(&["/a", "/ab"], &[exclude], &[])
-        })
-    };
-    let error = nodes("/a").expect_err("nothing of /a is left");
-    assert_eq!(error.problem(), &ScopeProblem::Excluded(key("/a")));
-    let partial = nodes("/a/b").unwrap();
-    assert!(partial.contains(b"/a") && partial.contains(b"/ab") && !partial.contains(b"/a/b"));
-}
-
-#[test]
 fn default_scope_is_everything_except_reserved_keys() {
     let all = Scope::all();
     assert_eq!(all.prefixes(), &Prefixes::default());

@@ -64,11 +64,8 @@ impl Prefixes {
             }
             region.iter().for_each(|range| keys.remove(range));
         }
-        let is_excluded = |prefix: &&Bytes| {
-            let region = self.mode.region(prefix);
-            !region.iter().any(|range| keys.overlaps(range))
-        };
-        if let Some(prefix) = self.include.iter().find(is_excluded) {
+        let is_left = |prefix: &&Bytes| !keys.overlaps(&starting_with(prefix));
+        if let Some(prefix) = self.include.iter().find(is_left) {
             return Err(ScopeProblem::Excluded(prefix.clone()).into());
         }
         if keys.is_empty() {
