@@ -63,6 +63,17 @@ impl RevisionPage {
     }
 }
 
+impl BatchesPage {
+    fn of(progress: &ReplicationProgress) -> Self {
+        Self {
+            written: progress.batches,
+            attempts: progress.attempts,
+            last: (&progress.last_batch).into(),
+            largest: (&progress.largest_batch).into(),
+        }
+    }
+}
+
 impl LeasesPage {
     /// Derives the figures from other fields of the page.
     fn of(page: &Page) -> Self {
@@ -122,12 +133,7 @@ impl Page {
             loss: LossPage::default(),
             headroom: None,
             revision: RevisionPage::of(&apply),
-            batches: BatchesPage {
-                written: apply.batches,
-                attempts: apply.attempts,
-                last: (&apply.last_batch).into(),
-                largest: (&apply.largest_batch).into(),
-            },
+            batches: BatchesPage::of(&apply),
             entries: tallies.map(|(kind, t)| ((*kind).to_owned(), *t)).collect(),
             disagreements: apply.disagreements.iter().map(|index| index.0).collect(),
             check: CheckPage::of(apply.last_audit, now),

@@ -62,8 +62,8 @@ impl Page {
             ],
             PhaseName::Installing if snapshot.is_some_and(super::SnapshotPage::is_replayed) => {
                 message![
-                    "the writes since its snapshot: the standby can be promoted, and gets the rest of \
-                 the snapshot first"
+                    "the writes since its snapshot: the standby can be promoted, and gets the \
+                     rest of the snapshot first"
                 ]
             }
             PhaseName::Installing => message![

@@ -112,6 +112,8 @@ impl Checkpoint {
             version,
             detaching: u32::from(self.detaching.is_some()),
             time: self.time,
+            // `to_string` drops a pre-release suffix. Pre-releases have no apply rules, so a stored
+            // one would halt every later instance, even after the member was upgraded.
             releases: self
                 .etcd_versions
                 .map_or_else(Vec::new, |VersionRange { lowest, highest }| {

@@ -12,8 +12,8 @@ pub enum CheckpointError {
     #[error("the checkpoint does not decode; it was damaged or written by something else")]
     Bytes,
     #[error(
-        "the checkpoint has format {format}, written by etcd-syncer {}, and this is {}, which reads \
-         formats {FORMAT_WITH_LEASES} to {FORMAT}",
+        "the checkpoint has format {format}, written by etcd-syncer {}, and this is {}, which \
+         reads formats {FORMAT_WITH_LEASES} to {FORMAT}",
         if version.is_empty() { "of an unknown version" } else { version },
         env!("CARGO_PKG_VERSION")
     )]

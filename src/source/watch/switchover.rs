@@ -112,7 +112,8 @@ impl LastPoll {
             return Ok(());
         }
         let message = format!(
-            "the primary has {} at revision {head}, and the standby {ours} at {revision}: they differ",
+            "the primary has {} at revision {head}, and the standby {ours} at {revision}: they \
+             differ",
             pluralize(theirs, "key")
         );
         Err(Fatal::new(Exit::Failed, message))
