@@ -52,7 +52,8 @@ impl Cluster {
             ),
             None => format!(
                 "{what}: the {name} has auth enabled, and no user to log in as is configured: set \
-                 {options}user and {options}password-file, or {options}cert, to a user with role root"
+                 {options}user and {options}password-file, or {options}cert, to a user with role \
+                 root"
             ),
         }
     }

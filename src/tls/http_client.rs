@@ -118,8 +118,8 @@ impl HttpCall {
                 .max_buf_size(RECEIVE_BUFFER_BYTES)
                 .handshake(TokioIo::new(stream.with_write_timeout()))
                 .await?;
-            // Queue the request before starting the connection's task: hyper reports why a connection
-            // broke only to a pending request.
+            // Queue the request before starting the connection's task: hyper reports why a
+            // connection broke only to a pending request.
             let answering = sender.send_request(self.request(&target)?);
             let connection = HttpConnection {
                 target,

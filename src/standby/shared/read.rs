@@ -37,6 +37,8 @@ impl Detail {
     }
 }
 
+type OwnedKeys = BTreeMap<Bytes, (KeyAndCopy, Owner)>;
+
 impl Copies {
     /// Reads each key and its copy. Keys for which neither exists are omitted.
     pub fn pairs<'a>(
@@ -153,7 +155,7 @@ impl Copies {
         &'a self,
         cluster: &'a Cluster,
         keys: &'a [Bytes],
-    ) -> BoxFuture<'a, Result<BTreeMap<Bytes, (KeyAndCopy, Owner)>, Failure>> {
+    ) -> BoxFuture<'a, Result<OwnedKeys, Failure>> {
         Box::pin(async move {
             let pairs = self.pairs(cluster, keys, Detail::Values).await?.into_iter();
             let owned = pairs.filter_map(|(key, pair)| {
