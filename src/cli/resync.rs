@@ -4,8 +4,8 @@
 use super::output::print_wrapped;
 use crate::client::log_if_slow;
 use crate::config::{StandbyArgs, StreamName};
-use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::RecordedLearner;
 use crate::replica::resync::{self, ResyncError};
 use crate::standby::Failure;
 
@@ -25,10 +25,16 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let done = super::runtime()?.block_on(log_if_slow("marking the stream", resyncing));
     let before = done.map_err(|error| Fatal::new(exit(&error), error));
     let before = before.map_err(|fatal| fatal.completed(&connections))?;
-    let again = match before.member.stored_id() {
+    let again = match before.member {
         // After `switch --back`, no learner has been added yet.
-        MemberId(0) => "add the learner to the primary".to_owned(),
-        member => format!("remove learner {member} from the primary and add it again"),
+        RecordedLearner::None => "add the learner to the primary".to_owned(),
+        // The checkpoint no longer records the member id.
+        RecordedLearner::Diverged => {
+            "remove the learner from the primary and add it again".to_owned()
+        }
+        RecordedLearner::Member(member) => {
+            format!("remove learner {member} from the primary and add it again")
+        }
     };
     let at_once = match before.source.traits().waits_for_snapshots {
         false => String::new(),

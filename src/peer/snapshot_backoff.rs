@@ -1,5 +1,5 @@
 //! Exponential backoff after a failed snapshot: how long the transport withholds all responses from
-//! the leader that sent it (rule H13). Pure; the time is an argument. Pure.
+//! the leader that sent it (rule H13). Times are arguments. Pure.
 //!
 //! After a failure, a leader resends its whole database at the next heartbeat response, 100 ms
 //! later. Without responses it marks the learner inactive and sends no snapshot. The backoff

@@ -1,5 +1,5 @@
 //! Estimates the primary's write rate and average entry size, for the headroom and the potential
-//! loss on the status page. Pure; times are arguments. Pure.
+//! loss on the status page. Times are arguments. Pure.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

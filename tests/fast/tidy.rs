@@ -23,11 +23,11 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "config",
-        "client etcd exit ledger pipeline replica standby tls zookeeper",
+        "client etcd exit pipeline replica standby tls zookeeper",
     ),
     (
         "status",
-        "client etcd exit ledger peer pipeline replica standby tls zookeeper",
+        "client etcd exit ledger peer pipeline replica standby tls",
     ),
     (
         "source",
@@ -146,6 +146,44 @@ fn sources_do_not_import_each_other() {
         .map(|(from, to)| (from.as_str(), to.as_str()));
     let found = imports.filter(|(from, to)| is_source(from) && is_source(to));
     assert_eq!(found.rev().collect::<Vec<_>>(), exceptions);
+}
+
+/// Elsewhere, code reads the property that it depends on from one of these tables.
+#[test]
+fn the_kind_of_source_is_named_in_few_places() {
+    let mut patterns = [
+        "\"raft\"",
+        "\"watch\"",
+        "\"zookeeper\"",
+        "zookeeper::CLUSTER",
+    ]
+    .map(str::to_owned)
+    .to_vec();
+    for of in [
+        "RecordedSource",
+        "SourceConfig",
+        "SourceKind",
+        "Mode",
+        "Self",
+    ] {
+        patterns.extend(["Raft", "Watch", "ZooKeeper"].map(|kind| format!("{of}::{kind}")));
+    }
+    // The option `status --watch`, and the name of a TLS connection.
+    let unrelated = ["cli/help/summaries", "tls/settings"];
+    let mut sources = sources("src");
+    sources.retain(|it| !it.name.starts_with("source/") && !unrelated.contains(&&*it.name));
+    let has_kind = |line: &str| patterns.iter().any(|pattern| line.contains(pattern));
+    sources.retain(|it| it.program().iter().any(|(_, line)| has_kind(line)));
+    let mut found: Vec<&str> = sources.iter().map(|it| it.name.as_str()).collect();
+    found.sort_unstable();
+    let expected = [
+        "config/source",
+        "config/zookeeper",
+        "ledger/checkpoint/source",
+        "pipeline/scope/prefixes",
+        "status/source_kinds",
+    ];
+    assert_eq!(found, expected);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! The state that the tasks of the watch source share and the status reports: the primary's
-//! revision, the buffered revisions, poll results and counters. Pure; times are arguments. Pure.
+//! revision, the buffered revisions, poll results and counters. Times are arguments. Pure.
 
 use std::collections::VecDeque;
 use std::time::Instant;

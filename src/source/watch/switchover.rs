@@ -7,8 +7,9 @@ use std::path::Path;
 
 use super::full_copy::target;
 use super::leases::{self, UNKNOWN_TTL};
-use super::mirror::{adopt_checkpoint, next_update, split_change};
+use super::mirror::{next_update, split_change};
 use super::primary::WatchedPrimary;
+use super::replicate::adopt_checkpoint;
 use super::users::{UserPoller, users_change};
 use crate::client::log_if_slow;
 use crate::config::ClusterConfig;

@@ -1,5 +1,5 @@
 //! The state machine of the ZooKeeper source: decides which nodes to read and which keys to write.
-//! The main loop performs the IO. Pure; the time is an argument. Pure.
+//! The main loop performs the IO. Times are arguments. Pure.
 //!
 //! ```text
 //! events ------> round ------+                        +--> puts, at once

@@ -230,7 +230,7 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
             ClientImpact::Merged
         );
         let standby = way.keys.state();
-        assert_eq!(standby.compacted > seen + 1, is_told);
+        assert_eq!(standby.compacted > seen_revision + 1, is_told);
         let theirs = standby
             .keys
             .iter()

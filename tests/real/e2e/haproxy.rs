@@ -130,7 +130,7 @@ async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
 
         sites.standby.kill_all()?;
         restart_refuses(&mut sites.haproxy, Some("a 0\n"), "cluster a is frozen").await?;
-        sites.standby.revive().await?;
+        sites.standby.restart_all().await?;
         sites.haproxy.wait_for(&sites.standby).await?;
 
         let mut session = Session::open(&sites.haproxy).await?;
@@ -167,7 +167,7 @@ async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
         // Nothing freezes the lost primary, so only HAProxy keeps clients away from it.
         sites.syncer.kill()?;
         let mut session = Session::open(&sites.haproxy).await?;
-        sites.primary.revive().await?;
+        sites.primary.restart_all().await?;
         sites.primary.client().await?.put("stray", "", None).await?;
         ensure!(!session.closes_within(A_WHILE).await, "it moved back");
 
@@ -179,7 +179,7 @@ async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
         restart_refuses(&mut sites.haproxy, Some(&state), reason).await?;
         restart_refuses(&mut sites.haproxy, None, "cannot tell").await?;
 
-        sites.standby.revive().await?;
+        sites.standby.restart_all().await?;
         restart_reaches(&mut sites.haproxy, &sites.standby).await
     })
     .await

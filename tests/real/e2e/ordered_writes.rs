@@ -87,7 +87,7 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         ensure!(status_text(&syncer).await?.contains("writes ordered"));
 
         let before = syncer.log()?.matches("falling back").count();
-        relays.iter().for_each(|relay| relay.lead_to(None));
+        relays.iter().for_each(|relay| relay.redirect_to(None));
         backlog(&primary, &mut syncer).await?;
         wait_in_sync(&mut syncer, &primary).await?;
         ensure!(syncer.metric("etcd_syncer_ordered_writes_fallback").await? == 1.0);
@@ -98,7 +98,7 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         );
         ensure!(syncer.log()?.matches("falling back").count() == before + 1);
         for (relay, target) in relays.iter().zip(&targets) {
-            relay.lead_to(Some(target));
+            relay.redirect_to(Some(target));
         }
         let has_resumed = |status: &Value| status["ordered_writes"]["fallback"].is_null();
         syncer.wait_status("a retry", SOON, has_resumed).await?;

@@ -164,7 +164,7 @@ async fn files_put_back(restarts: usize, evidence: &str) -> Result<()> {
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
 
     primary.stop(0).await?;
-    primary.put_back(0, &copy)?;
+    primary.restore_files(0, &copy)?;
     primary.restart(0).await?;
     let status = syncer.wait_status("it halts", SOON, |status| status["phase"] == "halted");
     let reason = status.await?["halted"]["reason"].to_string();
@@ -222,7 +222,7 @@ async fn written_on(version: Version, is_away: bool, puts: usize, evidence: &str
         syncer.wait_exit(SOON).await?;
     }
     primary.stop(0).await?;
-    primary.put_back(0, &copy)?;
+    primary.restore_files(0, &copy)?;
     primary.restart(0).await?;
     // The same keys at the same revisions: only the values differ.
     for put in 0..5 {

@@ -150,7 +150,7 @@ impl Injector {
         while started.elapsed() < APPLIED_WITHIN {
             tokio::time::sleep(Duration::from_millis(20)).await;
             if !self.cluster.is_running(0)? {
-                let crash = self.cluster.process(0)?.log_ends();
+                let crash = self.cluster.process(0)?.log_excerpt();
                 self.cluster.kill(0)?;
                 return Ok(Some(crash));
             }
@@ -165,7 +165,7 @@ impl Injector {
                 return Ok(None);
             }
         }
-        let end = self.cluster.process(0)?.log_ends();
+        let end = self.cluster.process(0)?.log_excerpt();
         self.cluster.kill(0)?;
         bail!("entry {index} is not applied after {APPLIED_WITHIN:?}:\n{end}")
     }

@@ -21,7 +21,7 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     let world = World::new();
     let ours = world.tls("ours", &good("ours"));
     let now = SystemTime::now();
-    let expired = Wanted {
+    let expired = CertificateSpec {
         until: now - HOUR,
         ..good("x")
     };
@@ -32,7 +32,7 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     let [_, server] = talk(Some(&theirs), Some(&ours)).await;
     assert_eq!(server, format!("the certificate of the client {says}"));
 
-    let early = Wanted {
+    let early = CertificateSpec {
         from: now + HOUR,
         ..good("x")
     };
@@ -44,7 +44,7 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     assert!(client.starts_with(&begin), "{client}");
     assert!(client.ends_with("Z: compare the clocks"), "{client}");
 
-    let stranger = Wanted::new("x", &["10.0.0.7", "etcd.example"]);
+    let stranger = CertificateSpec::new("x", &["10.0.0.7", "etcd.example"]);
     let theirs = world.tls("stranger", &stranger);
     let [client, _] = talk(Some(&ours), Some(&theirs)).await;
     assert_eq!(
@@ -53,7 +53,7 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
          that names 127.0.0.1 too"
     );
 
-    let not_server = Wanted {
+    let not_server = CertificateSpec {
         for_servers: false,
         ..good("x")
     };
@@ -65,7 +65,7 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
          extended key usage"
     );
 
-    let not_client = Wanted {
+    let not_client = CertificateSpec {
         for_clients: false,
         ..good("x")
     };
@@ -113,7 +113,7 @@ async fn untrusted_issuer_is_reported_by_name() {
 #[tokio::test]
 async fn revoked_and_unwanted_certificates_are_refused() {
     let world = World::new();
-    let revoked = Wanted {
+    let revoked = CertificateSpec {
         serial: 0x00ab_cdef,
         ..good("x")
     };
@@ -225,7 +225,7 @@ async fn close_after_handshake_is_diagnosed_as_wrong_address_or_revocation() {
     });
     let target = Target::parse(&format!("https://{address}")).unwrap();
     let ask = async |hosts: &[&str]| {
-        let tls = world.tls("client", &Wanted::new("client", hosts));
+        let tls = world.tls("client", &CertificateSpec::new("client", hosts));
         let mut stream = Stream::connect(&target, Some(&tls), None).await.unwrap();
         stream.read_u8().await.unwrap_err().to_string()
     };
@@ -271,7 +271,7 @@ async fn immediate_close_is_not_reported_as_a_cancelled_request() {
 #[tokio::test]
 async fn own_certificate_is_checked_without_a_connection() {
     let world = World::new();
-    let of = |hosts: &[&str]| world.tls("ours", &Wanted::new("ours", hosts));
+    let of = |hosts: &[&str]| world.tls("ours", &CertificateSpec::new("ours", hosts));
     let whose = format!("our certificate {}", world.path("ours.crt").display());
     let seen = Some([127, 0, 0, 1].into());
     assert_eq!(of(&["127.0.0.1"]).check_own_certificate(seen).await, None);

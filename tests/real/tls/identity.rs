@@ -26,7 +26,7 @@ async fn host_names_match_as_in_go() {
         ("*.0.0.1", "127.0.0.1", false),
         ("etcd.example", "common.name", false),
     ] {
-        let server = world.tls("server", &Wanted::new("common.name", &[named]));
+        let server = world.tls("server", &CertificateSpec::new("common.name", &[named]));
         let server_name = Some(host.to_owned());
         let client = Tls::load(TlsSettings {
             server_name,

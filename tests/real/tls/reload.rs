@@ -37,18 +37,18 @@ async fn alarm(server: &Tls) -> Option<String> {
 #[tokio::test]
 async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
     let world = World::new();
-    let server = world.tls("server", &Wanted::new("server", &["one.example"]));
+    let server = world.tls("server", &CertificateSpec::new("server", &["one.example"]));
     assert!(is_for(&server, &world, "one.example").await);
-    let soon = Wanted {
+    let soon = CertificateSpec {
         from: SystemTime::now() + Duration::from_secs(2),
-        ..Wanted::new("server", &["two.example"])
+        ..CertificateSpec::new("server", &["two.example"])
     };
     world.ca.issue(&soon, world.folder(), "server").unwrap();
     becomes(&server, &world, "two.example").await;
 
-    let later = Wanted {
+    let later = CertificateSpec {
         from: SystemTime::now() + HOUR,
-        ..Wanted::new("server", &["three.example"])
+        ..CertificateSpec::new("server", &["three.example"])
     };
     let files = world.ca.issue(&later, world.folder(), "server").unwrap();
     let text = alarm(&server).await.unwrap();
@@ -58,7 +58,7 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
     assert!(text.starts_with(&begin), "{text}");
     assert!(is_for(&server, &world, "two.example").await);
 
-    let now = Wanted::new("server", &["four.example"]);
+    let now = CertificateSpec::new("server", &["four.example"]);
     world.ca.issue(&now, world.folder(), "server").unwrap();
     becomes(&server, &world, "four.example").await;
     assert_eq!(server.view(SystemTime::now()).alarm, None);
@@ -67,8 +67,8 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
 #[tokio::test]
 async fn a_certificate_without_its_key_is_not_used() {
     let world = World::new();
-    let server = world.tls("server", &Wanted::new("server", &["one.example"]));
-    let other = world.settings("other", &Wanted::new("other", &["two.example"]));
+    let server = world.tls("server", &CertificateSpec::new("server", &["one.example"]));
+    let other = world.settings("other", &CertificateSpec::new("other", &["two.example"]));
     let other = other.pair.unwrap();
     let (cert, key) = (world.path("server.crt"), world.path("server.key"));
     std::fs::copy(&other.cert, &cert).unwrap();
@@ -93,7 +93,7 @@ async fn certificate_is_reloaded_when_a_symlink_changes() {
     let issue = |folder: &str, host: &str| {
         let path = world.path(folder);
         std::fs::create_dir(&path).unwrap();
-        let wanted = Wanted::new("server", &[host]);
+        let wanted = CertificateSpec::new("server", &[host]);
         world.ca.issue(&wanted, &path, "tls").unwrap();
         std::os::unix::fs::symlink(folder, world.path("..new")).unwrap();
         std::fs::rename(world.path("..new"), world.path("..data")).unwrap();
@@ -121,7 +121,7 @@ async fn certificate_is_reloaded_when_a_symlink_changes() {
 fn expiry_alarm_is_raised_before_and_after_expiry() {
     let world = World::new();
     let now = SystemTime::now();
-    let wanted = Wanted {
+    let wanted = CertificateSpec {
         from: now - HOUR,
         until: now + HOUR * 9,
         ..good("x")

@@ -59,7 +59,7 @@ async fn replication_continues_when_one_member_is_restored() -> Result<()> {
     scene.primary.restart(member).await?;
     work_for(5).await;
     scene.primary.stop(member).await?;
-    scene.primary.put_back(member, &copy)?;
+    scene.primary.restore_files(member, &copy)?;
     // Restart the leader. If it remembered what the member had acknowledged, its heartbeat would
     // make the member panic.
     let leader = scene.primary.leader().await?;

@@ -81,7 +81,7 @@ async fn standby_restored_from_older_files_halts_replication() -> Result<()> {
     scene.rest();
     work_for(5).await;
     scene.standby.stop(0).await?;
-    scene.standby.put_back(0, &copy)?;
+    scene.standby.restore_files(0, &copy)?;
     scene.standby.restart(0).await?;
     work_for(10).await;
     end("standby put back", scene, Some("add it again")).await

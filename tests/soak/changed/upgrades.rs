@@ -10,9 +10,9 @@ use crate::harness::{Load, Scene, Version};
 /// version-dependent requests from before and after the upgrade.
 async fn away_during(scene: &mut Scene, to: Version) -> Result<()> {
     scene.leave().await?;
-    Load::dare_all(&scene.primary).await?;
+    Load::send_version_dependent_requests(&scene.primary).await?;
     scene.primary.restart_as(0, to).await?;
-    Load::dare_all(&scene.primary).await?;
+    Load::send_version_dependent_requests(&scene.primary).await?;
     scene.syncer.respawn()?;
     scene.wait_in_sync().await
 }
@@ -48,9 +48,9 @@ async fn change_to_another_patch_version_and_back() -> Result<()> {
     for release in [OLD_PATCH, "3.5"] {
         work_for(3).await;
         scene.leave().await?;
-        Load::dare_all(&scene.primary).await?;
-        scene.primary.restart_release(0, release).await?;
-        Load::dare_all(&scene.primary).await?;
+        Load::send_version_dependent_requests(&scene.primary).await?;
+        scene.primary.restart_as_patch_version(0, release).await?;
+        Load::send_version_dependent_requests(&scene.primary).await?;
         scene.syncer.respawn()?;
         scene.wait_in_sync().await?;
     }
@@ -80,13 +80,13 @@ async fn downgrade_to_the_previous_minor_version() -> Result<()> {
         .primary
         .etcdctl(&["downgrade", "enable", "3.5"])
         .await?;
-    Load::dare_all(&scene.primary).await?;
+    Load::send_version_dependent_requests(&scene.primary).await?;
     work_for(5).await;
     // After a downgrade, the member serves no clients until all members, including the learner,
     // report their version.
     scene.syncer.respawn()?;
     scene.primary.restart_as(0, Version::V3_5).await?;
-    Load::dare_all(&scene.primary).await?;
+    Load::send_version_dependent_requests(&scene.primary).await?;
     end("3.6 back to 3.5", scene, None).await
 }
 
@@ -105,7 +105,7 @@ async fn upgrade_rolled_back_from_a_backup_halts_replication() -> Result<()> {
             scene.leave().await?;
         }
         scene.primary.stop(0).await?;
-        scene.primary.put_back(0, &copy)?;
+        scene.primary.restore_files(0, &copy)?;
         scene.primary.restart_as(0, Version::V3_5).await?;
         work_for(8).await;
         if is_away {

@@ -75,7 +75,7 @@ impl ApiServer {
             self.kubectl(&["get", "--raw=/readyz"]).await.map(drop)
         });
         let ready = ready.await;
-        ready.with_context(|| format!("its log:\n{}", self.process.log_ends()))
+        ready.with_context(|| format!("its log:\n{}", self.process.log_excerpt()))
     }
 
     /// The flags with which a client connects and authenticates.

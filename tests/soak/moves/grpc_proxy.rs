@@ -111,14 +111,14 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
     let watches = || -> usize { watchers.iter().map(|it| it.watches.swap(0, Relaxed)).sum() };
     let mut client = connect(&[&address]).await?;
     let started = put_during(&mut client, async { Ok(()) }).await;
-    let (revision, _) = started.with_context(|| proxy.log_ends())?;
+    let (revision, _) = started.with_context(|| proxy.log_excerpt())?;
     wait_for_all(&watchers, revision).await?;
     ensure!(watches() == WATCHERS, "watches ended before any move");
     for step in 0..TOUR.len() {
         let moving = async { Box::pin(perform(&mut sites, step)).await.map(drop) };
         let (revision, gap) = put_during(&mut client, moving).await?;
         let reached = wait_for_all(&watchers, revision).await;
-        reached.with_context(|| proxy.log_ends())?;
+        reached.with_context(|| proxy.log_excerpt())?;
         println!(
             "  grpc-proxy: {gap:.1?} without writes; {WATCHERS} watchers reached revision \
              {revision}; {} watches were started again",

@@ -53,7 +53,7 @@ async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
     sites.haproxy.wait_for(&sites.standby).await?;
     if TOUR[step] == Move::Failover {
         sleep(Duration::from_secs(10)).await;
-        sites.primary.revive().await?;
+        sites.primary.restart_all().await?;
         wait_frozen(sites).await?;
     }
     Ok(began)

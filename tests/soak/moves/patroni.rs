@@ -92,7 +92,7 @@ impl Node {
             ensure!(output.status.success(), "{output:?}");
             Ok(())
         });
-        waiting.await.with_context(|| self.process.log_ends())
+        waiting.await.with_context(|| self.process.log_excerpt())
     }
 }
 
@@ -174,7 +174,8 @@ impl Database {
     }
 
     fn logs(&self) -> String {
-        let [leader, replica] = [&self.leader, &self.replica].map(|node| node.process.log_ends());
+        let [leader, replica] =
+            [&self.leader, &self.replica].map(|node| node.process.log_excerpt());
         format!("the leader:\n{leader}\nthe replica:\n{replica}")
     }
 

@@ -75,7 +75,7 @@ impl Front {
             bail!(
                 "{:?} ended with {status}: {}",
                 self.proxy,
-                process.log_ends()
+                process.log_excerpt()
             );
         }
         Ok(())

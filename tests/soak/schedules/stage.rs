@@ -99,7 +99,7 @@ impl Stage {
                 let url = proxies
                     .open(Route::FromClients, &cluster.client_endpoints()[0])
                     .await?;
-                cluster.admit_at(&url)?;
+                cluster.register_credentials_at(&url)?;
                 client_urls.insert(side, url);
             }
         }

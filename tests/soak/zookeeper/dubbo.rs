@@ -41,7 +41,7 @@ async fn hears(consumer: &Process, line: &str) -> Result<()> {
         ensure!(
             consumer.log()?.lines().last() == Some(line),
             "{}",
-            consumer.log_ends()
+            consumer.log_excerpt()
         );
         Ok(())
     })
@@ -77,7 +77,7 @@ async fn a_consumer_on_etcd_calls_providers_from_zookeeper() -> Result<()> {
     for port in [free_port()?, free_port()?].map(|port| port.to_string()) {
         let mut provider = start(folder, &port, &[&registry, &port])?;
         let heard = hears(&consumer, &format!("hello from {port}")).await;
-        heard.map_err(|error| error.context(provider.log_ends()))?;
+        heard.map_err(|error| error.context(provider.log_excerpt()))?;
         provider.terminate(PATIENCE).await?;
         hears(&consumer, "no provider").await?;
     }

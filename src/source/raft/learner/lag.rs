@@ -1,5 +1,5 @@
 //! Measures replication lag for the learner's status: the age of the oldest committed entry that is
-//! not yet in the standby. Pure; the time is an argument. Pure.
+//! not yet in the standby. Times are arguments. Pure.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

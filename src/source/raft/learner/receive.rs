@@ -1,5 +1,5 @@
 //! Sits between the learner's task and `RaftNode`: validates and reorders messages, and limits the
-//! bytes that are received but not yet durable. Pure; the time is an argument. Pure.
+//! bytes that are received but not yet durable. Times are arguments. Pure.
 //!
 //! ```text
 //! append -> [valid?] -> reorder -> [fits?] -> node -> counted until durable

@@ -1,5 +1,5 @@
 //! The reorder buffer in `ReceiveBuffer`, which restores the index order of `MsgApp` messages.
-//! Pure; the time is an argument. Pure.
+//! Times are arguments. Pure.
 //!
 //! A leader of etcd 3.7.0 to 3.7.2 sends each burst with the highest index first, and in every
 //! version order is lost between streams and POSTs. Rejecting each gap would make the leader resend

@@ -1,4 +1,4 @@
-//! Decides when the learner cancels an open snapshot request. Pure; times are arguments. Pure.
+//! Decides when the learner cancels an open snapshot request. Times are arguments. Pure.
 //!
 //! A leader does not compact its in-memory log while its snapshot request is open. So the request
 //! is cancelled soon after the standby stops accepting writes, or when the log may have outgrown a

@@ -1,5 +1,5 @@
 //! How the learner's task responds while it needs a snapshot. The protocol has no way to request
-//! one; only the leader decides. Pure; the time is an argument. Pure.
+//! one; only the leader decides. Times are arguments. Pure.
 //!
 //! A leader never goes back below its match index for the learner. From 3.6 on, it responds to a
 //! rejection below that index with the same append, in a tight loop. Its heartbeats reveal the

@@ -92,7 +92,7 @@ async fn lagging_member_removes_no_user_or_lease_in_a_promotion() -> Result<()> 
     let disk = format!("--data-dir={}", old.display());
     let (is_done, text) = run_subcommand("promote", &standby, &["--yes", &disk]).await?;
     ensure!(!is_done && text.contains("older users"), "{text}");
-    primary.put_back(0, &old)?;
+    primary.restore_files(0, &old)?;
     primary.restart(0).await?;
     let urls = endpoints(&primary);
     let done = report("promote", &standby, &["--yes", "--force", &urls]).await?;

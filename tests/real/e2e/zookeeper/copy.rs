@@ -59,14 +59,14 @@ async fn follows(release: &str, version: Version) -> Result<()> {
     }
 
     let before = keys(&etcd.client().await?, "/").await?;
-    relay.lead_to(None);
+    relay.redirect_to(None);
     wait_reason(&mut syncer, "cannot connect to ZooKeeper").await?;
     let tree = change(&mut nodes, 2).await?;
     // Deleted keys are restored even while ZooKeeper is unreachable.
     let all = Some(DeleteOptions::new().with_prefix());
     etcd.client().await?.delete("/", all.clone()).await?;
     wait_keys(&etcd, &before).await?;
-    relay.lead_to(Some(&server));
+    relay.redirect_to(Some(&server));
     wait_keys(&etcd, &tree).await?;
 
     etcd.stop(0).await?;

@@ -35,7 +35,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
         .spawn()?;
     wait_in_sync(&mut syncer).await?;
 
-    name.lead_to(Some(&other.connect_string()));
+    name.redirect_to(Some(&other.connect_string()));
     wait_reason(&mut syncer, "109 keys: ZooKeeper has no node /dubbo").await?;
     for alerting in [
         "etcd_syncer_zookeeper_other_tree",
@@ -44,13 +44,13 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
         ensure!(syncer.metric(alerting).await? == 1.0);
     }
     wait_keys(&etcd, &tree).await?;
-    name.lead_to(Some(&ours.connect_string()));
+    name.redirect_to(Some(&ours.connect_string()));
     wait_in_sync(&mut syncer).await?;
 
     syncer.kill()?;
     let mut strangers = other.client().await?;
     strangers.add(&["/dubbo"]).await?;
-    name.lead_to(Some(&other.connect_string()));
+    name.redirect_to(Some(&other.connect_string()));
     syncer.respawn()?;
     let reason = wait_reason(
         &mut syncer,
@@ -64,7 +64,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     );
 
     // Ctrl-C withdraws an `allow-deletions` request that is waiting for ZooKeeper.
-    name.lead_to(None);
+    name.redirect_to(None);
     wait_reason(&mut syncer, "cannot connect").await?;
     let (terminal, client) = (Terminal::new(etcd.binaries()?)?, etcd.client().await?);
     let allow = reason.split('`').nth(1).unwrap_or_default();
@@ -77,7 +77,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     .await?;
     waiting.signal(Signal::INT)?;
     ensure!(waiting.wait_exit(PATIENCE).await?.code() == Some(1) && requests().await?.is_empty());
-    name.lead_to(Some(&other.connect_string()));
+    name.redirect_to(Some(&other.connect_string()));
     wait_keys(&etcd, &tree).await?;
     run_quoted_commands(&reason.replace("allow-deletions", "allow-deletions --yes")).await?;
     wait_keys(&etcd, &strangers.tree("/dubbo").await?).await?;

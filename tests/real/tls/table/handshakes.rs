@@ -74,7 +74,7 @@ impl Ends {
             let verdict = Box::pin(ends.call_etcd(&ends.ordinary, &ends.ordinary)).await?;
             verdict.map_err(|error| anyhow!(error))
         });
-        answers.await.with_context(|| ends.etcd.log_ends())?;
+        answers.await.with_context(|| ends.etcd.log_excerpt())?;
         Ok(ends)
     }
 
@@ -116,7 +116,7 @@ impl Ends {
             .args(["--dial-timeout=60s", "--command-timeout=60s", "get", "key"]);
         let etcdctl = Process::spawn("etcdctl", command, &self.folder.path().join("etcdctl.log"))?;
         let called = timeout(SOON, listener.accept()).await;
-        let (tcp, _) = called.with_context(|| etcdctl.log_ends())??;
+        let (tcp, _) = called.with_context(|| etcdctl.log_excerpt())??;
         let accepted = timeout(SOON, Stream::accept(tcp, "etcdctl", Some(&tls))).await?;
         let accepted = accepted.transpose().context("etcdctl sent nothing")?;
         Ok(accepted.map(drop).map_err(|error| error.to_string()))
