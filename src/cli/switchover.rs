@@ -13,7 +13,7 @@ use super::confirm::confirm;
 use super::output::{self, output_error};
 use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
-use crate::command::switchover::steps::FinishedStep;
+use crate::command::switchover::step_timings::FinishedStep;
 use crate::command::switchover::{
     self, Assessment, CatchUpMode, Caveat, Clusters, Forecast, Handover, PromotionSignal,
     RecoveryOptions,

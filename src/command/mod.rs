@@ -7,5 +7,5 @@ pub mod check;
 pub mod freeze_alarms;
 pub mod primary_status;
 pub mod seed;
-pub mod stream;
 pub mod switchover;
+pub mod wait_for_stream;

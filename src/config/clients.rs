@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::ConfigError;
-use super::file::absolute;
+use super::config_file::absolute;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::standby_peers::StandbyPeerArgs;
 use super::tls_options::TlsOptions;

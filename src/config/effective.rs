@@ -9,7 +9,7 @@ use clap::{Arg, ArgMatches, Command};
 use serde::Serialize;
 
 use super::login::{PASSWORDS, PasswordSource};
-use super::spelling::is_set;
+use super::misspelled_names::is_set;
 use super::url::Listen;
 use super::{Config, File, Urls};
 use crate::replica::ReplayLimit;

@@ -7,16 +7,16 @@
 //! read the referenced files, so later code does not validate again.
 
 mod clients;
+mod config_file;
 mod effective;
 mod encoding;
 mod error;
-mod file;
 mod hook;
 mod login;
+mod misspelled_names;
 mod primary_peers;
 mod retired;
 mod source;
-mod spelling;
 mod standby_peers;
 mod stream;
 mod tls_options;
@@ -26,14 +26,14 @@ mod values;
 mod zookeeper;
 
 pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};
+pub use config_file::File;
 pub use effective::{OptionOrigin, Setting, settings};
 pub use error::ConfigError;
-pub use file::File;
 pub use hook::{Hook, HookArgs};
+pub use misspelled_names::{check_variables, unknown_variables};
 pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
 pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
-pub use spelling::{check_variables, unknown_variables};
 pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
 pub use url::{ADVERTISED as advertised_url, REPLICAS as REPLICA_URLS, STATUS as STATUS_URL, Urls};

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use super::ConfigError;
-use super::file::absolute;
+use super::config_file::absolute;
 use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
 use crate::standby::PeerPort;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::guard::Next;
 use super::instance::{ActiveInstance, Instance};
+use super::old_primary_guard::Next;
 use super::promotion_watch;
 use crate::client::Role;
 use crate::exit::{Exit, Fatal};

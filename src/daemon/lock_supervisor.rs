@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::instance::Instance;
-use super::presence::Presence;
+use super::waiting_signal::Presence;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 use crate::pipeline::reserved;

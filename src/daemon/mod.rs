@@ -8,28 +8,28 @@
 //!        +---- promotion aborted, or `switch --back` <---- guard <-------+ promoted
 //! ```
 //!
-//! `lifecycle` runs these steps, while `lock_supervisor` holds the lock. After a promotion, `guard`
+//! `lifecycle` runs these steps, while `lock_supervisor` holds the lock. After a promotion, `old_primary_guard`
 //! keeps the old primary from misleading clients.
 
 mod busy_signal;
-mod claim;
+mod claim_standby;
 mod data_dir;
-mod guard;
-mod halt;
+mod halt_and_new_history;
 mod instance;
 mod leader_contact_signal;
 mod lifecycle;
 mod lock_supervisor;
-mod outage;
-mod presence;
+mod old_primary_guard;
+mod outage_timer;
 mod promotion_watch;
-mod shutdown;
+mod sigterm;
+mod waiting_signal;
 
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-pub use self::shutdown::until_safe_to_stop;
+pub use self::sigterm::until_safe_to_stop;
 use crate::config::Config;
 use crate::etcd::url::first_shared;
 use crate::exit::{Exit, Fatal};

@@ -1,5 +1,5 @@
 //! Filters the raft messages between the primary and the learner, and lists the hard rules of the
-//! peer protocol. The transport passes every message through it. Pure; the time is an argument.
+//! peer protocol. The transport passes every message through it. The time is an argument.
 //! Pure.
 //!
 //! A learner has no vote, but etcd's peer port trusts it completely. Each row is a way in which a

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::writer::WriteError;
+use super::exactly_once_writer::WriteError;
 use crate::etcd::backoff::Backoff;
 use crate::pipeline::plan::auth::{
     AuthCall, AuthNotReplicated, KnownPasswords, ROOT, ReconcileOptions, StandbyLogin, Store,

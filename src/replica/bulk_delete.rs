@@ -17,8 +17,8 @@
 
 use bytes::Bytes;
 
+use super::exactly_once_writer::{LeaseCall, StreamWriter, Written};
 use super::lease_attach::LeaseAttacher;
-use super::writer::{LeaseCall, StreamWriter, Written};
 use super::{CommitError, Replica, ReplicaOptions, WriteError, unix_now};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range_set::RangeSet;

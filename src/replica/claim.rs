@@ -12,11 +12,11 @@ use super::align::aligner::Aligner;
 use super::audit::Auditor;
 use super::bulk_delete::BulkDelete;
 use super::compactor::Compactor;
-use super::inspect::{Claim, Contact, StandbyRetry, first_contact, load};
+use super::exactly_once_writer::StreamWriter;
+use super::inspect::{Claim, Contact, StandbyRetry, first_contact, load_ledger};
 use super::legacy::revoke_leases::LegacyLeases;
-use super::lookup::ttl_checks::TtlChecks;
+use super::query_primary::ttl_checks::TtlChecks;
 use super::stray::{self, StrayRepair};
-use super::writer::StreamWriter;
 use super::{AuthReconciler, Replica, ReplicaOptions, ReplicaStatus, RevisionMode, pipeline};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Fatal;
@@ -64,8 +64,17 @@ impl<S: Standby> Claimable<S> {
         let stored = contact.checkpoint.as_ref();
         let resyncing = stored.filter(|stored| stored.resync && options.obeys_resync);
         let loaded = match resyncing {
-            Some(stored) => Some(load::without_ledger(&options.stream, stored, rules)),
-            None => Box::pin(load::load(&mut standby, &claim, &contact, rules, stop)).await?,
+            Some(stored) => Some(load_ledger::without_ledger(&options.stream, stored, rules)),
+            None => {
+                Box::pin(load_ledger::load(
+                    &mut standby,
+                    &claim,
+                    &contact,
+                    rules,
+                    stop,
+                ))
+                .await?
+            }
         };
         let keeps_revisions = options.revisions == RevisionMode::Same && !options.scope.is_shared();
         Ok(loaded.map(|(checkpoint, stored)| Self {
@@ -238,10 +247,10 @@ async fn finish<S: Standby + Leases>(
     let (standby, stream) = (deleting.writer.standby(), &deleting.options.stream);
     if waits_for_snapshot {
         let rules = stored.state.settings().rules;
-        let (checkpoint, stored) = load::without_ledger(stream, &deleting.checkpoint, rules);
+        let (checkpoint, stored) = load_ledger::without_ledger(stream, &deleting.checkpoint, rules);
         return Ok(Some((at, checkpoint, stored)));
     }
-    let read = load::load_again(standby, stream, stored, deleting.checkpoint, stop).await?;
+    let read = load_ledger::load_again(standby, stream, stored, deleting.checkpoint, stop).await?;
     Ok(read.map(|(checkpoint, stored)| (at, checkpoint, stored)))
 }
 

@@ -2,8 +2,8 @@
 //! and splits oversized batches. Following, snapshot installation and repairs all write through
 //! here.
 
-use super::align::exactness::is_exact;
-use super::writer::Written;
+use super::align::detect_inexact_batch::is_exact;
+use super::exactly_once_writer::Written;
 use super::{CommitError, Replica, WriteError, unix_now};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::ledger::{Group, Ledger, LedgerWrites};

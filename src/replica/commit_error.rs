@@ -1,6 +1,6 @@
 //! The errors of a commit, and their exit codes.
 
-use super::writer::WriteError;
+use super::exactly_once_writer::WriteError;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::Exit;
 use crate::standby::Failure;

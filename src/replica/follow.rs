@@ -17,13 +17,13 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::align::backlog::UNAPPLIED_CHECK_EVERY;
 use super::align::chain::Chain;
 use super::align::merge_policy::Decision;
-use super::lookup::ambiguous_write::look_up_write;
-use super::revision_history::RevisionHistory;
+use super::align::record_backlog::UNAPPLIED_CHECK_EVERY;
+use super::query_primary::ambiguous_write::look_up_write;
+use super::revision_verifier::RevisionHistory;
 use super::status::BatchStats;
-use super::{CommitError, FollowEnd, Replica, writer};
+use super::{CommitError, FollowEnd, Replica, exactly_once_writer};
 use crate::client::MemberClients;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::plan::{Batch, Update};
@@ -409,7 +409,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         &mut self,
         batches: Vec<Batch>,
         stop: &CancellationToken,
-    ) -> Result<writer::Written, FollowEnd> {
+    ) -> Result<exactly_once_writer::Written, FollowEnd> {
         let written = tokio::select! {
             written = self.commit(batches) => written,
             () = shutdown_timeout(stop) => return Err(FollowEnd::StoppedInFlight),

@@ -26,7 +26,7 @@
 //! their own state and schedule, and never commit a batch.
 
 mod align;
-mod apply;
+mod apply_update;
 mod audit;
 mod auth_reconciler;
 mod bulk_delete;
@@ -36,25 +36,25 @@ mod commit;
 mod commit_error;
 mod compactor;
 pub mod dump_state;
+mod exactly_once_writer;
 mod follow;
 mod follow_end;
 mod inspect;
 pub mod install;
 pub mod key_diff;
 mod lease_attach;
+mod lease_signals;
 mod legacy;
 pub mod lock;
-mod lookup;
 mod metrics;
 mod promotion;
 mod publish_status;
+mod query_primary;
 pub mod resync;
-mod revision_history;
+mod revision_verifier;
 mod shared_keys;
-mod signal;
 mod status;
 mod stray;
-mod writer;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -73,34 +73,34 @@ use compactor::Compactor;
 
 pub use align::RevisionMode;
 pub use align::aligner::HURRIED_REPLAY_MAX;
-pub use align::backlog::FILES_REPLAY_LIMIT;
 pub use align::merge_policy::ReplayLimit;
+pub use align::record_backlog::FILES_REPLAY_LIMIT;
 pub use audit::AuditResult;
 pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
 pub use claim::Claimable;
 pub use commit_error::CommitError;
+pub use exactly_once_writer::{StreamWriter, WriteError, Written};
 pub use follow::Input;
 pub use follow_end::FollowEnd;
 pub use inspect::read_checkpoint::{decode_active_checkpoint, read_guard_policy, read_record};
-pub use inspect::read_ledger::{RecordedState, read_recorded_state, state_at};
+pub use inspect::read_ledger_unclaimed::{RecordedState, read_recorded_state, state_at};
 pub use inspect::{
     Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, first_contact,
     unreadable_checkpoint_hint,
 };
+pub use lease_signals::Signal;
 pub use metrics::Metrics;
 pub use promotion::lease_keeper::LeaseKeeper;
-pub use promotion::precheck::{client_impact, leases_of};
 pub use promotion::rejoin::Rejoining;
+pub use promotion::switchover_precheck::{client_impact, leases_of};
 pub use promotion::{
     Attached, PADDING_MAX, Promoting, is_replaceable, promoted_user, restore_stream_user,
 };
-pub use revision_history::{Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier};
-pub use signal::Signal;
+pub use revision_verifier::{Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier};
 pub use status::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use stray::{
     StrayStatus, Watermark, WatermarkReading, stray_file_in, temporary_stray_file, unverified_keys,
 };
-pub use writer::{StreamWriter, WriteError, Written};
 
 #[derive(Clone, Debug)]
 pub struct ReplicaOptions {
@@ -142,7 +142,7 @@ pub struct Replica<S> {
     auth: AuthReconciler,
     auditor: audit::Auditor,
     stray_repair: Box<stray::StrayRepair>,
-    ttl_checks: lookup::ttl_checks::TtlChecks,
+    ttl_checks: query_primary::ttl_checks::TtlChecks,
     legacy_leases: legacy::revoke_leases::LegacyLeases,
     /// Replication has halted at an entry, and the checkpoint can still be written.
     is_halted: bool,

@@ -10,7 +10,7 @@ use super::Metrics;
 use super::audit::AuditResult;
 use super::auth_reconciler::AuthSyncStatus;
 use super::install::Progress;
-use super::revision_history::RevisionHistory;
+use super::revision_verifier::RevisionHistory;
 use super::stray::StrayStatus;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::page::Page;
+use super::json_schema::Page;
 use super::phase_name::PhaseName;
 
 /// The time span of a point.

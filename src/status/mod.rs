@@ -13,24 +13,24 @@
 //! | `/insync` | 200 while the standby is verified to be in sync; else 503 with the reason |
 
 mod board;
-mod build;
+mod build_page;
 mod certificates;
 mod chart_history;
 #[cfg(test)]
 mod compatibility_tests;
+mod empty_scope_warning;
 mod events;
-mod health;
-mod key_counts;
+mod json_schema;
 mod learner;
 mod legacy_leases;
-mod log_retention;
-mod loss;
+mod loss_and_headroom;
 mod members;
 mod metrics;
 mod other_writers;
-mod page;
 mod phase_name;
+mod poll_primary_flags;
 mod promotion;
+mod ready_and_in_sync;
 mod scope_keys;
 mod server;
 mod snapshot;
@@ -38,29 +38,29 @@ mod snapshot_stage;
 mod source;
 mod source_health;
 mod source_kinds;
-mod streams;
+mod stored_streams;
 mod sync_log;
 mod users;
 mod web;
 mod write_rate;
 
 pub use board::{Board, Joined, MemberUrls, Phase, Unwritten};
+pub use empty_scope_warning::count_keys;
 pub use events::{EventPage, Events};
-pub use health::COMMIT_INDEX_KNOWN_AFTER;
-pub use key_counts::count_keys;
+pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
 pub use learner::{DiscardCounts, LearnerStatus};
-pub use log_retention::poll_log_retention;
 pub use members::MemberPage;
-pub use page::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
 pub use phase_name::PhaseName;
+pub use poll_primary_flags::poll_log_retention;
 pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
+pub use ready_and_in_sync::COMMIT_INDEX_KNOWN_AFTER;
 pub use scope_keys::KeysPage;
 pub use server::serve;
 pub use snapshot::SnapshotPage;
 pub use snapshot_stage::SnapshotStage;
 pub use source::{SourcePage, SourceRow, SourceView};
 pub use source_kinds::StatusTraits;
-pub use streams::{StoredState, StoredStream, stored_streams, waiting_lease};
+pub use stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
 
 #[cfg(test)]
 pub(crate) use compatibility_tests::released;

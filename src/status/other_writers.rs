@@ -1,6 +1,6 @@
 //! Reports the keys that other writers have in a shared scope. Pure.
 
-use super::page::Page;
+use super::json_schema::Page;
 use super::source::SourceRow;
 use crate::standby::shared::SurveyCounts;
 use crate::text::{Escape as _, message};

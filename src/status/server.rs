@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::board::Board;
-use super::build::since_1970;
+use super::build_page::since_1970;
 use super::chart_history::{ChartHistory, HistoryPage};
+use super::json_schema::Page;
 use super::metrics::Metrics;
-use super::page::Page;
 use super::sync_log::SyncLog;
 use super::web::WebPage;
 use crate::tls::{HttpServer, Tls};

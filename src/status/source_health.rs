@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::health::LAG_MAX;
-use super::page::{LossPage, Page};
+use super::json_schema::{LossPage, Page};
 use super::phase_name::PhaseName;
+use super::ready_and_in_sync::LAG_MAX;
 use super::source::SourceView;
 use crate::etcd::plural::pluralize;
 use crate::text::{Message, message};

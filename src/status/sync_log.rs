@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::page::Page;
+use super::json_schema::Page;
 use super::phase_name::PhaseName;
 
 /// Being out of sync for a shorter time is not logged.

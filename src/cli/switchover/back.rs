@@ -8,7 +8,7 @@ use crate::cli::confirm::confirm;
 use crate::cli::output;
 use crate::client::log_if_slow;
 use crate::command::switchover::back::{LostWrites, OldPrimary, RejoinOptions, RejoinReport};
-use crate::command::switchover::steps::Steps;
+use crate::command::switchover::step_timings::Steps;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Escape as _, message, printable};

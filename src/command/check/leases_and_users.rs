@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::CheckOptions;
 use crate::client::{Cluster, Role};
-use crate::command::stream::{self, Goal};
+use crate::command::wait_for_stream::{self, Goal};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, RaftIndex};
 use crate::etcd::plural::pluralize;
@@ -169,14 +169,19 @@ impl CheckOptions {
         standby: &mut EtcdStandby,
         index: RaftIndex,
     ) -> Result<LedgerProgress, Fatal> {
-        let source = stream::source_traits(standby, &self.stream).await?;
+        let source = wait_for_stream::source_traits(standby, &self.stream).await?;
         if source.polls_users_and_leases
-            && let Some(why) = stream::request_poll(standby, &self.stream).await?
+            && let Some(why) = wait_for_stream::request_poll(standby, &self.stream).await?
         {
             tracing::warn!("{why}");
         }
         let goal = if source.sees_probes {
-            if stream::checkpoint(standby, &self.stream).await?.0.index >= index {
+            if wait_for_stream::checkpoint(standby, &self.stream)
+                .await?
+                .0
+                .index
+                >= index
+            {
                 return Ok(LedgerProgress::All);
             }
             let question = liveness_probe::member(fastrand::u32(..));
@@ -185,7 +190,7 @@ impl CheckOptions {
         } else {
             Goal::revision_of(primary).await?
         };
-        match stream::wait_for_goal(standby, &self.stream, goal).await? {
+        match wait_for_stream::wait_for_goal(standby, &self.stream, goal).await? {
             None => Ok(LedgerProgress::ButEntriesWithoutRevision),
             Some(why) => Err(Fatal::new(Exit::CannotTell, why)),
         }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::CheckOptions;
 use super::leases_and_users::open_standby;
 use crate::client::{MemberClients, Role};
-use crate::command::stream;
+use crate::command::wait_for_stream;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::pipeline::reserved;
@@ -102,8 +102,8 @@ impl CheckOptions {
 
     async fn repair_as(&self, holder: Holder, stop: &CancellationToken) -> Result<(), Fatal> {
         let mut standby = open_standby(&self.standby).await?;
-        let (checkpoint, _) = stream::checkpoint(&mut standby, &self.stream).await?;
-        let mut options = stream::options(&self.standby, &self.stream, &checkpoint)?;
+        let (checkpoint, _) = wait_for_stream::checkpoint(&mut standby, &self.stream).await?;
+        let mut options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
         let file = temporary_stray_file();
         options.stray_file = Some(file.clone());
         let shown = ReplicaStatus::default();

@@ -2,7 +2,7 @@
 //! unfreezes the primary. This is possible only until the standby is open for clients.
 
 use super::clusters::{Clusters, disarm_hint};
-use super::steps::{FinishedStep, Steps};
+use super::step_timings::{FinishedStep, Steps};
 use super::thaw_lock::acquire_thaw_lock;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal};

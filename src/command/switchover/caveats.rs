@@ -5,7 +5,7 @@ use itertools::Itertools as _;
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
-use super::stray_writes;
+use super::refuse_stray_writes;
 use crate::client::Failure;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
@@ -40,7 +40,10 @@ pub async fn caveats(
     // A switchover has already waited for the repair of stray writes, unless the primary was
     // frozen.
     if !is_planned || known.checkpoint.frozen.is_some() {
-        caveats.push(("keys", Box::pin(stray_writes::caveat(clusters)).await?));
+        caveats.push((
+            "keys",
+            Box::pin(refuse_stray_writes::caveat(clusters)).await?,
+        ));
     }
     if scope.is_shared() || known.checkpoint.source.traits().polls_users_and_leases {
         let (mut standby, _) = clusters.standby().await?;

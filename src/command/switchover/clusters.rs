@@ -3,7 +3,7 @@
 
 use crate::client::{Cluster, Role};
 use crate::command::primary_status::sort_endpoints;
-use crate::command::stream;
+use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -123,7 +123,7 @@ impl Clusters {
         &self,
         standby: &mut EtcdStandby,
     ) -> Result<(Checkpoint, i64), Fatal> {
-        stream::checkpoint(standby, &self.stream).await
+        wait_for_stream::checkpoint(standby, &self.stream).await
     }
 
     /// Takes over the stream from its current writer.
@@ -133,7 +133,7 @@ impl Clusters {
         shown: ReplicaStatus,
     ) -> Result<replica::Replica<EtcdStandby>, Fatal> {
         let (checkpoint, _) = self.checkpoint(&mut standby).await?;
-        let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
+        let options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
         let stop = CancellationToken::new();
         let primary = (checkpoint.primary, Rules::newest());
         let searching = Claimable::inspect(standby, options, primary, &stop, |_| {});

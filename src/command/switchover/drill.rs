@@ -18,7 +18,7 @@ use super::clusters::Clusters;
 use super::preflight::assess;
 use super::promote::promote;
 use super::report::PromotionReport;
-use super::steps::FinishedStep;
+use super::step_timings::FinishedStep;
 use crate::client::Role;
 use crate::config::ClusterConfig;
 use crate::exit::{Exit, Fatal};

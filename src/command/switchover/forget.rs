@@ -3,7 +3,7 @@
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 
 use super::clusters::Clusters;
-use super::steps::{FinishedStep, Steps};
+use super::step_timings::{FinishedStep, Steps};
 use crate::client::{Cluster, Role};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};

@@ -22,14 +22,14 @@ mod preflight;
 mod prepare_switch;
 mod promote;
 mod promotion_signal;
-mod quiesce;
 mod recover_entries;
+mod refuse_live_primary;
+mod refuse_stray_writes;
 mod report;
-mod split_brain;
-pub mod steps;
-mod stray_writes;
+pub mod step_timings;
 mod switch;
 mod thaw_lock;
+mod wait_for_instance;
 
 pub use abort::abort_promotion;
 pub use assessment::Assessment;

@@ -3,8 +3,8 @@
 //! idempotent, so a repeated command resumes an interrupted one.
 
 use super::client_impact::ClientImpact;
-use super::steps::Steps;
-use super::stray_writes;
+use super::refuse_stray_writes;
+use super::step_timings::Steps;
 use crate::client::log_if_slow;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
@@ -95,7 +95,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     }
     steps.done("open for clients".to_owned());
     if let Some(until) = before_opening
-        && let Some(late) = stray_writes::late_step(promoting, &until).await
+        && let Some(late) = refuse_stray_writes::late_step(promoting, &until).await
     {
         steps.done(late);
     }

@@ -4,8 +4,8 @@
 use super::assessment::{Assessment, half_installed, require_free_space};
 use super::clusters::Clusters;
 use super::recover_entries::{can_complete, check_survivor};
-use super::split_brain::check_primary_is_lost;
-use super::{hook, quiesce};
+use super::refuse_live_primary::check_primary_is_lost;
+use super::{hook, wait_for_instance};
 use crate::command::primary_status::PrimaryStatus;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
@@ -41,7 +41,7 @@ pub async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     let will_be_whole = known.promotion.is_some()
         || known.checkpoint.is_consistent()
         || can_complete(clusters, &known)
-        || quiesce::is_being_completed(&mut standby, &clusters.stream).await?;
+        || wait_for_instance::is_being_completed(&mut standby, &clusters.stream).await?;
     check(clusters, &known, will_be_whole)?;
     match is_open {
         true => {

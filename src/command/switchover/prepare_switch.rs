@@ -10,11 +10,11 @@ use super::assessment::{Assessment, diverged_history_message};
 use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
 use super::promote::raise_index;
-use super::steps::Steps;
-use super::{quiesce, stray_writes};
+use super::step_timings::Steps;
+use super::{refuse_stray_writes, wait_for_instance};
 use crate::client::{Cluster, log_if_slow};
-use crate::command::stream;
-use crate::command::stream::Goal;
+use crate::command::wait_for_stream;
+use crate::command::wait_for_stream::Goal;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
@@ -91,14 +91,14 @@ pub async fn ready_to_switch(
         return Ok(CatchUpMode::Exact);
     }
     let (mut standby, _) = clusters.standby().await?;
-    let source = stream::source_traits(&mut standby, &clusters.stream).await?;
+    let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
     if source.polls_users_and_leases
-        && let Some(why) = stream::request_poll(&mut standby, &clusters.stream).await?
+        && let Some(why) = wait_for_stream::request_poll(&mut standby, &clusters.stream).await?
     {
         return Err(Fatal::new(Exit::Failed, why));
     }
     let course = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
-    Box::pin(stray_writes::wait_for_repair(clusters)).await?;
+    Box::pin(refuse_stray_writes::wait_for_repair(clusters)).await?;
     Ok(course)
 }
 
@@ -116,7 +116,7 @@ async fn wait_for_standby(
             CatchUpMode::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
             CatchUpMode::Exact => std::future::pending().await,
             CatchUpMode::Merging => loop {
-                quiesce::request_merging(&mut standby, &clusters.stream).await;
+                wait_for_instance::request_merging(&mut standby, &clusters.stream).await;
                 tokio::time::sleep(PROBE_EVERY).await;
             },
         }
@@ -160,12 +160,12 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         // The alarm query is itself a log entry, so it marks the point that the standby must reach.
         let question = liveness_probe::member(fastrand::u32(..));
         check_alarms(&primary.alarms_tagged_with(question).await?)?;
-        let source = stream::source_traits(&mut standby, &clusters.stream).await?;
+        let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
         let goal = match source.sees_probes {
             true => Goal::Entry(question, primary.index().await?),
             false => Goal::revision_of(primary).await?,
         };
-        let late = stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
+        let late = wait_for_stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {
             return Err(Fatal::new(Exit::Failed, why));
         }
@@ -253,7 +253,7 @@ pub(super) async fn prepare(
         Box::pin(prepare_at(clusters, began_at, primary, kept, steps)).await?;
         // A merging instance does not repair stray writes; this command does so after the fence.
         if course == CatchUpMode::Exact {
-            let waiting = Box::pin(stray_writes::wait_for_repair(clusters));
+            let waiting = Box::pin(refuse_stray_writes::wait_for_repair(clusters));
             verified = log_if_slow("checking for stray writes", waiting).await?;
         }
         catch_up(clusters, primary, &mut course).await?;

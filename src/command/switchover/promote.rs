@@ -12,11 +12,11 @@ use super::elevated_user::ElevatedUser;
 use super::hold_leases::renew_in_background;
 use super::hook::{self, HookReport};
 use super::recover_entries::recover_entries;
+use super::refuse_live_primary::check_primary_is_lost;
 use super::report::PromotionReport;
-use super::split_brain::check_primary_is_lost;
-use super::steps::{FinishedStep, Steps};
+use super::step_timings::{FinishedStep, Steps};
 use super::thaw_lock::{require_no_writes, wait_for_thaw};
-use super::{open_standby, quiesce, stray_writes};
+use super::{open_standby, refuse_stray_writes, wait_for_instance};
 use crate::client::log_if_slow;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
@@ -118,7 +118,8 @@ pub(super) async fn run_promotion(
             steps.done(Box::pin(freeze_primary(clusters, known)).await);
         }
     }
-    let repairing = stray_writes::repair_or_explain(clusters, known, &mut promoting, &mut steps);
+    let repairing =
+        refuse_stray_writes::repair_or_explain(clusters, known, &mut promoting, &mut steps);
     Box::pin(repairing).await?;
     let is_asked = !clusters.force && !promoting.record().is_open();
     let resting = require_no_writes(clusters, is_asked);
@@ -159,7 +160,7 @@ async fn recover_and_take_stream(
     // The primary may have returned while the operator read the findings.
     let checking = check_primary_is_lost(clusters, &known.primary, &mut standby);
     log_if_slow("checking that the primary is lost", checking).await?;
-    let standing = quiesce::wait_until_idle(
+    let standing = wait_for_instance::wait_until_idle(
         &mut standby,
         &clusters.stream,
         &known.primary,

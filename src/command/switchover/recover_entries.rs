@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
-use super::steps::Steps;
+use super::step_timings::Steps;
 use crate::client::Role;
 use crate::command::primary_status::Status;
-use crate::command::stream;
+use crate::command::wait_for_stream;
 use crate::config::ClusterConfig;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
@@ -159,7 +159,7 @@ async fn replay(
         replica: replica::ReplicaOptions {
             // Merge revisions early, because clients are waiting.
             exact_replay_max: replica::ReplayLimit::Fixed(replica::HURRIED_REPLAY_MAX),
-            ..stream::options(&clusters.standby, &clusters.stream, held)?
+            ..wait_for_stream::options(&clusters.standby, &clusters.stream, held)?
         },
         dump_state: None,
     };

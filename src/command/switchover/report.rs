@@ -5,7 +5,7 @@ use super::caveats::Caveat;
 use super::client_impact::ClientImpact;
 use super::elevated_user::ElevatedUser;
 use super::hook::HookReport;
-use super::steps::FinishedStep;
+use super::step_timings::FinishedStep;
 use crate::etcd::ids::ClusterId;
 use crate::replica::Attached;
 

@@ -17,12 +17,12 @@ use super::clusters::Clusters;
 use super::hold_leases::renew_in_background;
 use super::prepare_switch::{CatchUpMode, INDEX_RAISED_MAX, prepare};
 use super::promote::{concurrent_promotion, finish, raise_index, run_promotion, take_stream};
+use super::refuse_stray_writes;
 use super::report::PromotionReport;
-use super::steps::{FinishedStep, Steps};
-use super::stray_writes;
+use super::step_timings::{FinishedStep, Steps};
 use super::thaw_lock::{acquire_thaw_lock, wait_for_thaw};
 use crate::client::Cluster;
-use crate::command::stream;
+use crate::command::wait_for_stream;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
@@ -160,7 +160,8 @@ async fn freeze_and_open(
         let error = Fatal::new(Exit::Failed, message);
         return Err(Box::pin(thaw_after_error(clusters, own, &error)).await);
     }
-    let repairing = stray_writes::repair(clusters, known, &mut promoting, verified, &mut steps);
+    let repairing =
+        refuse_stray_writes::repair(clusters, known, &mut promoting, verified, &mut steps);
     if let Err(error) = Box::pin(repairing).await {
         let abandoned = promoting.abort(clusters.user()).await;
         abandoned.map_err(|why| stays_frozen(Fatal::new(why.exit, message![error, "; ", why])))?;
@@ -227,7 +228,7 @@ async fn prepare_last_poll(
     clusters: &Clusters,
     standby: &mut EtcdStandby,
 ) -> Result<Option<LastPoll>, Fatal> {
-    let source = stream::source_traits(standby, &clusters.stream).await?;
+    let source = wait_for_stream::source_traits(standby, &clusters.stream).await?;
     let primary = clusters.primary.as_ref();
     let Some(primary) = primary.filter(|_| source.polls_users_and_leases) else {
         return Ok(None);

@@ -12,12 +12,12 @@
 //! promotion compacts past them.
 
 pub(super) mod aligner;
-pub(super) mod backlog;
 pub(super) mod chain;
 pub(super) mod deferred_entries;
-pub(super) mod exactness;
+pub(super) mod detect_inexact_batch;
 pub(super) mod merge_policy;
 mod padding;
+pub(super) mod record_backlog;
 pub(super) mod replay_rate;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,19 +2,19 @@
 //! contains the first-contact checks and their errors, the check for overlapping streams, and the
 //! loading of the checkpoint and the ledger.
 
-mod contact;
 mod error;
-pub(super) mod load;
+mod first_start_checks;
+pub(super) mod load_ledger;
 mod overlap;
 pub(super) mod read_checkpoint;
-pub(super) mod read_ledger;
+pub(super) mod read_ledger_unclaimed;
 mod retry;
 
-pub use load::LedgerParts;
-pub(super) use load::load_ledger;
+pub use load_ledger::LedgerParts;
+pub(super) use load_ledger::load_ledger;
 
-pub(super) use contact::read_active_checkpoint;
-pub use contact::{Contact, check_no_overlap, check_not_promoted, first_contact};
 pub(super) use error::contact_error;
 pub use error::{Claim, ContactError, unreadable_checkpoint_hint};
+pub(super) use first_start_checks::read_active_checkpoint;
+pub use first_start_checks::{Contact, check_no_overlap, check_not_promoted, first_contact};
 pub(super) use retry::StandbyRetry;

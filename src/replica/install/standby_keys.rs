@@ -4,7 +4,7 @@
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
-use crate::replica::writer::{StreamWriter, WriteError};
+use crate::replica::exactly_once_writer::{StreamWriter, WriteError};
 use crate::standby::{Pages, Standby};
 
 /// Reads the standby's keys in `scope` into a state, under their names on the primary. The state

@@ -10,13 +10,13 @@
 //! that another process still has in flight. Each later step is recorded there too, so an
 //! interrupted promotion can be resumed.
 
+mod grant_and_attach_leases;
 pub(super) mod lease_keeper;
-mod leases;
 mod merged_revisions;
-pub(super) mod precheck;
 pub(super) mod rejoin;
+mod repair_stray_writes;
 pub(super) mod revision_diff;
-mod stray_writes;
+pub(super) mod switchover_precheck;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,10 +28,10 @@ use tokio::time::timeout;
 
 use super::Replica;
 use super::align::aligner::AHEAD_MAX;
+use super::exactly_once_writer::StreamWriter;
 use super::inspect::read_checkpoint::read_guard_policy;
 use super::inspect::{LedgerParts, load_ledger};
 use super::unix_now;
-use super::writer::StreamWriter;
 use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;

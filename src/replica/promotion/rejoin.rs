@@ -19,10 +19,10 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
-use crate::replica::align::exactness::is_visible_to_clients;
+use crate::replica::align::detect_inexact_batch::is_visible_to_clients;
+use crate::replica::exactly_once_writer::StreamWriter;
 use crate::replica::lease_attach::LeaseAttacher;
 use crate::replica::unix_now;
-use crate::replica::writer::StreamWriter;
 use crate::replica::{WriteError, read_record};
 use crate::standby::{Failure, Guard, Standby};
 

@@ -1,8 +1,8 @@
 //! Passes committed entries to the capture log before they go to the standby, if `--capture` is
 //! set.
 
-use super::active::ActiveLearner;
-use super::active::ReplicationState;
+use super::shared_state::ActiveLearner;
+use super::shared_state::ReplicationState;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::ConfState;
 use crate::etcd::wal::{Metadata, Snapshot};

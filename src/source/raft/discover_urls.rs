@@ -1,8 +1,8 @@
 //! Finds the primary's current peer and client URLs when its members were replaced and the
 //! configured URLs no longer respond. IO.
 
-use super::active::ActiveLearner;
 use super::join::JOIN_TIMEOUT;
+use super::shared_state::ActiveLearner;
 use crate::client::MemberClients;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::active::ActiveLearner;
-use super::active::{LearnerChannels, ReplicationState};
 use super::fetch_snapshot::fetch_target;
-use super::saved_snapshot;
+use super::shared_state::ActiveLearner;
+use super::shared_state::{LearnerChannels, ReplicationState};
+use super::unfinished_snapshot;
 use crate::client::Cluster;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
@@ -134,7 +134,7 @@ impl ActiveLearner<'_> {
             Ok(rules) => rules,
             Err(error) => return Break(Stop::Halt(Halt::new(Exit::Halted, &error))),
         };
-        saved_snapshot::keep(&self.cx.config.data_dir, database.path()).await;
+        unfinished_snapshot::keep(&self.cx.config.data_dir, database.path()).await;
         let installed = tokio::select! {
             installed = Box::pin(replica.install(target, rules)) => installed,
             // The learner delivers nothing during an installation, so this means that it has
@@ -146,7 +146,7 @@ impl ActiveLearner<'_> {
             }
         };
         let Err(error) = installed else {
-            saved_snapshot::discard(&self.cx.config.data_dir).await;
+            unfinished_snapshot::discard(&self.cx.config.data_dir).await;
             return Continue(());
         };
         Break(match error.is_new_history() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::active::ActiveLearner;
 use super::join_advice::NotListed;
+use super::shared_state::ActiveLearner;
 use crate::client::MemberClients;
 use crate::config::{Config, RaftSettings};
 use crate::etcd::auth_session::AuthSession;

@@ -5,7 +5,6 @@
 //! `replicate` and `install` write those to the standby. The `voter_*` files handle a learner that
 //! was promoted by mistake.
 
-mod active;
 pub mod capture;
 mod capture_tap;
 mod discover_urls;
@@ -19,9 +18,10 @@ mod peer_listener;
 mod replicate;
 mod restore_check;
 mod revision_check;
-mod saved_snapshot;
 mod session;
+mod shared_state;
 mod source;
+mod unfinished_snapshot;
 mod voter_quorum;
 mod voter_removal;
 mod voter_shutdown;

@@ -9,9 +9,9 @@ use raft::eraftpb::ConfState;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::active::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError, LogStart};
-use super::{join, saved_snapshot};
+use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
+use super::{join, unfinished_snapshot};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal, Halt};
 use crate::ledger::checkpoint::{self, Checkpoint};
@@ -33,7 +33,7 @@ impl ActiveLearner<'_> {
         replica: &mut Replica<EtcdStandby>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Fatal> {
-        saved_snapshot::discard(&self.cx.config.data_dir).await;
+        unfinished_snapshot::discard(&self.cx.config.data_dir).await;
         let (learner, mut channels) = self.new_learner(state, replica.checkpoint(), inbox)?;
         let current_from = &self.cx.board.replica.current_from;
         current_from.send_replace(RaftIndex(u64::MAX));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::active::ActiveLearner;
+use super::shared_state::ActiveLearner;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Halt};

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::active::ActiveLearner;
 use super::discover_urls;
+use super::shared_state::ActiveLearner;
 use crate::client::MemberClients;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;

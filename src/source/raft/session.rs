@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::active::{ActiveLearner, ReplicationState};
 use super::member_versions::{PrimaryVersion, VersionQuery};
 use super::revision_check;
+use super::shared_state::{ActiveLearner, ReplicationState};
 use crate::etcd::url::canonical;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Inbound;

@@ -10,9 +10,9 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::active::ActiveLearner;
 use super::peer_listener::PeerListener;
 use super::session::RaftSession;
+use super::shared_state::ActiveLearner;
 use super::{join, voter_removal};
 use crate::client::Role;
 use crate::config::RaftSettings;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::active::ActiveLearner;
 use super::join;
+use super::shared_state::ActiveLearner;
 use super::voter_quorum::has_quorum_without;
 use crate::client::Role;
 use crate::config::Config;

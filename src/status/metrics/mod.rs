@@ -11,7 +11,7 @@ mod zookeeper;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
 
-use super::page::Page;
+use super::json_schema::Page;
 use row::Family;
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use super::row::Samples::{Computed, Series};
 use super::row::{Family, metric};
-use crate::status::page::Page;
+use crate::status::json_schema::Page;
 
 pub(in crate::status) const SOURCE: &[Family] = &[
     metric(

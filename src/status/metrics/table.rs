@@ -3,7 +3,7 @@
 
 use super::row::Samples::{Computed, Path, Paths, Series};
 use super::row::{Family, metric};
-use crate::status::page::Page;
+use crate::status::json_schema::Page;
 use crate::status::phase_name::PhaseName;
 
 /// Whether the standby is in sync, and its lag.

@@ -7,7 +7,7 @@ use std::future::ready;
 use bytes::Bytes;
 use etcd_syncer::command::switchover::ClientImpact;
 use etcd_syncer::command::switchover::open_standby::{Opened, OutgoingPrimary, open};
-use etcd_syncer::command::switchover::steps::Steps;
+use etcd_syncer::command::switchover::step_timings::Steps;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::exit::{Exit, Fatal};
 use etcd_syncer::ledger::LedgerSizes;

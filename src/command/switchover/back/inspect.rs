@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use crate::client::{Cluster, Role};
-use crate::command::switchover::steps::Steps;
+use crate::command::switchover::step_timings::Steps;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase, Promotion, StreamRecord};

@@ -11,7 +11,7 @@ use super::inspect::{OldPrimary, OldPrimaryState, RejoinTask};
 use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use crate::client::Role;
-use crate::command::switchover::steps::{FinishedStep, Steps};
+use crate::command::switchover::step_timings::{FinishedStep, Steps};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
 use crate::etcd::plural::pluralize;

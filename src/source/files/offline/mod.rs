@@ -22,12 +22,12 @@
 //! etcd `server/etcdserver/bootstrap.go`, `server/etcdserver/api/snap/snapshotter.go`,
 //! `server/storage/backend.go`; raft `raft.go`, `raftLog.isUpToDate`.
 
+mod choose_log;
+mod committed_entries;
 mod convert_entry;
 mod effects;
-mod election;
 mod error;
 mod member_dir;
-mod recovery;
 mod snap_dir;
 mod snap_file;
 mod v2_store;
@@ -35,11 +35,11 @@ mod v2_store;
 #[cfg(test)]
 mod tests;
 
+pub use choose_log::{Candidate, Election, decide};
+pub use committed_entries::{CommitEvidence, Recovery, Undetermined};
 pub use convert_entry::{committed, with_members};
 pub use effects::{ComparedKeys, OfflineResolver};
-pub use election::{Candidate, Election, decide};
 pub use error::RecoveryError;
 pub use member_dir::{MemberDir, restored_at};
-pub use recovery::{CommitEvidence, Recovery, Undetermined};
 pub use snap_dir::MemberDatabase;
 pub use snap_file::{SnapError, SnapFile, SnapName};

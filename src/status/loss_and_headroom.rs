@@ -1,7 +1,7 @@
 //! Estimates the data loss if the primary failed now, and how long this instance could be down
 //! without needing a snapshot (the headroom). Pure.
 
-use super::page::{HeadroomPage, LossPage, Page};
+use super::json_schema::{HeadroomPage, LossPage, Page};
 use super::phase_name::PhaseName;
 use super::write_rate::WriteRate;
 use crate::peer::member_flags::Flags;

@@ -116,7 +116,7 @@ async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> 
 
 impl StoredCheckpoint {
     fn of(checkpoint: &Checkpoint) -> Self {
-        let age = super::build::since_1970(SystemTime::now()) - checkpoint.time as f64;
+        let age = super::build_page::since_1970(SystemTime::now()) - checkpoint.time as f64;
         Self {
             primary_cluster_id: checkpoint.primary.to_string(),
             scope: checkpoint.scope.to_string(),

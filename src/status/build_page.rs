@@ -7,13 +7,13 @@ use itertools::Itertools as _;
 
 use super::board::{Board, Joined, Phase};
 use super::certificates::CertificatesPage;
-use super::learner::LearnerStatus;
-use super::legacy_leases::LeasesPage;
-use super::members::{MemberPage, members};
-use super::page::{
+use super::json_schema::{
     BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
     RevisionPage, StatePage, TransportPage,
 };
+use super::learner::LearnerStatus;
+use super::legacy_leases::LeasesPage;
+use super::members::{MemberPage, members};
 use super::phase_name::PhaseName;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::page::{LagPage, LossPage, Page};
+use super::json_schema::{LagPage, LossPage, Page};
 use super::phase_name::PhaseName;
 use super::promotion::PromotionPage;
 use super::snapshot::SnapshotPage;

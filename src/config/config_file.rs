@@ -16,7 +16,7 @@ use clap::{Arg, ArgMatches, Command};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 
-use super::spelling::nearest;
+use super::misspelled_names::nearest;
 use super::values::is_unset;
 use super::{ConfigError, Urls, encoding};
 use crate::tls::shown_path as shown;

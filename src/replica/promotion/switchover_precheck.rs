@@ -11,7 +11,7 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 use crate::replica::inspect::LedgerParts;
-use crate::replica::inspect::read_ledger::{RecordedState, read_recorded_state};
+use crate::replica::inspect::read_ledger_unclaimed::{RecordedState, read_recorded_state};
 use crate::standby::{EtcdStandby, Standby};
 use crate::text::{Command, message};
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
 
-use super::contact::Contact;
 use super::error::Claim;
+use super::first_start_checks::Contact;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};

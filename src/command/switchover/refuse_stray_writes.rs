@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
-use super::steps::Steps;
+use super::step_timings::Steps;
 use crate::client::{MemberClients, log_if_slow};
 use crate::exit::{Exit, Fatal};
 use crate::replica::{

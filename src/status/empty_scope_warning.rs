@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::board::Board;
-use super::page::Page;
+use super::json_schema::Page;
 use super::scope_keys::KeysPage;
 use crate::client::Cluster;
 use crate::etcd::range::KeyRange;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
 
+use super::choose_log::{Candidate, Election, decide};
 use super::convert_entry::with_members;
-use super::election::{Candidate, Election, decide};
 use super::error::RecoveryError;
 use super::member_dir::{MemberDir, restored_at};
 use super::snap_dir::MemberDatabase;

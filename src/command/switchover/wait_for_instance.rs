@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::command::primary_status::PrimaryStatus;
-use crate::command::stream::checkpoint;
+use crate::command::wait_for_stream::checkpoint;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Fatal};
 use crate::replica::Signal;
