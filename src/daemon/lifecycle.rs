@@ -28,7 +28,11 @@ impl Instance {
             let result = Box::pin(self.compete_for_lock(is_first)).await;
             drop(counting);
             match Box::pin(self.after_replication(result)).await {
-                Next::Replicate => is_first = false,
+                Next::Replicate => {
+                    // After `switch --back`, the primary may be a rebuilt cluster.
+                    self.env.board.primary_members.send_replace(None);
+                    is_first = false;
+                }
                 Next::End(result) => return result,
             }
         }

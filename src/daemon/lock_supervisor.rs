@@ -21,6 +21,8 @@ use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::{Board, Phase};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// A silence of this length is only an election, or the interval of an idle watch.
+const NORMAL_SILENCE: Duration = Duration::from_secs(2);
 
 impl Instance {
     /// Waits for the lock. Returns an outcome instead on shutdown, or if the source must be opened
@@ -172,7 +174,9 @@ impl Instance {
             if !waits_for_primary(board) {
                 since = Instant::now();
             }
-            since = board.last_heard().map_or(since, |heard| heard.max(since));
+            if let Some(heard) = board.last_heard() {
+                since = since.max(heard + NORMAL_SILENCE);
+            }
             if since.elapsed() <= config.lock_ttl * 2 {
                 continue;
             }
