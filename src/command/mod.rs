@@ -1,6 +1,7 @@
 //! The work of the operator commands, without their arguments and output, which are in `cli`.
 //!
-//! Each directory is one command or a family of them. The files beside the directories serve several.
+//! Each directory is one command or a family of them. The files beside the directories serve
+//! several.
 
 pub mod attach;
 pub mod check;

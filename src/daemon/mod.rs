@@ -8,8 +8,8 @@
 //!        +---- promotion aborted, or `switch --back` <---- guard <-------+ promoted
 //! ```
 //!
-//! `lifecycle` runs these steps, while `lock_supervisor` holds the lock. After a promotion, `old_primary_guard`
-//! keeps the old primary from misleading clients.
+//! `lifecycle` runs these steps, while `lock_supervisor` holds the lock. After a promotion,
+//! `old_primary_guard` keeps the old primary from misleading clients.
 
 mod busy_signal;
 mod claim_standby;

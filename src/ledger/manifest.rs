@@ -98,8 +98,8 @@ pub struct Ledger {
     sizes: LedgerSizes,
     rebase: Option<BaseWriter>,
     obsolete_ranges: VecDeque<KeyRange>,
-    /// The users whose password is not replicated to the standby. `is_unreplicated_set_stored` is true once a record
-    /// stores this set.
+    /// The users whose password is not replicated to the standby. `is_unreplicated_set_stored` is
+    /// true once a record stores this set.
     pub(super) unreplicated_passwords: BTreeSet<String>,
     is_unreplicated_set_stored: bool,
 }

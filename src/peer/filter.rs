@@ -19,7 +19,7 @@
 //! | H10 | send a term above the leader's | the leader steps down | `Filter` |
 //! | H11 | advertise a version below the voters' | 3.5 lowers the cluster version | member poll |
 //! | H12 | leave a `/version` request hanging | the leader hangs (to 3.5) | routes |
-//! | H13 | fail a snapshot but respond to heartbeats | ten snapshots per second | `SnapshotBackoff` |
+//! | H13 | fail a snapshot but respond to heartbeats | ten snapshots a second | `SnapshotBackoff` |
 //! | H14 | serve an empty or outdated `/members` | a new member fails to start | routes |
 //! | H15 | guess `/downgrade/enabled` or `etcdcluster` | a new member fails to start | routes |
 //! | H16 | acknowledge entries that it can lose | endless appends (3.6+) | `AckGate`, `Filter` |

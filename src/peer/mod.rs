@@ -20,7 +20,7 @@
 //! All output therefore passes one of two checks: [`filter`] for messages (it lists these mistakes
 //! as the hard rules H1 to H19), and `SafeStatus` for HTTP status codes.
 //!
-//! Before the learner is added, [`knock`] tests whether members can reach its URL.
+//! Before the learner is added, [`reachability`] tests whether members can reach its URL.
 //!
 //! Deliberately absent: a connection pool (members close idle connections after 5 s), parsing of
 //! spooled databases, `X-PeerURLs` under the learner's id, and any way to propose an entry.

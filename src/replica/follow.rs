@@ -227,6 +227,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
         let has_deferred = !self.pipeline.open_updates().is_empty();
+        let checks_ttls = input.primary.is_some() && self.can_correct_ttls();
         tokio::select! {
             // The next iteration writes the deferred updates before it stops.
             () = stop.cancelled() => {}
@@ -240,7 +241,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = at(self.auth.recheck_at()) => {}
             () = at(self.auditor.due().map(Instant::from_std)) => {}
             () = self.stray_repair.ready() => {}
-            () = at(self.ttl_checks.due()), if input.primary.is_some() && self.can_correct_ttls() => {}
+            () = at(self.ttl_checks.due()), if checks_ttls => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
             // Entries are blocked, for example by a member of unknown version. A promotion must

@@ -16,8 +16,8 @@ const KEYS_BYTES_MAX: usize = 512 << 10;
 /// Encoding overhead of a put, in addition to its key.
 const PUT_BYTES: usize = 40;
 
-/// The caller writes [`Self::next_puts`] and passes the result to [`Self::handle_result`], until no puts
-/// are left.
+/// The caller writes [`Self::next_puts`] and passes the result to [`Self::handle_result`], until no
+/// puts are left.
 pub(super) struct LeaseAttacher {
     /// A stack: the next part is last.
     parts: Vec<Vec<(Bytes, LeaseId)>>,

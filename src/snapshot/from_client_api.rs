@@ -63,8 +63,8 @@ pub fn build_from_client_api<W: Write + Seek>(
 }
 
 impl Contents {
-    /// True if [`build_from_client_api`] built the database, which then has no information about the primary's
-    /// users.
+    /// True if [`build_from_client_api`] built the database, which then has no information about
+    /// the primary's users.
     #[must_use]
     pub fn is_from_client_api(&self) -> bool {
         self.raft.index == RaftIndex(0) && self.cluster.members.is_empty()

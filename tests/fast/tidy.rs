@@ -172,7 +172,10 @@ fn the_kind_of_source_is_named_in_few_places() {
     let unrelated = ["cli/help/summaries", "tls/settings"];
     let mut sources = sources("src");
     sources.retain(|it| !it.name.starts_with("source/") && !unrelated.contains(&&*it.name));
-    let has_kind = |line: &str| patterns.iter().any(|pattern| line.contains(pattern));
+    let has_kind = |line: &str| {
+        let mut rests = patterns.iter().flat_map(|it| line.split(it).skip(1));
+        rests.any(|rest| !rest.starts_with(char::is_alphanumeric))
+    };
     sources.retain(|it| it.program().iter().any(|(_, line)| has_kind(line)));
     let mut found: Vec<&str> = sources.iter().map(|it| it.name.as_str()).collect();
     found.sort_unstable();

@@ -19,7 +19,7 @@ use super::test_dir::TestDir;
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(90);
 
-/// `primary` and `standby` are swapped by [`Sites::turn_around`], not when the standby is promoted.
+/// `primary` and `standby` are swapped by [`Sites::reverse_direction`], not when the standby is promoted.
 #[derive(Debug)]
 pub struct Sites {
     pub haproxy: Haproxy,

@@ -1,5 +1,5 @@
 //! Tests against real etcd. `e2e` runs the etcd-syncer binary between clusters, and `commands` and
-//! `guide` run the documented commands. `histories` compares the evaluation of entries with etcd's,
+//! `quick_start` run the documented commands. `histories` compares the evaluation of entries with etcd's,
 //! `offline` and `snapshot` read etcd's files, and `peer` and `tls` test connections. The two
 //! suites check that the fakes behave like etcd.
 

@@ -61,7 +61,8 @@ pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
     (held.frozen.is_none() && held.backlog > 0).then_some(held.backlog)
 }
 
-/// The error for a checkpoint that [is disowned](Checkpoint::is_marked_diverged) or ahead of the primary.
+/// The error for a checkpoint that [is disowned](Checkpoint::is_marked_diverged) or ahead of the
+/// primary.
 pub(crate) fn diverged_history_message() -> Message {
     message![
         "the primary has another history than the standby, as after a restore from a backup. The \

@@ -23,7 +23,8 @@ use crate::replica::{LeaseKeeper, Watermark, client_impact, leases_of};
 use crate::standby::{EtcdStandby, Standby as _};
 use crate::text::{Command, Side, message};
 
-/// The maximum lag of the standby at the freeze. `CATCH_UP_TIMEOUT` is the time allowed to get there.
+/// The maximum lag of the standby at the freeze. `CATCH_UP_TIMEOUT` is the time allowed to get
+/// there.
 const LAG_MAX: Duration = Duration::from_secs(2);
 /// While the lag is above this and still falling fast, the freeze is delayed to shorten the
 /// downtime.

@@ -41,7 +41,8 @@ const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a s
 const AUTH_KEPT: &str =
     "left auth enabled, although the primary had it disabled at the last replicated entry";
 
-/// Promotes the standby that [`super::preflight`] inspected; `show` is called for each finished step.
+/// Promotes the standby that [`super::preflight`] inspected; `show` is called for each finished
+/// step.
 ///
 /// # Errors
 /// [`Fatal`]; running the same command again resumes the promotion.

@@ -52,7 +52,8 @@ enum RemainingFreeze {
 ///
 /// # Errors
 /// [`Fatal`]. After an error before the standby is fenced, the primary is unfrozen. After a later
-/// error, running the same command again resumes the switchover, or [`super::abort_promotion`] aborts it.
+/// error, running the same command again resumes the switchover, or [`super::abort_promotion`]
+/// aborts it.
 pub async fn switch(
     clusters: &Clusters,
     known: &Assessment,

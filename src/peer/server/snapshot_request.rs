@@ -13,8 +13,9 @@
 //! - The leader waits for the response without a timeout, but does not compact its in-memory log
 //!   until 30 s after a 204. So a request that is no longer useful is aborted immediately.
 //! - After a failure, a leader resends the whole database at the next heartbeat response (rule
-//!   H13). So responses are withheld for a while (`SnapshotBackoff`), and the request is aborted only once
-//!   the leader has had time to mark the learner inactive. An inactive member is sent no snapshot.
+//!   H13). So responses are withheld for a while (`SnapshotBackoff`), and the request is aborted
+//!   only once the leader has had time to mark the learner inactive. An inactive member is sent no
+//!   snapshot.
 //! - If the request broke off during the installation, the leader does not know that the snapshot
 //!   was installed. Its next snapshot request is aborted and the first snapshot is acknowledged
 //!   instead, since its log may still reach back that far. An earlier acknowledgement would be

@@ -9,8 +9,8 @@ use crate::etcd::pb::raftpb::Message;
 
 /// The leader waits without a timeout, and does not compact its raft log meanwhile.
 ///
-/// [`ReceivedSnapshot::installed`] sends the response. Dropping the handle fails the transfer: responses to
-/// the leader are withheld for a while, and then its request is aborted.
+/// [`ReceivedSnapshot::installed`] sends the response. Dropping the handle fails the transfer:
+/// responses to the leader are withheld for a while, and then its request is aborted.
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
     /// The `MsgSnap` to step once the snapshot is installed. Contains the metadata, but not the

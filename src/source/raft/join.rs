@@ -134,7 +134,8 @@ impl ActiveLearner<'_> {
         ))
     }
 
-    /// Compares the URLs, because the standby may refuse the login before it reports its cluster id.
+    /// Compares the URLs, because the standby may refuse the login before it reports its cluster
+    /// id.
     pub(super) fn check_standby_is_not_primary(&self, joined: &Enrollment) -> Result<(), Fatal> {
         let cluster = joined.identity.cluster;
         same_cluster(&self.cx.config, cluster, &joined.members).map_or(Ok(()), Err)
@@ -223,8 +224,8 @@ fn join_exit(error: &member_lookup::JoinError) -> Option<Exit> {
         member_lookup::JoinError::RunningMember { .. }
         | member_lookup::JoinError::Voter { .. }
         | member_lookup::JoinError::Ambiguous { .. } => Some(Exit::NotALearner),
-        // An unreachable member may become reachable. If every URL responds, but not as a peer does,
-        // the URLs are wrong: client URLs, for example.
+        // An unreachable member may become reachable. If every URL responds, but not as a peer
+        // does, the URLs are wrong: client URLs, for example.
         member_lookup::JoinError::NoAnswer(causes) => causes
             .0
             .iter()

@@ -160,9 +160,10 @@ impl Source for RaftSource {
     }
 
     async fn stand_by(&self) {
+        let identifying = join::keep_identity_current(&self.peers, &self.transport);
         tokio::select! {
             never = Box::pin(self.check_could_take_over()) => match never {},
-            never = Box::pin(join::keep_identity_current(&self.peers, &self.transport)) => match never {},
+            never = Box::pin(identifying) => match never {},
             () = self.open_without_lock() => {}
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! etcd-syncer never votes. A single-member primary would therefore never elect a leader after a
 //! restart, and a three-member primary would not survive the loss of its leader. Until the removal,
-//! entries are acknowledged immediately (module `peer::voter_acks`), so that writes and the removal can
-//! commit.
+//! entries are acknowledged immediately (module `peer::voter_acks`), so that writes and the removal
+//! can commit.
 
 use std::convert::Infallible;
 use std::time::Duration;

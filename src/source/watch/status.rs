@@ -10,8 +10,8 @@ use crate::status::{SourceRow, SourceView};
 use crate::text::{Message, message};
 
 const PUBLISH_EVERY: Duration = Duration::from_millis(50);
-/// An update that waits for the next revision is written without one after this time, if the primary
-/// is silent or the update has a revision itself.
+/// An update that waits for the next revision is written without one after this time, if the
+/// primary is silent or the update has a revision itself.
 const FLUSH_AFTER: Duration = Duration::from_secs(4);
 
 impl WatchSession<'_> {

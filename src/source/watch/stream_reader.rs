@@ -145,7 +145,8 @@ impl ReaderTask {
                     // Read again sooner, so that an idle prefix does not count as lagging.
                     let needs_read = !self.sequence.is_dense && !self.has_progress;
                     let is_urgent = needs_read && silent_reads == 1;
-                    next_head.set(head_after(if is_urgent { HEAD_READ_INTERVAL / 2 } else { HEAD_READ_INTERVAL }));
+                    let divisor = if is_urgent { 2 } else { 1 };
+                    next_head.set(head_after(HEAD_READ_INTERVAL / divisor));
                 }
             }
         }

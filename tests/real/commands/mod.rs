@@ -1,5 +1,5 @@
 //! Runs every command that appears in etcd-syncer's messages or documentation, and fails for a
-//! command that no test runs. `collect` finds the commands and `shape` normalizes them; `etcd` runs
+//! command that no test runs. `collect` finds the commands and `shape` normalizes them; `etcdctl` runs
 //! those of etcdctl and etcdutl on each etcd version, and `syncer` those of etcd-syncer.
 
 mod collect;

@@ -134,7 +134,7 @@ async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
         sites.haproxy.wait_for(&sites.standby).await?;
 
         let mut session = Session::open(&sites.haproxy).await?;
-        Box::pin(sites.turn_around()).await?;
+        Box::pin(sites.reverse_direction()).await?;
         ensure!(!session.closes_within(A_WHILE).await, "closed by --back");
         switch(&sites).await?;
 

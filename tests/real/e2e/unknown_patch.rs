@@ -14,7 +14,9 @@ const SOON: Duration = Duration::from_secs(30);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let binaries = Version::V3_5.binaries()?.of_unknown_patch(folder.path())?;
+    let binaries = Version::V3_5
+        .binaries()?
+        .with_unknown_patch_version(folder.path())?;
     let cluster = || Cluster::builder(Version::V3_5).no_fsync();
     let (primary, standby) = tokio::try_join!(cluster().start_from(binaries), cluster().start())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;

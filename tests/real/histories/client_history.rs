@@ -116,7 +116,7 @@ impl Plan {
         }
         let mut binaries = self.version.binaries()?;
         if self.is_unknown_patch {
-            binaries = binaries.of_unknown_patch(folder)?;
+            binaries = binaries.with_unknown_patch_version(folder)?;
         }
         builder
             .members(self.members)

@@ -1,6 +1,6 @@
 //! Tests reading data directories that real members wrote, against the members' responses after a
 //! restart. The modules cover one member, three members, gaps, restores, damaged files and `dump
-//! wal`; `load` and `resolved` are helpers.
+//! wal`; `load` and `content` are helpers.
 
 mod content;
 mod damaged_files;

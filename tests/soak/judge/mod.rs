@@ -101,7 +101,7 @@ impl Pair {
     }
 
     /// Makes the old primary the standby, under load.
-    async fn turn_around(&mut self) -> Result<()> {
+    async fn reverse_direction(&mut self) -> Result<()> {
         self.syncer.kill()?;
         std::mem::swap(&mut self.primary, &mut self.standby);
         self.clients.begin().await?;
@@ -168,7 +168,7 @@ async fn clients_see_a_consistent_history_across_moves() -> Result<()> {
         let disturbances = DISTURBANCES.into_iter().cycle().skip(tour);
         for ((number, kind), disturbance) in (first..=moves).zip(TOUR).zip(disturbances) {
             if number > first {
-                Box::pin(pair.turn_around()).await?;
+                Box::pin(pair.reverse_direction()).await?;
             }
             pair.disturb(disturbance).await?;
             let started = Instant::now();

@@ -38,7 +38,7 @@ const TOUR: [Move; 4] = [
 /// Performs one step of [`TOUR`], and returns the time at which the move started.
 async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
     if step > 0 {
-        Box::pin(sites.turn_around()).await?;
+        Box::pin(sites.reverse_direction()).await?;
     }
     let began = Instant::now();
     let report = match TOUR[step] {

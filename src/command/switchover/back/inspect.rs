@@ -146,7 +146,8 @@ impl RejoinOptions {
             match self.as_standby(&self.primary).connect_standby().await {
                 Ok(found) => found,
                 Err(error) => {
-                    // Connecting again yields an error that specifies which cluster refuses the login.
+                    // Connecting again yields an error that specifies which cluster refuses the
+                    // login.
                     self.primary.connect(Role::PRIMARY.with_name(NEW)).await?;
                     return Err(error.into());
                 }

@@ -16,7 +16,7 @@
 //! entries that its member had acknowledged, yet counts as a voter, and nothing in it reveals that.
 //! Such a copy must not be combined with other directories.
 //!
-//! Only `files` and `member` do IO.
+//! Only `snap_dir` and `member_dir` do IO.
 //!
 //! # Source
 //! etcd `server/etcdserver/bootstrap.go`, `server/etcdserver/api/snap/snapshotter.go`,

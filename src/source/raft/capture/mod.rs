@@ -1,5 +1,5 @@
 //! Implements `--capture`: records the learner's committed entries in etcd's WAL format, for a
-//! later replay. This file has the queue and the writer thread; `files` writes the WAL files. IO.
+//! later replay. This file has the queue and the writer thread; `segments` writes the WAL. IO.
 //!
 //! Entries go to the writer thread before they go to the standby. Replication waits briefly for
 //! each write, so that a killed instance leaves no gap, but continues if the disk hangs or fails.

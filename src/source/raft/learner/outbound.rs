@@ -3,7 +3,8 @@
 //!
 //! A leader sends almost nothing to a member that does not respond, and compacts its log regardless
 //! of that member's progress. So the learner stops responding while the standby accepts no writes.
-//! Only an open snapshot request makes a leader retain its log; see `OpenSnapshotRequest` for that limit.
+//! Only an open snapshot request makes a leader retain its log; see `OpenSnapshotRequest` for that
+//! limit.
 
 use std::time::{Duration, Instant};
 
