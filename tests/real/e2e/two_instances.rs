@@ -158,8 +158,8 @@ async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
     // No instance writes while the standby is unresponsive, and one resumes afterwards.
     standby.pause(0)?;
     primary.client().await?.put("late", "", None).await?;
-    eventually("the lock is lost", SOON, async || {
-        ensure!(two.log()?.contains("the lock is lost"), "it is not");
+    eventually("the lock has expired", SOON, async || {
+        ensure!(two.log()?.contains("the lock has expired"), "it is not");
         Ok(())
     })
     .await?;

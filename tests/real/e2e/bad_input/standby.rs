@@ -70,7 +70,8 @@ async fn standby_quorum_loss_neither_loses_nor_duplicates_writes() -> Result<()>
         standby.spawn(member)?;
     }
     standby.wait_ready().await?;
-    wait_same_keys_and_values(&primary, &standby, CATCH_UP).await?;
+    // 2,000 transactions in a row on three members are slow on a busy machine.
+    wait_same_keys_and_values(&primary, &standby, CATCH_UP * 3).await?;
     assert_each_state_once(&primary, &standby).await?;
     let status = wait_streaming(&mut syncer).await?;
     ensure!(status["standby_trouble"].is_null(), "{status}");

@@ -4,6 +4,7 @@
 use anyhow::{Result, ensure};
 use etcd_client::DeleteOptions;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
+use etcd_syncer::standby::lock_lease_id;
 use etcd_syncer::zookeeper::codec::Request;
 
 use super::outcome;
@@ -12,7 +13,8 @@ use crate::harness::zookeeper::{
     stream, wait_in_sync, wait_keys, wait_reason,
 };
 use crate::harness::{
-    Authority, CertificateSpec, Cluster, Login, Version, cases, free_port, report,
+    Authority, CertificateSpec, Cluster, Login, STREAM, Version, cases, eventually, free_port,
+    report,
 };
 
 async fn change(nodes: &mut Nodes, round: usize) -> Result<Tree> {
@@ -73,6 +75,13 @@ async fn follows(release: &str, version: Version) -> Result<()> {
     let tree = change(&mut nodes, 3).await?;
     etcd.restart(0).await?;
     wait_keys(&etcd, &tree).await?;
+    // The lock may have expired while etcd was stopping.
+    eventually("the first instance holds the lock", PATIENCE, async || {
+        let (mut client, lock) = (etcd.client().await?, lock_lease_id(STREAM).0);
+        ensure!(client.lease_time_to_live(lock, None).await?.ttl() > 2);
+        Ok(())
+    })
+    .await?;
 
     let mut second = stream(&relay.address, &etcd)?.spawn()?;
     second
