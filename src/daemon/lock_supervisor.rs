@@ -188,7 +188,9 @@ impl Instance {
                 // An instance that has never reached the primary yields again and again, and has
                 // logged the reason.
                 if board.last_heard().is_some() {
-                    tracing::warn!("the primary is unreachable: yielding to another instance");
+                    tracing::warn!(
+                        "releasing the lock, in case another instance can reach the primary"
+                    );
                 }
                 return;
             }
