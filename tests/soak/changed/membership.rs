@@ -14,9 +14,9 @@ async fn replication_resumes_after_force_new_cluster() -> Result<()> {
     work_for(3).await;
     let leader = scene.primary.leader().await?;
     scene.primary.force_new_cluster((leader + 1) % 3).await?;
-    scene.work().await?;
+    scene.start_load().await?;
     work_for(3).await;
-    scene.add_again().await?;
+    scene.readd_learner_and_restart().await?;
     end("--force-new-cluster", scene, None).await
 }
 
@@ -28,11 +28,11 @@ async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
         let id = scene.primary.member_id(old)?;
         scene.primary.remove_member(id).await?;
         scene.primary.add_member().await?;
-        scene.work().await?;
+        scene.start_load().await?;
         work_for(3).await;
     }
     // No member is left at the originally configured URLs.
-    scene.leave().await?;
+    scene.stop_instance().await?;
     let (peers, clients) = (
         scene.primary.peer_urls().join(","),
         scene.primary.client_endpoints().join(","),
@@ -77,14 +77,14 @@ async fn clone_of_the_primary_does_not_corrupt_the_standby() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
     let folder = tempfile::tempdir()?;
     work_for(2).await;
-    scene.rest();
+    scene.stop_load();
     work_for(4).await;
     scene.primary.stop(0).await?;
     let files = folder.path().join("copy");
     scene.primary.copy_files(0, &files)?;
     scene.primary.restart(0).await?;
     let copy = scene.primary.run_copy(0, &files)?;
-    scene.work().await?;
+    scene.start_load().await?;
     work_for(15).await;
     drop(copy);
     end("a copy of the primary", scene, EITHER).await

@@ -38,7 +38,7 @@ async fn end(name: &str, scene: Scene, halts: Option<&str>) -> Result<()> {
     };
     println!(
         "{name}: {how}\n{}seconds: {} in sync, {} not; {} equal, {} different, {} unknown\n",
-        seen.story, seen.in_sync, seen.not_in_sync, seen.equal, seen.different, seen.unknown
+        seen.timeline, seen.in_sync, seen.not_in_sync, seen.equal, seen.different, seen.unknown
     );
     match halts {
         None => ensure!(

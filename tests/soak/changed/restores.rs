@@ -46,7 +46,7 @@ async fn restored(name: &str, primary: ClusterBuilder, course: Course) -> Result
     if course.is_frozen {
         scene.standby.resume(0)?;
     }
-    scene.add_again().await?;
+    scene.readd_learner_and_restart().await?;
     let halts = (!course.copies).then_some("it never had member");
     end(name, scene, halts).await
 }

@@ -78,7 +78,7 @@ async fn standby_restored_from_older_files_halts_replication() -> Result<()> {
     scene.standby.restart(0).await?;
     scene.wait_in_sync().await?;
     work_for(5).await;
-    scene.rest();
+    scene.stop_load();
     work_for(5).await;
     scene.standby.stop(0).await?;
     scene.standby.restore_files(0, &copy)?;

@@ -9,7 +9,7 @@ use crate::harness::{Load, Scene, Version};
 /// Upgrades the primary while the instance is stopped, so that the backlog contains
 /// version-dependent requests from before and after the upgrade.
 async fn away_during(scene: &mut Scene, to: Version) -> Result<()> {
-    scene.leave().await?;
+    scene.stop_instance().await?;
     Load::send_version_dependent_requests(&scene.primary).await?;
     scene.primary.restart_as(0, to).await?;
     Load::send_version_dependent_requests(&scene.primary).await?;
@@ -47,7 +47,7 @@ async fn change_to_another_patch_version_and_back() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_5), one(Version::V3_6), &[])).await?;
     for release in [OLD_PATCH, "3.5"] {
         work_for(3).await;
-        scene.leave().await?;
+        scene.stop_instance().await?;
         Load::send_version_dependent_requests(&scene.primary).await?;
         scene.primary.restart_as_patch_version(0, release).await?;
         Load::send_version_dependent_requests(&scene.primary).await?;
@@ -75,7 +75,7 @@ async fn rolling_upgrade_of_three_members() -> Result<()> {
 async fn downgrade_to_the_previous_minor_version() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
     work_for(6).await;
-    scene.leave().await?;
+    scene.stop_instance().await?;
     scene
         .primary
         .etcdctl(&["downgrade", "enable", "3.5"])
@@ -102,7 +102,7 @@ async fn upgrade_rolled_back_from_a_backup_halts_replication() -> Result<()> {
         scene.primary.restart_as(0, Version::V3_6).await?;
         work_for(3).await;
         if is_away {
-            scene.leave().await?;
+            scene.stop_instance().await?;
         }
         scene.primary.stop(0).await?;
         scene.primary.restore_files(0, &copy)?;

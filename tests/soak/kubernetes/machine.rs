@@ -146,7 +146,7 @@ impl Machine {
 
     /// An excerpt of every process's log.
     pub(super) fn logs(&self) -> String {
-        let logs = self.pods.iter().map(Process::log_ends);
+        let logs = self.pods.iter().map(Process::log_excerpt);
         logs.collect::<Vec<_>>().join("\n\n")
     }
 }
