@@ -70,7 +70,7 @@ pub fn nospace_lifts_corrupt(version: &str) -> bool {
     Version::parse(version).is_none_or(|version| version.major_minor() < (3, 6))
 }
 
-/// The member ids whose alarms prevent all changes to keys. For `can_thaw`, see [`can_thaw`].
+/// The member ids whose alarms prevent all changes to keys. See also [`nospace_lifts_corrupt`].
 #[must_use]
 pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {
     // A CORRUPT alarm that etcd raised itself is effective alone on every version.

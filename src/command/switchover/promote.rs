@@ -41,8 +41,7 @@ const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a s
 const AUTH_KEPT: &str =
     "left auth enabled, although the primary had it disabled at the last replicated entry";
 
-/// Promotes the standby that [`super::preflight`] inspected; `show` is called for each finished
-/// step.
+/// Promotes the standby that `preflight` inspected. `show` is called for each finished step.
 ///
 /// # Errors
 /// [`Fatal`]; running the same command again resumes the promotion.
@@ -136,7 +135,7 @@ pub(super) async fn run_promotion(
 async fn freeze_primary(clusters: &Clusters, known: &Assessment) -> String {
     let member = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
     let freezing = async {
-        // Other endpoints may lead to any cluster by now; `look` has verified this one.
+        // Other endpoints may lead to any cluster by now; preflight has verified this one.
         let endpoint = known.primary.furthest().map(|(endpoint, _)| endpoint);
         let denied = || Fatal::new(Exit::Failed, "no member accepts --primary-user");
         let endpoint = endpoint.ok_or_else(denied)?;
