@@ -9,13 +9,14 @@
 //!   once, atomically and in order.
 //! * During a snapshot installation a key may skip values, but must not repeat one or go back to an
 //!   older one. At the end of the installation, each key must equal the primary's at that revision.
+//!   While the snapshot's history is replayed, that must hold after every transaction.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, EventType, WatchOptions};
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer::ledger::checkpoint::{Basis, Checkpoint, Phase};
 use etcd_syncer::pipeline::reserved;
 
 use super::load::{LAST, PREFIX};
@@ -206,7 +207,7 @@ impl<'a> Comparison<'a> {
             }
             self.shown.revisions_by_snapshot += revisions;
             self.shown.events_by_snapshot += self.since.len();
-            self.shown.installations += 1;
+            self.shown.installations += usize::from(now.phase == Phase::Streaming);
         } else {
             self.since.sort_unstable();
             brought_events.sort_unstable();
@@ -236,6 +237,15 @@ impl<'a> Comparison<'a> {
             self.take(events)?;
         }
         match now.phase {
+            Phase::Installing {
+                basis: Basis::Revisions,
+                ..
+            } => {
+                ensure!(now.index == self.last.index, "the index moved meanwhile");
+                self.is_installing = true;
+                self.reach(now)?;
+                self.is_installing = true;
+            }
             Phase::Installing { .. } => {
                 ensure!(place(now) == place(self.last), "it moved meanwhile");
                 self.is_installing = true;
@@ -284,7 +294,7 @@ mod tests {
         let phase = Phase::Installing {
             index: RaftIndex(0),
             term: Term(0),
-            basis: etcd_syncer::ledger::checkpoint::Basis::Ledger,
+            basis: Basis::Ledger,
         };
         Checkpoint {
             member: MemberId(1).into(),
