@@ -5,7 +5,7 @@
 //! code, start at [`daemon`] for `etcd-syncer run`, and at [`command`] for the other subcommands.
 //!
 //! This library serves the program and its tests, and changes with every release. Only the
-//! program's inputs, outputs and stored formats are stable: see `deploy/guide/upgrades.md`.
+//! program's inputs, outputs and stored formats are stable: see `docs/upgrading.md`.
 #![cfg_attr(
     test,
     allow(

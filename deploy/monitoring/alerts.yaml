@@ -1,7 +1,7 @@
 # Alerts for Prometheus: name this file under `rule_files`. The same rules for the Prometheus operator are in
 # deploy/kubernetes/components/monitoring.
 #
-# What has the same `job` and `namespace` counts as the replicas of one stream, see deploy/guide/metrics.md.
+# What has the same `job` and `namespace` counts as the replicas of one stream, see docs/metrics.md.
 # `runbook` is a file of deploy/runbooks.
 groups:
   - name: etcd-syncer

@@ -58,7 +58,7 @@ fn options(command: &Command) -> Vec<&Arg> {
 fn the_guide_and_the_help_list_every_exit_code() {
     let rows = EXIT_CODES.map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
     let table = format!("| --- |\n{}\n", rows.concat());
-    assert!(read("deploy/guide/running.md").contains(&table), "{table}");
+    assert!(read("docs/running.md").contains(&table), "{table}");
     let source = read("src/exit.rs");
     let arms = source.lines().filter_map(|line| line.split_once(" => "));
     let codes: Vec<u8> = arms
@@ -158,7 +158,7 @@ fn options_and_variables_exist() {
 /// A test in `status::metrics` verifies the tables of the metrics page against the code.
 #[test]
 fn metrics_exist() {
-    let listed = read("deploy/guide/metrics.md");
+    let listed = read("docs/metrics.md");
     for metric in named("etcd_syncer_") {
         let is_listed = ["`", "{"]
             .iter()

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use clap::{Arg, Command};
 
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/guide/options.md");
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md");
 const HEAD: &str = "\
 # Options
 

@@ -75,7 +75,7 @@ fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
     for runbook in runbooks {
         read(&format!("../runbooks/{runbook}")).with_context(|| runbook.to_owned())?;
     }
-    let guide = read("../guide/metrics.md")?;
+    let guide = read("../../docs/metrics.md")?;
     for text in [&alerts, &read("dashboard.json")?] {
         for (at, _) in text.match_indices("etcd_syncer_") {
             let name = text[at..].split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

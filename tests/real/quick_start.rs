@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::Version;
 
-const QUICK_START: &str = include_str!("../../deploy/guide/quick-start.md");
+const QUICK_START: &str = include_str!("../../docs/tutorial.md");
 const WITHIN: Duration = Duration::from_secs(120);
 
 /// Sets up what the quick start assumes: a network with both addresses, and the registry's etcd.

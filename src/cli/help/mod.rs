@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, Command};
 use super::PROCESS;
 use summaries::Summary;
 
-/// `deploy/guide/running.md` has the same table.
+/// `docs/running.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
     (0, "done, or stopped by SIGTERM or SIGINT"),
     (1, "failed; not in sync; the comparison found a difference"),

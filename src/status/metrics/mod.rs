@@ -120,7 +120,7 @@ mod tests {
     use super::*;
     use crate::status::metrics::row::Samples;
 
-    const GUIDE: &str = include_str!("../../../deploy/guide/metrics.md");
+    const GUIDE: &str = include_str!("../../../docs/metrics.md");
 
     /// Generates the guide's tables from the metric definitions.
     fn tables(all: &[(&str, &[Family])]) -> String {
@@ -145,7 +145,7 @@ mod tests {
             let tables = tables(all);
             assert!(
                 GUIDE.contains(&tables),
-                "deploy/guide/metrics.md must have these tables:\n\n{tables}"
+                "docs/metrics.md must have these tables:\n\n{tables}"
             );
         }
     }
