@@ -7,6 +7,8 @@
 
 use std::fmt::Write as _;
 
+use super::hint::SEPARATOR;
+
 pub trait Escape {
     fn escaped(&self) -> String;
 
@@ -19,15 +21,20 @@ pub trait Escape {
 /// For keys: every byte that is not printable ASCII is escaped, mostly as `\xHH`.
 impl Escape for [u8] {
     fn escaped(&self) -> String {
-        self.escape_ascii().to_string().replace('`', r"\x60")
+        without_markup(&self.escape_ascii().to_string())
     }
 }
 
 /// For names: printable characters of all scripts are kept.
 impl Escape for str {
     fn escaped(&self) -> String {
-        self.escape_debug().to_string().replace('`', r"\x60")
+        without_markup(&self.escape_debug().to_string())
     }
+}
+
+/// Escapes the sequences that mark a command or a hint in a message.
+fn without_markup(text: &str) -> String {
+    text.replace('`', r"\x60").replace("; hint:", r"\x3b hint:")
 }
 
 /// Escapes only control and invisible characters. For text that may already be escaped, or that
@@ -52,7 +59,7 @@ pub fn shell_word(word: &str) -> String {
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }
-    if !word.contains(|c| c == '`' || is_invisible(c)) {
+    if !word.contains(|c| c == '`' || is_invisible(c)) && !word.contains(SEPARATOR) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
     // Dollar-single-quoting (POSIX.1-2024, bash, zsh) can express any byte.

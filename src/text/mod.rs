@@ -7,9 +7,11 @@
 
 mod command;
 mod escape;
+mod hint;
 mod message;
 
 pub use command::{Command, Side, Target};
 pub use escape::{Escape, printable, shell_word};
+pub use hint::{with_hint_lines, without_hints};
 pub(crate) use message::message;
 pub use message::{Message, ToMessage};
