@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use crate::etcd::command_hints::Connections;
-use crate::text::{Message, ToMessage};
+use crate::text::{Message, ToMessage, without_hints};
 
 /// The reason why the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub enum Exit {
     StandbyNotEmpty,
     /// The checkpoint belongs to another primary, scope or history, or cannot be read.
     ForeignCheckpoint,
-    /// The checkpoint is valid, but this release cannot resume from it, or not with the given
+    /// The checkpoint is valid, but this version cannot resume from it, or not with the given
     /// files.
     CannotResume,
     /// The learner was removed from the primary.
@@ -96,14 +96,14 @@ impl Fatal {
 
     #[must_use]
     pub fn panicked() -> Self {
-        Self::new(Exit::Failed, "a task ended in a panic; see the log")
+        Self::new(Exit::Failed, "a task panicked; hint: see the log")
     }
 
     #[must_use]
     pub fn cannot_listen(option: &str, address: SocketAddr, error: &std::io::Error) -> Self {
         let message = format!(
-            "{option} {address}: {error}; free the address (is another etcd-syncer running?) or \
-             name another one"
+            "{option} {address}: {error}; hint: free the address (is another etcd-syncer \
+             running?), or specify a different one"
         );
         Self::new(Exit::Listen, message)
     }
@@ -112,6 +112,14 @@ impl Fatal {
     #[must_use]
     pub fn completed(self, connections: &Connections) -> Self {
         Self::new(self.exit, connections.complete(&self.message))
+    }
+
+    /// Inserts text between the cause and its hints. Suggested commands become plain text, so call
+    /// this only on an error that is about to be printed.
+    #[must_use]
+    pub fn with_detail(self, detail: &str) -> Self {
+        let (cause, hints) = self.message.split_at(without_hints(&self.message).len());
+        Self::new(self.exit, format!("{cause}{detail}{hints}"))
     }
 
     /// Appends text to the message.

@@ -13,13 +13,15 @@ use crate::command::attach::{
 use crate::config::{self, ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
+use crate::text::with_hint_lines;
 
 /// Options of `attach`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
 pub(super) struct Attach {
     #[command(flatten)]
     verb: ChangeFlags,
-    /// Advertised peer URLs of all other replicas of the stream, which the learner gets, too.
+    /// Advertised peer URLs of the stream's other instances. They are registered for the learner
+    /// too.
     #[arg(
         long,
         env = "ETCD_SYNCER_REPLICA_PEER_URLS",
@@ -37,10 +39,10 @@ pub(super) struct Attach {
 pub(super) struct Detach {
     #[command(flatten)]
     verb: ChangeFlags,
-    /// Id of the learner, in hexadecimal.
+    /// Member ID of the learner, in hexadecimal.
     #[arg(long, value_name = "ID", value_parser = member)]
     member: Option<MemberId>,
-    /// The peer URL that the learner was added with.
+    /// Peer URL with which the learner was added.
     #[arg(
         long,
         env = "ETCD_SYNCER_ADVERTISE_PEER_URL",
@@ -57,20 +59,20 @@ pub(super) struct Detach {
 /// How the primary is to be changed.
 #[derive(Debug, clap::Args)]
 struct ChangeFlags {
-    /// Look, and change nothing.
+    /// Run the checks, but change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Print what was found and done as JSON.
+    /// Print the results as JSON.
     #[arg(long)]
     json: bool,
 }
 
 fn member(text: &str) -> Result<MemberId, &'static str> {
     MemberId::parse_hex(text)
-        .ok_or("write it as `etcdctl member list` does, such as 8e9e05c52164694d")
+        .ok_or("expected a member ID as `etcdctl member list` prints it, such as 8e9e05c52164694d")
 }
 
 /// The output of `attach --json`.
@@ -89,7 +91,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
         }
         return Err(Fatal::new(
             Exit::Usage,
-            "this source needs no learner: start `etcd-syncer run`",
+            "this source needs no learner; hint: start `etcd-syncer run`",
         ));
     };
     let attaching = AttachOptions {
@@ -100,7 +102,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let (verb, runtime) = (args.verb, super::runtime()?);
     let mut show = rows(&verb);
     let looking = Box::pin(attaching.preflight(&mut show));
-    let known = runtime.block_on(log_if_slow("looking at both clusters", looking));
+    let known = runtime.block_on(log_if_slow("checking both clusters", looking));
     let done = runtime.block_on(Box::pin(change(&attaching, &known, &verb)));
     if verb.json {
         let added = done.as_ref().ok().cloned().flatten();
@@ -111,8 +113,8 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let member = added.map(|added| added.member).or(known.member());
     if let (false, Some(member)) = (verb.json, member) {
         let text = format!(
-            "\nLearner {member} is there. Now start `etcd-syncer run` with the same options, if it does \
-             not run yet, and watch it with `etcd-syncer status --watch`."
+            "\nLearner {member} is attached. Start `etcd-syncer run` with the same options, \
+             unless it is already running, and monitor it with `etcd-syncer status --watch`."
         );
         print_wrapped(&text)?;
     }
@@ -133,7 +135,7 @@ fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {
 fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> Result<Exit, Fatal> {
     let mut show = rows(verb);
     let looking = Box::pin(look_for_watch(config, client, &mut show));
-    let checks = &super::runtime()?.block_on(log_if_slow("looking at both clusters", looking));
+    let checks = &super::runtime()?.block_on(log_if_slow("checking both clusters", looking));
     if verb.json {
         print_json(&Attached {
             checks,
@@ -145,7 +147,8 @@ fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> R
     }
     if !verb.json {
         print_wrapped(
-            "\nA watch adds nothing to the primary. Start `etcd-syncer run` with the same options.",
+            "\nA watch source needs no learner, so the primary was not changed. Start \
+             `etcd-syncer run` with the same options.",
         )?;
     }
     Ok(Exit::Ok)
@@ -182,7 +185,7 @@ async fn change(
         return Ok(Some(added));
     }
     let question = format!(
-        "Learner {} was added, and has no connection from {}. Remove it again?",
+        "Learner {} was added, but received no connection from {}. Remove it again?",
         added.member,
         added.unreached_by.join(", ")
     );
@@ -190,7 +193,7 @@ async fn change(
         return Ok(Some(added));
     }
     attaching.remove_added(known, &added).await?;
-    stop("the learner was added and removed again: not all members connect to it")
+    stop("the learner was added and removed again, because some members did not connect to it")
 }
 
 /// Prints one check as a table row.
@@ -201,13 +204,21 @@ fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
         CheckOutcome::Error => screen.bad("error   "),
     };
     const INDENT: usize = 26;
-    let found = screen.wrapped(&check.found, INDENT);
-    writeln!(out, "{word} {:<16} {found}", check.what)?;
-    if let Some(remedy) = &check.remedy {
-        let remedy = screen.wrapped(&format!("-> {remedy}"), INDENT);
-        writeln!(out, "{:INDENT$}{remedy}", "")?;
+    let found = match &check.remedy {
+        Some(remedy) => with_hint_lines(&format!("{}; hint: {remedy}", check.found)),
+        None => with_hint_lines(&check.found),
+    };
+    let found = screen.wrapped(&found.replace("\n  ", "\n"), INDENT);
+    writeln!(out, "{word} {:<16} {found}", label(check))
+}
+
+/// The name of a check in the table. The names in JSON are fixed, because scripts match them.
+fn label(check: &Check) -> &'static str {
+    match check.what {
+        "our URL" => "advertised URL",
+        "members reach us" => "reachability",
+        what => what,
     }
-    Ok(())
 }
 
 pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
@@ -221,7 +232,7 @@ pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
     let looking = Box::pin(detaching.find());
     let complete = |fatal: Fatal| fatal.completed(&detaching.primary.primary_connections());
     let found = runtime
-        .block_on(log_if_slow("asking the primary", looking))
+        .block_on(log_if_slow("querying the primary", looking))
         .map_err(complete)?;
     if let Some(found) = &found {
         if !verb.json {
@@ -239,24 +250,24 @@ pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
         let report = serde_json::json!({ "learner": found, "removed": is_removed });
         print_json(&report)?;
     } else if found.is_none() {
-        print_wrapped("The primary has no learner of this program: there is nothing to remove.")?;
+        print_wrapped("The primary has no etcd-syncer learner: there is nothing to remove.")?;
     } else if is_removed {
         print_wrapped(REMOVED)?;
     }
     Ok(Exit::Ok)
 }
 
-const REMOVED: &str = "\
-It is removed, and its place is free. The standby stays as it is, with its checkpoint. To go on from \
-there: `etcd-syncer attach`, and start the process; one with --source watch needs neither. \
-To use the standby in place of the primary: \
-`etcd-syncer promote`. A process that still runs for the learner ends now, with code 17.";
+const REMOVED: &str = "The learner is removed, and its slot is free. The standby and its \
+     checkpoint are unchanged. An instance that is still running for this learner exits with \
+     code 17.\nTo resume replication, run `etcd-syncer attach` and restart etcd-syncer \
+     (--source watch needs neither step).\nTo fail over to the standby, run `etcd-syncer \
+     promote`.";
 
 fn described(found: &FoundLearner) -> String {
     let state = if found.is_alive {
-        "something listens there, which may be a process that replicates"
+        "its URL accepts connections, so an instance may still be replicating"
     } else {
-        "nobody listens there: it was left by a process that is gone"
+        "nothing listens at its URL, so its instance is no longer running"
     };
     format!(
         "Learner {} with {}: {state}.",
@@ -268,7 +279,8 @@ fn described(found: &FoundLearner) -> String {
 fn confirm_removal(found: &FoundLearner, verb: &ChangeFlags) -> Result<(), Fatal> {
     if verb.yes && !found.is_certain {
         let message = format!(
-            "not removed: it may be another's, as nothing named it. Add --member={}",
+            "not removed: no option identifies this learner, so it may belong to another tool; \
+             hint: add --member={}",
             found.member
         );
         return Err(Fatal::new(Exit::Failed, message));

@@ -110,12 +110,11 @@ pub fn main() -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     };
     signals_and_logging::note_retired(given.retired);
-    execute(given.options.command, &given.sources).map_err(|mut fatal| {
-        if fatal.exit == Exit::Usage {
-            let place = given.sources.file.locate(&fatal.message);
-            fatal.message.push(&place.unwrap_or_default());
+    execute(given.options.command, &given.sources).map_err(|fatal| {
+        match given.sources.file.locate(&fatal.message) {
+            Some(place) if fatal.exit == Exit::Usage => fatal.with_detail(&place),
+            Some(_) | None => fatal,
         }
-        fatal
     })
 }
 

@@ -86,7 +86,7 @@ fn file_error(file: &File, mut error: clap::Error) -> Fatal {
     let message = usage_error(&error).message;
     let without_tips = message.split("\n\n").next().unwrap_or_default();
     let place = file.locate(without_tips).unwrap_or_default();
-    Fatal::new(Exit::Usage, without_tips).followed_by(place)
+    Fatal::new(Exit::Usage, without_tips).with_detail(&place)
 }
 
 /// Makes clap ignore environment variables that are set to an empty value.

@@ -26,7 +26,7 @@ use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Standby")]
 pub struct StandbyArgs {
-    /// Client URLs of the standby, separated by commas; used one at a time.
+    /// Client URLs of the standby, separated by commas. One URL is used at a time.
     #[arg(
         long,
         alias = "etcd-servers", env = "ETCD_SYNCER_STANDBY_ENDPOINTS",
@@ -37,7 +37,7 @@ pub struct StandbyArgs {
     )]
     standby_endpoints: Vec<Urls>,
 
-    /// CAs that sign the certificates of the standby.
+    /// CA certificates that verify the standby's certificates.
     #[arg(
         long,
         alias = "etcd-cacert",
@@ -46,7 +46,8 @@ pub struct StandbyArgs {
     )]
     standby_cacert: Option<PathBuf>,
 
-    /// Certificate to show to the standby. Without a password we log in by it, as its common name.
+    /// Client certificate for the standby. Without a password, etcd-syncer authenticates as the
+    /// certificate's common name.
     #[arg(
         long,
         alias = "etcd-cert",
@@ -55,7 +56,7 @@ pub struct StandbyArgs {
     )]
     standby_cert: Option<PathBuf>,
 
-    /// Key of that certificate.
+    /// Private key for --standby-cert.
     #[arg(
         long,
         alias = "etcd-key",
@@ -64,26 +65,27 @@ pub struct StandbyArgs {
     )]
     standby_key: Option<PathBuf>,
 
-    /// Host that the standby's certificates are for. [default: the one in the URL]
+    /// Host name to verify in the standby's certificates. [default: the host in the URL]
     #[arg(long, env = "ETCD_SYNCER_STANDBY_SERVER_NAME", value_name = "HOST")]
     standby_server_name: Option<String>,
 
-    /// Believe anybody to be the standby. Whoever gets between reads every key, and our password.
+    /// Skip verification of the standby's certificates. An attacker on the connection can then read
+    /// every key and etcd-syncer's password.
     #[arg(long, env = "ETCD_SYNCER_STANDBY_INSECURE_SKIP_TLS_VERIFY")]
     standby_insecure_skip_tls_verify: bool,
 
-    /// Our own user of the standby, with role root. It is created if the standby has auth disabled,
-    /// and no user of the primary by this name is replicated. [default: etcd-syncer, or the common
-    /// name of --standby-cert]
+    /// User that etcd-syncer authenticates as on the standby; needs the root role. The user is
+    /// created if the standby has auth disabled. A user of the primary with the same name is not
+    /// replicated. [default: etcd-syncer, or the common name of --standby-cert]
     #[arg(long, env = "ETCD_SYNCER_STANDBY_USER", value_name = "NAME")]
     standby_user: Option<String>,
 
-    /// File with that user's password, which may also be in ETCD_SYNCER_STANDBY_PASSWORD. This or
-    /// --standby-cert is needed if the standby has auth enabled, or shall have.
+    /// File with the password of --standby-user; alternatively, set ETCD_SYNCER_STANDBY_PASSWORD. A
+    /// password or --standby-cert is required if auth is, or will be, enabled on the standby.
     #[arg(long, env = "ETCD_SYNCER_STANDBY_PASSWORD_FILE", value_name = "FILE")]
     standby_password_file: Option<PathBuf>,
 
-    /// How long one request to the standby may take.
+    /// Timeout for each request to the standby.
     #[arg(
         long,
         env = "ETCD_SYNCER_STANDBY_TIMEOUT",
@@ -103,7 +105,7 @@ pub struct StandbyArgs {
 /// What holds for every link.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct TlsArgs {
-    /// Oldest version of TLS that is spoken on any link.
+    /// Minimum TLS version for all connections.
     #[arg(
         long = "tls-min-version",
         env = "ETCD_SYNCER_TLS_MIN_VERSION",
@@ -118,8 +120,8 @@ pub struct TlsArgs {
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
 pub struct PrimaryArgs {
-    /// Client URLs of the primary's members, separated by commas. With them its revision is
-    /// compared with the standby's all the time: nothing else proves that both are the same.
+    /// Client URLs of the primary's members, separated by commas. Used to compare the primary's
+    /// revision with the standby's continuously, which is the only verification that they match.
     #[arg(
         long,
         env = "ETCD_SYNCER_PRIMARY_ENDPOINTS",
@@ -129,31 +131,34 @@ pub struct PrimaryArgs {
     )]
     primary_endpoints: Vec<Urls>,
 
-    /// CAs that sign the certificates at the primary's client URLs.
+    /// CA certificates that verify the certificates at --primary-endpoints.
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_CACERT", value_name = "FILE")]
     primary_cacert: Option<PathBuf>,
 
-    /// Certificate to show there. Without a password we log in by it, as its common name.
+    /// Client certificate for --primary-endpoints. Without a password, etcd-syncer authenticates as
+    /// the certificate's common name.
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_CERT", value_name = "FILE")]
     primary_cert: Option<PathBuf>,
 
-    /// Key of that certificate.
+    /// Private key for --primary-cert.
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_KEY", value_name = "FILE")]
     primary_key: Option<PathBuf>,
 
-    /// Host that those certificates are for. [default: the one in the URL]
+    /// Host name to verify in the certificates at --primary-endpoints. [default: the host in the
+    /// URL]
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_SERVER_NAME", value_name = "HOST")]
     primary_server_name: Option<String>,
 
-    /// Believe anybody at those URLs to be the primary.
+    /// Skip verification of the certificates at --primary-endpoints.
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_INSECURE_SKIP_TLS_VERIFY")]
     primary_insecure_skip_tls_verify: bool,
 
-    /// User of the primary for --primary-endpoints, if those ask for one. [default: etcd-syncer]
+    /// User that etcd-syncer authenticates as on the primary, if auth is enabled there. [default:
+    /// etcd-syncer]
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_USER", value_name = "NAME")]
     primary_user: Option<String>,
 
-    /// File with that user's password, which may also be in ETCD_SYNCER_PRIMARY_PASSWORD.
+    /// File with the password of --primary-user; alternatively, set ETCD_SYNCER_PRIMARY_PASSWORD.
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_PASSWORD_FILE", value_name = "FILE")]
     primary_password_file: Option<PathBuf>,
 }

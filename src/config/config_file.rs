@@ -98,7 +98,7 @@ impl File {
         self.entry(option).map(|entry| (&*self.path, entry.line))
     }
 
-    /// Returns a suffix for an error message, with the file and line of the first option that the
+    /// Returns a line for an error message, with the file and line of the first option that the
     /// message mentions. `None` if the file does not contain that option.
     #[must_use]
     pub fn locate(&self, message: &str) -> Option<String> {
@@ -122,7 +122,7 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path)?;
     if file.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
-        let why = "it is larger than 1 MiB, so it is not a configuration file";
+        let why = "the file is larger than 1 MiB, so it is not a configuration file";
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
     }
     Ok(bytes)
@@ -163,31 +163,36 @@ fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, String> {
 }
 
 /// Replaces the parser's own message, which would quote the file.
-const EXPECTED: &str = "expected a line as `name-of-option: value`, not indented and with a blank \
-                        after the colon, where the value is a text with commas, or a list of texts";
-const TYPE_AGAIN: &str = "it has a no-break space or an invisible character: type the line again";
+const EXPECTED: &str = "expected a line of the form `name-of-option: value`; hint: do not indent \
+     the line, put a space after the colon, and write the value as a comma-separated string or \
+     a list of strings";
+const TYPE_AGAIN: &str =
+    "found a no-break space or an invisible character; hint: type the line again";
 
 fn repetition(error: &serde_saphyr::Error) -> Option<String> {
     use serde_saphyr::Error::{DuplicateMappingKey, MultipleDocuments};
     let error = error.without_snippet();
     // The key is safe to print: if it were not an option, its first use would have been rejected.
     if let DuplicateMappingKey { key, .. } = error {
-        return Some(format!("{} is given twice: remove one", key.as_ref()?));
+        return Some(format!(
+            "{} is set twice; hint: remove one of the lines",
+            key.as_ref()?
+        ));
     }
     matches!(error, MultipleDocuments { .. })
-        .then(|| "a second YAML document begins: remove the `---` before it".to_owned())
+        .then(|| "found a second YAML document; hint: remove the `---` before it".to_owned())
 }
 
 /// Explains the causes of syntax errors that are hard to see.
 fn typing_error(line: &str) -> Option<&'static str> {
     if line.trim_start_matches(' ').starts_with('\t') {
-        Some("it is indented with a tab: YAML needs spaces")
+        Some("the line is indented with a tab; hint: indent with spaces")
     } else if line.contains(INVISIBLE) {
         Some(TYPE_AGAIN)
     } else if line.starts_with('`') {
-        Some("it is the fence of a Markdown code block: remove it")
+        Some("found the fence of a Markdown code block; hint: remove the line")
     } else if line.contains(" [") && line.contains("]:") {
-        Some("YAML takes a value that begins with [ for a list: put it in quotes")
+        Some("YAML reads a value that starts with [ as a list; hint: put the value in quotes")
     } else {
         None
     }
@@ -224,7 +229,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
             let mut values = map.next_value_seed(Values(option))?;
             if values.iter().any(|value| value.starts_with(CURLY_QUOTES)) {
                 return Err(refuse(format!(
-                    "{name} has curly quotes: use straight ones"
+                    "{name} has curly quotes; hint: use straight quotes"
                 )));
             }
             if values.iter().all(|value| is_unset(option, value)) {
@@ -244,14 +249,14 @@ fn no_option(options: &Command, name: &str) -> String {
     }
     let ours = || options.get_arguments().filter_map(Arg::get_long);
     if let Some(meant) = nearest(name, ours()) {
-        return format!("there is no option {name}: did you mean {meant}?");
+        return format!("unknown option {name}; hint: did you mean {meant}?");
     }
     let is_like_ours = ours().any(|option| option.split('-').next() == name.split('-').next())
         && name.chars().all(|c| c.is_ascii_lowercase() || c == '-');
     if is_like_ours {
-        format!("there is no option {name}")
+        format!("unknown option {name}")
     } else {
-        "there is no option by the name in this line".to_owned()
+        "unknown option (name not shown)".to_owned()
     }
 }
 
@@ -271,7 +276,7 @@ impl<'de> Visitor<'de> for Values<'_> {
     type Value = Vec<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text with commas, or a list of texts")
+        f.write_str("a comma-separated string, or a list of strings")
     }
 
     /// Null is treated like an empty string.

@@ -4,7 +4,7 @@
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 #[derive(Debug, thiserror::Error)]
-#[error("line {line}: it is not UTF-8 text; save the file as UTF-8")]
+#[error("line {line}: not valid UTF-8; hint: save the file as UTF-8")]
 pub(super) struct NotText {
     line: usize,
 }

@@ -11,9 +11,12 @@ use crate::tls;
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// A required option is not set.
-    #[error("--{0} is missing: give it as a flag, as {1} in the environment, or in --config")]
+    #[error(
+        "--{0} is missing; hint: set it as a flag, as {1} in the environment, or in the --config \
+         file"
+    )]
     Missing(&'static str, String),
-    #[error("the variable {name} is no option: did you mean {meant}? If not, unset it")]
+    #[error("the variable {name} matches no option; hint: did you mean {meant}? If not, unset it")]
     Misspelt { name: String, meant: String },
     /// An option has an invalid value.
     #[error("--{option} {value:?}: {why}")]
@@ -24,18 +27,20 @@ pub enum ConfigError {
         /// The reason, and the expected form.
         why: &'static str,
     },
-    #[error("--{0} is for an etcd primary, and --zookeeper-servers takes the place of that: {1}")]
+    #[error("--{0} is for an etcd primary and cannot be used with --zookeeper-servers; hint: {1}")]
     NotForZooKeeper(&'static str, &'static str),
     /// TLS options are set for a connection that has no `https://` URL.
     #[error(
-        "{0} is given, but no URL of that link begins with https://: connections would not be \
-         protected; use https:// in the URLs, or leave the option out"
+        "{0} is set, but none of the URLs that it applies to starts with https://, so \
+         connections would not be encrypted; hint: use https:// in the URLs, or remove the \
+         option"
     )]
     PlainUrls(&'static str),
     #[error("{0} needs {1} too")]
     TlsNeeds(String, &'static str),
     #[error(
-        "{url} needs {trusted_ca}, the CA that signed its certificate; {skip_verify} believes anybody"
+        "{url} needs {trusted_ca}; hint: set it to the CA that signed the server's certificate, \
+         or skip certificate verification with {skip_verify} (insecure)"
     )]
     NoTrustedCa {
         url: String,
@@ -45,29 +50,29 @@ pub enum ConfigError {
     #[error(transparent)]
     Tls(#[from] tls::FilesError),
     #[error(
-        "the user is to be {given:?}, but without a password we log in by a certificate, whose common \
-         name is {certified:?}: use that name, or give a password"
+        "the user is set to {given:?}, but without a password etcd-syncer authenticates by a \
+         certificate whose common name is {certified:?}; hint: use that name, or set a password"
     )]
     OtherUser { given: String, certified: String },
     /// The prefix options are inconsistent.
     #[error(transparent)]
     Scope(#[from] scope::ScopeError),
     /// The configuration file cannot be read.
-    #[error("read the configuration {place}: {source}")]
+    #[error("cannot read the configuration {place}: {source}")]
     Read {
         /// The path, in a form that is safe to print.
         place: String,
         source: std::io::Error,
     },
     /// A password is unreadable or invalid.
-    #[error("the password in {place}: {why}")]
+    #[error("cannot use the password in {place}: {why}")]
     Password {
         /// The file or the environment variable.
         place: String,
         why: String,
     },
     /// The configuration file is malformed.
-    #[error("read the configuration {}: {why}", path.display())]
+    #[error("cannot read the configuration {}: {why}", path.display())]
     Parse {
         path: PathBuf,
         /// The position and the kind of the error.

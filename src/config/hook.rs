@@ -7,13 +7,13 @@ use super::period;
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Moving clients")]
 pub struct HookArgs {
-    /// Shell command that moves the clients, such as by changing DNS or stopping the old members.
-    /// promote and switch run it as soon as the standby is open, with the facts in ON_OPEN_*
-    /// variables, and exit with 1 if it fails.
+    /// Shell command that moves the clients, for example by changing DNS or stopping the old
+    /// primary's members. promote and switch run it as soon as the standby accepts writes, pass the
+    /// details in ON_OPEN_* variables, and exit with code 1 if it fails.
     #[arg(long, env = "ETCD_SYNCER_ON_OPEN", value_name = "COMMAND")]
     on_open: Option<String>,
 
-    /// Time after which that command is killed.
+    /// Time after which the --on-open command is killed.
     #[arg(
         long,
         env = "ETCD_SYNCER_ON_OPEN_TIMEOUT",
@@ -43,7 +43,7 @@ impl HookArgs {
 fn time_limit(text: &str) -> Result<Duration, String> {
     let limit = period(text).map_err(|error| error.to_string())?;
     match limit.is_zero() {
-        true => Err("the command needs some time, such as 30s".to_owned()),
+        true => Err("must be greater than zero, such as 30s".to_owned()),
         false => Ok(limit),
     }
 }

@@ -101,8 +101,7 @@ fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
     if !path.exists()
         && let Err(error) = &read
     {
-        let why =
-            format!("{error}; give the path of a file that holds the password, and nothing else");
+        let why = format!("{error}; hint: pass the path of a file that contains only the password");
         return Err(unusable(&format!("the file of --{name}-file"), why));
     }
     let place = path.display().to_string();
@@ -117,9 +116,9 @@ fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, ConfigErr
     let why = if text.is_empty() {
         "it is empty"
     } else if text.len() > PASSWORD_BYTES_MAX {
-        "it is longer than 72 bytes, which etcd does not take"
+        "it is longer than etcd's limit of 72 bytes"
     } else if text.contains(|c: char| c.is_ascii_control()) {
-        "it holds more than one line, or a control character"
+        "it contains more than one line, or a control character"
     } else {
         return Ok(Password {
             secret: Secret::new(text.to_owned()),

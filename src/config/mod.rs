@@ -80,12 +80,12 @@ pub struct RunArgs {
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Process")]
 struct ProcessArgs {
-    /// Folder of this process; it is locked, so that one process uses it at a time.
+    /// Data directory of this instance. It is locked, so only one instance can use it at a time.
     /// [default: STREAM.etcd-syncer]
     #[arg(long, env = "ETCD_SYNCER_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
-    /// Address for status and metrics.
+    /// Address on which to serve the status page, health checks and metrics.
     #[arg(
         long,
         env = "ETCD_SYNCER_LISTEN_STATUS",
@@ -95,7 +95,7 @@ struct ProcessArgs {
     )]
     listen_status: SocketAddr,
 
-    /// How long after the death of this process another replica of the stream takes over.
+    /// Time after the active instance fails until a passive instance takes over the stream.
     #[arg(
         long,
         env = "ETCD_SYNCER_LOCK_TTL",
@@ -105,19 +105,20 @@ struct ProcessArgs {
     )]
     lock_ttl: Duration,
 
-    /// Certificate for that address, which is served without TLS otherwise.
+    /// Server certificate for --listen-status. Without it, plain HTTP is served.
     #[arg(long, env = "ETCD_SYNCER_STATUS_CERT_FILE", value_name = "FILE")]
     status_cert_file: Option<PathBuf>,
 
-    /// Key of that certificate.
+    /// Private key for --status-cert-file.
     #[arg(long, env = "ETCD_SYNCER_STATUS_KEY_FILE", value_name = "FILE")]
     status_key_file: Option<PathBuf>,
 
-    /// CAs that sign certificates of clients; without them none is asked for.
+    /// CA certificates that verify clients of --listen-status. Without them, no client certificate
+    /// is requested.
     #[arg(long, env = "ETCD_SYNCER_STATUS_TRUSTED_CA_FILE", value_name = "FILE")]
     status_trusted_ca_file: Option<PathBuf>,
 
-    /// How the log is written.
+    /// Log format.
     #[arg(
         long,
         env = "ETCD_SYNCER_LOG_FORMAT",
@@ -126,11 +127,11 @@ struct ProcessArgs {
     )]
     log_format: LogFormat,
 
-    /// The least severe lines that are logged, unless RUST_LOG is set.
+    /// Minimum log level. RUST_LOG overrides it.
     #[arg(long, env = "ETCD_SYNCER_LOG_LEVEL", default_value = "info", value_parser = choice(LOG_LEVEL))]
     log_level: Level,
 
-    /// Maximum memory for what is received and not yet in the standby.
+    /// Maximum memory for data that is received but not yet written to the standby.
     #[arg(
         long,
         env = "ETCD_SYNCER_RECEIVE_BYTES_MAX",
@@ -141,7 +142,7 @@ struct ProcessArgs {
     )]
     receive_bytes_max: usize,
 
-    /// Largest database that is accepted as a snapshot of the primary.
+    /// Maximum size of a snapshot of the primary.
     #[arg(
         long,
         env = "ETCD_SYNCER_SNAPSHOT_BYTES_MAX",
@@ -152,8 +153,8 @@ struct ProcessArgs {
     )]
     snapshot_bytes_max: u64,
 
-    /// How often all keys of the standby are compared with what they should be, and repaired if
-    /// they differ; 0s for never. Writes of other clients are noticed within seconds regardless.
+    /// Interval at which all keys of the standby are verified, and repaired if they differ; 0s
+    /// disables this. Stray writes by other clients are detected within seconds regardless.
     #[arg(
         long,
         env = "ETCD_SYNCER_CHECK_EVERY",
@@ -163,9 +164,9 @@ struct ProcessArgs {
     )]
     check_every: Duration,
 
-    /// What to do when the primary was restored from a backup or rebuilt, and so has another
-    /// history: leave the standby as it is and stop (halt), or make it the copy of the new history
-    /// (copy), which gives up what only the standby still has.
+    /// Action when the primary has a new history because it was restored from a backup or rebuilt:
+    /// halt replication and keep the standby's data (halt), or replicate the new history (copy),
+    /// which discards the data that only the standby still has.
     #[arg(
         long,
         env = "ETCD_SYNCER_ON_NEW_HISTORY",
@@ -174,8 +175,8 @@ struct ProcessArgs {
     )]
     on_new_history: OnNewHistory,
 
-    /// What to do once the standby is promoted: guard the old primary while that is needed and
-    /// then exit with code 18 (exit), or keep running and guarding (stay).
+    /// Action after a failover or switchover: guard the old primary against split brain for as long
+    /// as needed and then exit with code 18 (exit), or keep running and guarding (stay).
     #[arg(
         long,
         env = "ETCD_SYNCER_AFTER_PROMOTION",
@@ -184,14 +185,14 @@ struct ProcessArgs {
     )]
     after_promotion: AfterPromotion,
 
-    /// Write what is known of the primary's keys and leases, without values, to this file when the
-    /// stream ends, to be compared with the primary.
+    /// When replication stops, write the metadata of the primary's keys and leases (no values) to
+    /// this file, for comparison with the primary.
     #[arg(long, env = "ETCD_SYNCER_DUMP_STATE", value_name = "FILE")]
     dump_state: Option<PathBuf>,
 
-    /// Capture the primary's log, values and passwords included, in this directory, for
-    /// `etcd-syncer replay --data-dir`. It grows without limit. If it cannot be written, the stream
-    /// goes on.
+    /// Capture the primary's raft log, including values and passwords, in this directory for
+    /// `etcd-syncer replay --data-dir`. The directory grows without limit. If it cannot be written,
+    /// replication continues.
     #[arg(long, env = "ETCD_SYNCER_CAPTURE", value_name = "DIR")]
     capture: Option<PathBuf>,
 }

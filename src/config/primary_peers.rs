@@ -14,7 +14,7 @@ use crate::tls::{Link, MinVersion, Target, Tls, TlsSettings};
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
 pub struct PeerArgs {
-    /// Peer URLs of the primary's members, separated by commas; one that answers is enough.
+    /// Peer URLs of the primary's members, separated by commas. One reachable member is enough.
     #[arg(
         long,
         env = "ETCD_SYNCER_PRIMARY_PEER_URLS",
@@ -25,7 +25,7 @@ pub struct PeerArgs {
     )]
     primary_peer_urls: Vec<Urls>,
 
-    /// URL to serve the primary's members on, such as https://0.0.0.0:2390.
+    /// URL on which to listen for the primary's members, such as https://0.0.0.0:2390.
     #[arg(
         long,
         env = "ETCD_SYNCER_LISTEN_PEER_URL",
@@ -35,7 +35,8 @@ pub struct PeerArgs {
     )]
     listen_peer_url: Option<Listen>,
 
-    /// URL under which the primary's members reach us; the one given to `etcdctl member add`.
+    /// URL at which the primary's members reach this instance: the peer URL that `attach` or
+    /// `etcdctl member add` registers for the learner.
     #[arg(
         long,
         env = "ETCD_SYNCER_ADVERTISE_PEER_URL",
@@ -45,20 +46,21 @@ pub struct PeerArgs {
     )]
     advertise_peer_url: Option<String>,
 
-    /// Our certificate for both directions. It needs serverAuth and clientAuth, and must name the
-    /// host of --advertise-peer-url and the address at which the members see us.
+    /// Peer certificate of etcd-syncer, for incoming and outgoing connections. It needs serverAuth
+    /// and clientAuth, and must include the host of --advertise-peer-url and the source address
+    /// that the members see.
     #[arg(long, env = "ETCD_SYNCER_PEER_CERT_FILE", value_name = "FILE")]
     peer_cert_file: Option<PathBuf>,
 
-    /// Key of that certificate.
+    /// Private key for --peer-cert-file.
     #[arg(long, env = "ETCD_SYNCER_PEER_KEY_FILE", value_name = "FILE")]
     peer_key_file: Option<PathBuf>,
 
-    /// CAs that sign the members' certificates.
+    /// CA certificates that verify the peer certificates of the primary's members.
     #[arg(long, env = "ETCD_SYNCER_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
 
-    /// Accept only members' certificates with one of these common names.
+    /// Accept only peer certificates with one of these common names.
     #[arg(
         long,
         env = "ETCD_SYNCER_PEER_CERT_ALLOWED_CN",
@@ -68,7 +70,7 @@ pub struct PeerArgs {
     )]
     peer_cert_allowed_cn: Vec<Option<String>>,
 
-    /// Accept only members' certificates for one of these hosts.
+    /// Accept only peer certificates that are valid for one of these hosts.
     #[arg(
         long,
         env = "ETCD_SYNCER_PEER_CERT_ALLOWED_HOSTNAME",
@@ -78,17 +80,17 @@ pub struct PeerArgs {
     )]
     peer_cert_allowed_hostname: Vec<Option<String>>,
 
-    /// Refuse a member whose certificate does not name the address that it connects from, as etcd
-    /// does. Without this a warning is logged. Leave it off behind NAT.
+    /// Reject a member whose certificate does not include the address that it connects from, as
+    /// etcd does. Without this option, a warning is logged. Leave it off behind NAT.
     #[arg(long, env = "ETCD_SYNCER_PEER_VERIFY_CLIENT_SAN")]
     peer_verify_client_san: bool,
 
-    /// Revocation list: a certificate whose serial number is in it is refused.
+    /// Certificate revocation list. A peer certificate whose serial number is listed is rejected.
     #[arg(long, env = "ETCD_SYNCER_PEER_CRL_FILE", value_name = "FILE")]
     peer_crl_file: Option<PathBuf>,
 
-    /// Believe anybody to be a member of the primary; needed if its members run with
-    /// --peer-auto-tls. Whoever reaches the peer port can then write to the standby.
+    /// Skip verification of the primary's peer certificates; needed if its members run with
+    /// --peer-auto-tls. Anyone who can reach the peer port can then write to the standby.
     #[arg(long, env = "ETCD_SYNCER_PEER_INSECURE_SKIP_TLS_VERIFY")]
     peer_insecure_skip_tls_verify: bool,
 }

@@ -26,16 +26,16 @@ const ALL: &[Retired] = &[
     Retired::of_zk2etcd("redis-username", NO_REDIS),
     Retired::of_zk2etcd("redis-password", NO_REDIS),
     Retired::of_zk2etcd("concurrent", "nodes are read in batches, on one connection"),
-    Retired::of_zk2etcd("leader-elect", "replicas always share a lock in etcd"),
+    Retired::of_zk2etcd("leader-elect", "instances always share a lock in etcd"),
     Retired::of_diff("max-round", READ_AGAIN),
     Retired::of_diff("round-interval", READ_AGAIN),
-    Retired::of_diff("fullsync-interval", "it compares once"),
+    Retired::of_diff("fullsync-interval", "`check` compares only once"),
     Retired::of_diff("log-level", NO_LOG),
     Retired::of_diff("enable-event-log", NO_LOG),
 ];
 
-const NO_REDIS: &str = "etcd holds the record of the stream's keys";
-const READ_AGAIN: &str = "each difference is read again before it counts";
+const NO_REDIS: &str = "the list of the stream's keys is stored in etcd";
+const READ_AGAIN: &str = "each difference is read again before it is reported";
 const NO_LOG: &str = "a comparison prints a report";
 /// The retired options that need no value.
 const SWITCHES: [&str; 2] = ["leader-elect", "enable-event-log"];
@@ -87,7 +87,7 @@ impl Retired {
             .long(self.name)
             .action(ArgAction::Append)
             .value_name("VALUE")
-            .help(format!("Has no effect any more: {}", self.reason))
+            .help(format!("No longer has any effect: {}", self.reason))
             .help_heading(HEADING);
         // Variables and files are shared with `run`, where an option of this name may be in use.
         let option = match self.subcommands.contains(&"run") {

@@ -14,8 +14,8 @@ use crate::tls::{MinVersion, Tls};
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
 pub struct SourceName {
-    /// How the primary is followed: as a learner of its raft log (raft), or through its client API
-    /// (watch), which needs --primary-endpoints and none of the peer options.
+    /// How to replicate the primary: as a raft learner (raft), or through its client API (watch).
+    /// watch needs --primary-endpoints and none of the peer options.
     #[arg(long = "source", env = "ETCD_SYNCER_SOURCE", default_value = "raft", value_parser = choice(KINDS))]
     pub source: SourceKind,
 }
@@ -54,8 +54,8 @@ impl SourceKind {
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Limits")]
 pub struct WatchSettings {
-    /// With --source watch: how often the primary is asked for leases without keys, users,
-    /// compactions and its count of keys.
+    /// With --source watch: interval at which the primary is polled for leases without keys, users,
+    /// compactions and its key count.
     #[arg(
         long = "watch-poll-every",
         env = "ETCD_SYNCER_WATCH_POLL_EVERY",
@@ -65,9 +65,10 @@ pub struct WatchSettings {
     )]
     pub poll_every: Duration,
 
-    /// With --source watch: most revisions that a watch is asked to catch up, which holds up the
-    /// primary's writes. A standby that is missing more, or over ten times as many keys and at
-    /// least 100,000, is compared with a copy of the primary.
+    /// With --source watch: maximum number of revisions to catch up through a watch, which delays
+    /// the primary's writes. If the standby is further behind, or behind by at least 100,000
+    /// revisions and over ten times its key count, it is compared with a copy of the primary
+    /// instead.
     #[arg(
         long = "watch-catch-up-max",
         env = "ETCD_SYNCER_WATCH_CATCH_UP_MAX",
@@ -119,7 +120,7 @@ impl SourceArgs {
             SourceKind::Watch if process.capture.is_some() => Err(ConfigError::Value {
                 option: "source",
                 value: self.kind.name().to_owned(),
-                why: "it has no raft log for --capture to record",
+                why: "this source has no raft log for --capture to record",
             }),
             SourceKind::Watch => {
                 let primary = required("primary-endpoints", primary.cloned())?;

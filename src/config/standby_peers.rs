@@ -13,9 +13,9 @@ use crate::tls::{Link, MinVersion, TlsSettings};
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Standby")]
 pub(super) struct StandbyPeerArgs {
-    /// Peer URLs of all members of the standby, separated by commas. Recommended: revisions are
-    /// then written in groups through the leader's peer port, which keeps the primary's history at
-    /// its full write rate. After any failure the client API is used.
+    /// Peer URLs of all members of the standby, separated by commas. Recommended: enables ordered
+    /// writes, which send revisions in groups through the leader's peer port and so preserve the
+    /// primary's history at its full write rate. After any failure, the client API is used.
     #[arg(
         long,
         env = "ETCD_SYNCER_STANDBY_PEER_URLS",
@@ -25,15 +25,16 @@ pub(super) struct StandbyPeerArgs {
     )]
     standby_peer_urls: Vec<Urls>,
 
-    /// Client certificate for those URLs. It gives full control of the standby, regardless of auth.
+    /// Client certificate for --standby-peer-urls. It grants full control of the standby,
+    /// regardless of auth.
     #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_CERT_FILE", value_name = "FILE")]
     standby_peer_cert_file: Option<PathBuf>,
 
-    /// Key of that certificate.
+    /// Private key for --standby-peer-cert-file.
     #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_KEY_FILE", value_name = "FILE")]
     standby_peer_key_file: Option<PathBuf>,
 
-    /// CAs that sign the peer certificates of the standby's members.
+    /// CA certificates that verify the peer certificates of the standby's members.
     #[arg(
         long,
         env = "ETCD_SYNCER_STANDBY_PEER_TRUSTED_CA_FILE",
@@ -41,7 +42,7 @@ pub(super) struct StandbyPeerArgs {
     )]
     standby_peer_trusted_ca_file: Option<PathBuf>,
 
-    /// Revocation list for the peer certificates of the standby.
+    /// Certificate revocation list for the standby's peer certificates.
     #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_CRL_FILE", value_name = "FILE")]
     standby_peer_crl_file: Option<PathBuf>,
 

@@ -15,7 +15,8 @@ use crate::replica::{self, ReplayLimit, RevisionMode};
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Scope")]
 pub struct StreamName {
-    /// Name of this replication; part of the checkpoint's key in the standby.
+    /// Name of the stream: one replication from a source into a standby. The name is part of the
+    /// checkpoint's key in the standby.
     #[arg(
         long = "stream",
         env = "ETCD_SYNCER_STREAM",
@@ -33,8 +34,8 @@ pub struct StreamArgs {
     #[command(flatten)]
     stream: StreamName,
 
-    /// Replicate keys that begin with P only; may be given several times, or separated by commas.
-    /// In P, \xHH is any byte, so \x2c a comma. What a stream replicates cannot be changed later.
+    /// Replicate only keys that start with P. Repeat the option, or separate prefixes with commas.
+    /// In P, \xHH is any byte (\x2c is a comma). A stream's scope cannot be changed later.
     /// [default: every key]
     #[arg(
         long,
@@ -44,7 +45,7 @@ pub struct StreamArgs {
     )]
     include_prefix: Vec<String>,
 
-    /// Do not replicate keys that begin with P, whatever is included; may be given several times.
+    /// Do not replicate keys that start with P, even if they are included. May be repeated.
     #[arg(
         long,
         env = "ETCD_SYNCER_EXCLUDE_PREFIX",
@@ -53,9 +54,8 @@ pub struct StreamArgs {
     )]
     exclude_prefix: Vec<String>,
 
-    /// Name keys that begin with FROM so that they begin with TO in the standby; may be given
-    /// several times, and the longest FROM counts. An empty FROM is every key. Permissions of roles
-    /// are not rewritten.
+    /// Replace the key prefix FROM with TO in the standby. May be repeated; the longest matching
+    /// FROM applies. An empty FROM matches every key. Role permissions are not rewritten.
     #[arg(
         long,
         env = "ETCD_SYNCER_REWRITE_PREFIX",
@@ -64,14 +64,15 @@ pub struct StreamArgs {
     )]
     rewrite_prefix: Vec<String>,
 
-    /// Share the keys in scope with other streams and writers: a key is changed only if it is
-    /// absent, or if this stream wrote it last. Stores each key twice, copies no users, and cannot
+    /// Share the keys in scope with other streams and clients: a key is changed only if it is
+    /// absent or this stream wrote it last. Stores each key twice, replicates no users, and cannot
     /// be changed later.
     #[arg(long, env = "ETCD_SYNCER_SHARED")]
     shared: bool,
 
-    /// What to do with a key that changed several times in one batch: write each state (keep), only
-    /// the last (last), or each while the lag is small and the last while catching up (auto).
+    /// Which changes to write when a key changes several times in one batch: every change (keep),
+    /// only the last (last), or every change while the lag is small and only the last while
+    /// catching up (auto).
     #[arg(
         long,
         env = "ETCD_SYNCER_HISTORY",
@@ -91,7 +92,7 @@ pub struct StreamArgs {
     )]
     batch_ops_max: usize,
 
-    /// Maximum bytes of keys and values per batch; below the standby's --max-request-bytes.
+    /// Maximum bytes of keys and values per batch. Must be below the standby's --max-request-bytes.
     #[arg(
         long,
         env = "ETCD_SYNCER_BATCH_BYTES_MAX",
@@ -102,7 +103,7 @@ pub struct StreamArgs {
     )]
     batch_bytes_max: usize,
 
-    /// Whether the standby's history is compacted when the primary's is.
+    /// Whether to compact the standby when the primary is compacted.
     #[arg(
         long,
         env = "ETCD_SYNCER_COMPACTION",
@@ -111,8 +112,8 @@ pub struct StreamArgs {
     )]
     compaction: CompactionPolicy,
 
-    /// Whether a standby that began with the primary's revisions keeps them, so that clients can be
-    /// moved to it without noticing (same), or gets as few revisions as possible (any).
+    /// Whether a seeded standby preserves the primary's revisions, so that clients can move to it
+    /// without noticing (same), or uses as few revisions as possible (any).
     #[arg(
         long,
         env = "ETCD_SYNCER_REVISIONS",
@@ -121,10 +122,11 @@ pub struct StreamArgs {
     )]
     revisions: RevisionMode,
 
-    /// How long a standby with the primary's revisions may need to catch up one revision at a time.
-    /// A longer backlog is merged, which is many times as fast; clients that ask for merged
-    /// revisions after a promotion get "compacted". auto allows 1s, or a fifth of the outage that
-    /// caused the backlog, and 30s in `replay`. 0s merges beyond 500 entries.
+    /// Maximum time that an aligned (revision-preserving) standby may need to catch up one revision
+    /// at a time. The revisions of a longer backlog are merged, which is many times faster; after a
+    /// promotion, clients that request merged revisions get "compacted". auto allows 1s or a fifth
+    /// of the outage that caused the backlog, and 30s in `replay`. 0s merges a backlog of over 500
+    /// entries.
     #[arg(
         long,
         env = "ETCD_SYNCER_EXACT_REPLAY_MAX",

@@ -119,13 +119,13 @@ fn unknown_key_in_the_file_is_rejected_with_its_name() {
     for (key, expected) in [
         (
             "standby-endpoint",
-            "line 1: there is no option standby-endpoint",
+            "line 1: unknown option standby-endpoint",
         ),
         (
             "standby-password",
-            "line 1: there is no option standby-password",
+            "line 1: unknown option standby-password",
         ),
-        ("config", "line 1: there is no option by the name"),
+        ("config", "line 1: unknown option (name not shown)"),
     ] {
         let error = file(&format!("{key}: x"), &NEEDED).unwrap_err();
         assert!(error.contains(expected), "{error}");
@@ -160,7 +160,7 @@ fn errors_explain_invalid_values_and_missing_options() {
         ("--log-format=xml", "text, json"),
         ("--history=some", "auto, keep, last"),
         ("--receive-bytes-max=1", "at least 16777216"),
-        ("--standby-timeout=0s", "longer than nothing"),
+        ("--standby-timeout=0s", "greater than zero"),
         ("--compaction=some", "follow, none"),
         ("--tls-min-version=TLS1.1", "TLS1.2, TLS1.3"),
     ] {
@@ -185,7 +185,8 @@ fn unused_or_incomplete_tls_options_are_rejected() {
     ] {
         let more = [&format!("{option}=x"), "--primary-endpoints=http://a:1"];
         let message = with(&more).unwrap_err();
-        let expected = format!("{option} is given, but no URL of that link begins with https://");
+        let expected =
+            format!("{option} is set, but none of the URLs that it applies to starts with");
         assert!(message.starts_with(&expected), "{message}");
     }
     for (option, other) in [
@@ -323,7 +324,10 @@ fn user_is_the_certificate_common_name_without_a_password() {
 fn unspecified_address_is_rejected_as_advertised_url() {
     for host in ["0.0.0.0", "[::]"] {
         let refused = with(&[&format!("--advertise-peer-url=http://{host}:2390")]).unwrap_err();
-        assert!(refused.contains("nobody can connect to"), "{refused}");
+        assert!(
+            refused.contains("not an address that members can connect to"),
+            "{refused}"
+        );
     }
 }
 

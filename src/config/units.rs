@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::etcd::plural::pluralize;
 
-const TOO_LARGE: &str = "it is too large";
+const TOO_LARGE: &str = "the value is too large";
 const DAY: Duration = Duration::from_hours(24);
 
 /// A parser for an integer of at least `least`.
@@ -18,7 +18,7 @@ where
     move |text| match number(text) {
         Ok(value) => bounded(value, least),
         Err(error) if *error.kind() == IntErrorKind::PosOverflow => Err(TOO_LARGE.to_owned()),
-        Err(_) => Err("write a whole number without commas or dots, such as 1000".to_owned()),
+        Err(_) => Err("expected a whole number without commas or dots, such as 1000".to_owned()),
     }
 }
 
@@ -36,7 +36,7 @@ where
         let in_bytes = number(text).or_else(|_| number(text.trim_end_matches(['B', 'b'])));
         let bytes = in_bytes.ok().or_else(with_unit);
         bounded(
-            bytes.ok_or("write a size such as 1048576, 512KiB or 1.5GB")?,
+            bytes.ok_or("expected a size such as 1048576, 512KiB or 1.5GB")?,
             least,
         )
     }
@@ -45,7 +45,7 @@ where
 fn bounded<N: TryFrom<u64> + PartialOrd + Display>(value: u64, least: N) -> Result<N, String> {
     let value = N::try_from(value).map_err(|_| TOO_LARGE)?;
     if value < least {
-        return Err(format!("it must be at least {least}"));
+        return Err(format!("must be at least {least}"));
     }
     Ok(value)
 }
@@ -63,12 +63,12 @@ fn number(text: &str) -> Result<u64, ParseIntError> {
 fn duration(text: &str, days_max: u32) -> Result<Duration, String> {
     let mut units = text.split(|c: char| !c.is_alphabetic());
     if units.any(|unit| unit == "M") {
-        return Err("M would mean months: minutes are written 5m, days 30d".to_owned());
+        return Err("M would mean months; hint: write minutes as 5m, and days as 30d".to_owned());
     }
     let parsed = humantime::parse_duration(&text.trim().to_ascii_lowercase());
-    let parsed = parsed.map_err(|_| "write a number and a unit, such as 500ms, 5s, 5m or 1h")?;
+    let parsed = parsed.map_err(|_| "expected a number and a unit, such as 500ms, 5s, 5m or 1h")?;
     if parsed > DAY * days_max {
-        return Err(format!("it must be at most {}", pluralize(days_max, "day")));
+        return Err(format!("must be at most {}", pluralize(days_max, "day")));
     }
     Ok(parsed)
 }
@@ -80,7 +80,7 @@ pub fn period(text: &str) -> Result<Duration, String> {
 
 pub(super) fn timeout(text: &str) -> Result<Duration, String> {
     match duration(text, 1)? {
-        Duration::ZERO => Err("it must be longer than nothing".to_owned()),
+        Duration::ZERO => Err("must be greater than zero".to_owned()),
         timeout => Ok(timeout),
     }
 }
@@ -88,7 +88,7 @@ pub(super) fn timeout(text: &str) -> Result<Duration, String> {
 /// etcd's lease TTLs are whole seconds, and with default settings the minimum is two seconds.
 pub(super) fn lock_ttl(text: &str) -> Result<Duration, String> {
     match duration(text, 1)?.as_secs() {
-        0 | 1 => Err("it must be at least 2s".to_owned()),
+        0 | 1 => Err("must be at least 2s".to_owned()),
         seconds => Ok(Duration::from_secs(seconds)),
     }
 }

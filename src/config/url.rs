@@ -99,7 +99,8 @@ fn with_port(url: &str, usual: u16) -> Result<String, String> {
     let has_port = !authority.ends_with(']') && authority.contains(':');
     if !has_port && !target.is_tls {
         return Err(format!(
-            "the URL needs a port: the usual one is :{usual} (write :{} if that is meant)",
+            "the URL needs a port; hint: the usual port is :{usual} (write :{} if you mean that \
+             port)",
             target.port
         ));
     }
@@ -120,7 +121,7 @@ fn bracketed(url: &str, usual: u16) -> Result<String, String> {
             Ok(format!("{scheme}://[{host}]:{port}"))
         }
         _ if is_ipv6(authority) => Err(format!(
-            "write an IPv6 address in brackets, and a port after it: [fd00::1]:{usual}"
+            "expected an IPv6 address in brackets, followed by a port: [fd00::1]:{usual}"
         )),
         _ => Ok(url.to_owned()),
     }
@@ -132,8 +133,8 @@ fn advertised_url(url: &str) -> Result<String, String> {
     let address: Option<IpAddr> = host.parse().ok();
     if address.is_some_and(|address| address.is_unspecified()) {
         return Err(format!(
-            "nobody can connect to {host}: give the host or address at which the primary's members \
-             reach this process"
+            "{host} is not an address that members can connect to; hint: specify the host or \
+             address at which the primary's members reach this instance"
         ));
     }
     Ok(url)
@@ -164,13 +165,13 @@ fn client_url(text: &str) -> Result<String, String> {
 
 fn socket_address(text: &str) -> Result<SocketAddr, String> {
     let parsed = text.trim().replace("localhost:", "127.0.0.1:").parse();
-    parsed.map_err(|_| "write it as IP:PORT, such as 127.0.0.1:2391".to_owned())
+    parsed.map_err(|_| "expected IP:PORT, such as 127.0.0.1:2391".to_owned())
 }
 
 fn status_address(text: &str) -> Result<String, String> {
     match Target::parse(&format!("http://{text}")) {
         Ok(target) if target.authority() == text => Ok(text.to_owned()),
-        _ => Err("write it as HOST:PORT, such as 127.0.0.1:2391".to_owned()),
+        _ => Err("expected HOST:PORT, such as 127.0.0.1:2391".to_owned()),
     }
 }
 

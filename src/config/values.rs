@@ -52,7 +52,10 @@ pub fn is_unset(option: &Arg, value: &str) -> bool {
 pub(super) fn stream(name: &str) -> Result<String, &'static str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ['-', '_', '.'].contains(&c);
     if name.is_empty() || name.len() > 64 || name.starts_with('.') || !name.chars().all(is_plain) {
-        return Err("use 1 to 64 letters, digits, dots, dashes and underscores, no dot in front");
+        return Err(
+            "expected 1 to 64 letters, digits, dots, dashes and underscores, not starting with a \
+             dot",
+        );
     }
     Ok(name.to_owned())
 }
@@ -66,7 +69,7 @@ pub(super) fn choice<T: Copy + Send + Sync + 'static>(
         let found = words
             .iter()
             .find(|(word, _)| word.eq_ignore_ascii_case(&given));
-        found.map(|(_, value)| *value).ok_or("it is not known")
+        found.map(|(_, value)| *value).ok_or("unknown value")
     })
 }
 
@@ -97,7 +100,7 @@ fn switch(text: &str) -> Result<bool, &'static str> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err("write true or false"),
+        _ => Err("expected true or false"),
     }
 }
 
@@ -106,6 +109,7 @@ fn expand_home(path: PathBuf) -> Result<PathBuf, &'static str> {
     let Ok(rest) = path.strip_prefix("~") else {
         return Ok(path);
     };
-    let home = std::env::home_dir().ok_or("this user has no home folder: write the full path")?;
+    let home = std::env::home_dir()
+        .ok_or("this user has no home directory; hint: specify the full path")?;
     Ok(home.join(rest))
 }

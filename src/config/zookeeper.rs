@@ -27,8 +27,8 @@ const INTERNAL: &[u8] = b"/zookeeper";
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "ZooKeeper")]
 pub struct EnsembleArgs {
-    /// Servers of a ZooKeeper ensemble that takes the place of the primary, separated by commas. A
-    /// chroot may follow the last one, as in zk1:2181,zk2:2181/prod.
+    /// Servers of a ZooKeeper ensemble to replicate instead of an etcd primary, separated by
+    /// commas. A chroot may follow the last server, as in zk1:2181,zk2:2181/prod.
     #[arg(
         long,
         env = "ETCD_SYNCER_ZOOKEEPER_SERVERS",
@@ -37,7 +37,7 @@ pub struct EnsembleArgs {
     )]
     zookeeper_servers: Vec<String>,
 
-    /// Nodes to copy, each with all nodes below it.
+    /// Nodes to replicate, each with its subtree.
     #[arg(
         long,
         env = "ETCD_SYNCER_ZOOKEEPER_PREFIX",
@@ -47,7 +47,7 @@ pub struct EnsembleArgs {
     )]
     zookeeper_prefix: Vec<String>,
 
-    /// Nodes to leave out, each with all nodes below it; an empty value for none.
+    /// Nodes to exclude, each with its subtree. An empty value excludes nothing.
     #[arg(
         long,
         env = "ETCD_SYNCER_ZOOKEEPER_EXCLUDE_PREFIX",
@@ -57,27 +57,28 @@ pub struct EnsembleArgs {
     )]
     zookeeper_exclude_prefix: Vec<String>,
 
-    /// User for a digest login.
+    /// User for digest authentication.
     #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_USER", value_name = "NAME")]
     zookeeper_user: Option<String>,
 
-    /// File with that user's password, which may also be in ETCD_SYNCER_ZOOKEEPER_PASSWORD.
+    /// File with the password of --zookeeper-user; alternatively, set
+    /// ETCD_SYNCER_ZOOKEEPER_PASSWORD.
     #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_PASSWORD_FILE", value_name = "FILE")]
     zookeeper_password_file: Option<PathBuf>,
 
-    /// CAs that sign the certificates of the servers. Turns TLS on.
+    /// CA certificates that verify the servers' certificates. Enables TLS.
     #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_CACERT", value_name = "FILE")]
     zookeeper_cacert: Option<PathBuf>,
 
-    /// Certificate to show to the servers.
+    /// Client certificate for the servers.
     #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_CERT", value_name = "FILE")]
     zookeeper_cert: Option<PathBuf>,
 
-    /// Key of that certificate.
+    /// Private key for --zookeeper-cert.
     #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_KEY", value_name = "FILE")]
     zookeeper_key: Option<PathBuf>,
 
-    /// Host that the servers' certificates are for. [default: the one in the address]
+    /// Host name to verify in the servers' certificates. [default: the host in the address]
     #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_SERVER_NAME", value_name = "HOST")]
     zookeeper_server_name: Option<String>,
 
@@ -92,12 +93,13 @@ pub(super) struct ZooKeeperArgs {
     #[command(flatten)]
     pub(super) ensemble: EnsembleArgs,
 
-    /// How long deletions are held back when more than half of the nodes vanish within a minute; 0s
-    /// for not at all.
+    /// How long to hold back deletions when more than half of the nodes disappear within a minute;
+    /// 0s disables this.
     #[arg(long, env = "ETCD_SYNCER_HOLD_DELETIONS", default_value = "10m", value_parser = period, value_name = "TIME")]
     hold_deletions: Duration,
 
-    /// How often the whole tree is compared, besides after each new connection; 0s for never.
+    /// Interval at which the whole tree is compared; 0s disables this. The tree is also compared
+    /// after each new connection.
     #[arg(long, env = "ETCD_SYNCER_FULLSYNC_INTERVAL", default_value = "5m", value_parser = period, value_name = "TIME")]
     fullsync_interval: Duration,
 
@@ -129,7 +131,7 @@ impl ZooKeeperArgs {
         if let Some((option, _)) = for_etcd.iter().find(|(_, is_given)| *is_given) {
             return Err(ConfigError::NotForZooKeeper(
                 option,
-                "give each source its own process and --stream",
+                "run a separate instance with its own --stream for each source",
             ));
         }
         let Prefixes {
@@ -148,7 +150,7 @@ impl ZooKeeperArgs {
             (
                 "rewrite-prefix",
                 rewrite.len(),
-                "a key is the path of its node, below a chroot",
+                "change the chroot instead: a key is its node's path below the chroot",
             ),
         ] {
             if count > 0 {
@@ -214,11 +216,15 @@ impl EnsembleArgs {
         let is_below =
             |roots: &[Bytes], node: &Bytes| roots.iter().any(|root| path::is_within(root, node));
         if include.is_empty() {
-            return Err(wrong("zookeeper-prefix", "", "name a node, or / for all"));
+            return Err(wrong(
+                "zookeeper-prefix",
+                "",
+                "no node is specified; hint: specify a node, or / for all nodes",
+            ));
         }
         if let Some(root) = include.iter().find(|root| is_below(&exclude, root)) {
-            let why = "it is left out by --zookeeper-exclude-prefix (/dubbo/config by default), or \
-                       is ZooKeeper's own";
+            let why = "the node is excluded by --zookeeper-exclude-prefix (/dubbo/config by \
+                 default), or is internal to ZooKeeper";
             return Err(wrong(
                 "zookeeper-prefix",
                 &String::from_utf8_lossy(root),
@@ -254,11 +260,13 @@ fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, ConfigErr
 
 /// Parses a ZooKeeper connect string into the servers and the chroot.
 fn servers(texts: &[String], is_tls: bool) -> Result<(Vec<Target>, Bytes), ConfigError> {
-    const FORM: &str = "write HOST:PORT,HOST:PORT without a scheme, and a chroot only at the end";
+    const FORM: &str =
+        "expected HOST:PORT,HOST:PORT without a scheme, and a chroot only at the end";
     let wrong = |text: &str, why| wrong("zookeeper-servers", text, why);
     let all = listed(texts).collect::<Vec<_>>().join(",");
     if all.contains(['@', '?']) {
-        let why = "list the servers only; a login goes into --zookeeper-user and --zookeeper-password-file";
+        let why = "expected only a list of servers; hint: pass credentials with --zookeeper-user \
+             and --zookeeper-password-file";
         return Err(wrong("(not shown)", why));
     }
     let (hosts, chroot) = all.split_at(all.find('/').unwrap_or(all.len()));
