@@ -27,7 +27,10 @@ impl ActiveLearner<'_> {
                 cluster: checkpoint.primary,
             };
             let capture = Capture::start(path.clone(), us).map_err(|error| {
-                Fatal::new(Exit::Failed, format!("start the capturing thread: {error}"))
+                Fatal::new(
+                    Exit::Failed,
+                    format!("cannot start the capture thread: {error}"),
+                )
             })?;
             state.capture = Some(capture);
         }

@@ -42,7 +42,8 @@ impl ActiveLearner<'_> {
         let urls = voters.flat_map(|member| member.peer_urls.first());
         tracing::warn!(
             members = itertools::join(urls, ","),
-            "--primary-peer-urls is outdated: no member responds there, so set it to the members"
+            "--primary-peer-urls is outdated: no member responds there; hint: set it to the peer \
+             URLs of the current members"
         );
         Some(found)
     }

@@ -28,6 +28,7 @@ use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile, RaftPosition};
+use crate::tls::join_failures;
 
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
@@ -84,11 +85,11 @@ pub(crate) async fn fetch(
             Err(fatal) => causes.push(fatal.to_string()),
         }
     }
-    let mut message = causes.join("; ");
+    let mut message = join_failures(causes);
     if REFUSALS.iter().any(|text| message.contains(text)) {
-        message += ": --primary-user and --primary-password-file must name a user with role root, \
-                    or --primary-cert its certificate. With --source watch, `seed` and `run` need only \
-                    the right to read all keys";
+        message += "; hint: set --primary-user and --primary-password-file to a user with role \
+                    root, or --primary-cert to that user's certificate; hint: with --source \
+                    watch, `seed` and `run` need only permission to read all keys";
     }
     Err(Fatal::new(Exit::Failed, message))
 }
@@ -119,7 +120,7 @@ async fn fetch_from(
     let before = MemberStatus::of(&cluster).await?;
     wait_for_write(&cluster, ours).await?;
     let copy = truncated(file).map_err(|error| {
-        let message = format!("cannot write what the primary sends to a file: {error}");
+        let message = format!("cannot write the primary's snapshot to a file: {error}");
         Fatal::new(Exit::Failed, message)
     })?;
     cluster.save(copy).await?;
@@ -128,7 +129,7 @@ async fn fetch_from(
     let after = MemberStatus::of(&cluster).await?;
     if (before.member, &before.members) != (after.member, &after.members) {
         let message =
-            "the members of the primary changed while a snapshot was taken: run this again";
+            "the primary's membership changed during the snapshot; hint: run the command again";
         return Err(Fatal::new(Exit::Failed, message));
     }
     let [term, ..] = before.terms;
@@ -178,7 +179,8 @@ impl MemberStatus {
         let second = cluster.status().await?;
         let members = cluster.member_list().await?;
         let header = second.header().ok_or_else(|| {
-            let message = "the primary's status has no header: is there a proxy between?";
+            let message = "the primary's status response has no header; hint: check whether \
+                 --primary-endpoints points to a proxy";
             Fatal::new(Exit::Failed, message)
         })?;
         Ok(Self {
@@ -214,11 +216,15 @@ impl DatabaseOrigin {
             return Ok(term);
         }
         let remedy = match known {
-            None => "fetch it with this program, by --primary-endpoints in place of --from",
-            Some(_) => "run this again, and write any key to the primary meanwhile",
+            None => {
+                "pass --primary-endpoints instead of --from, so that etcd-syncer fetches the \
+                 snapshot itself"
+            }
+            Some(_) => "run the command again, and write any key to the primary while it runs",
         };
         let message = format!(
-            "a database of etcd 3.4 does not say of which term its last entry is, {index}: {remedy}"
+            "an etcd 3.4 database does not record the term of its last entry (index {index}); \
+             hint: {remedy}"
         );
         Err(Fatal::new(Exit::Failed, message))
     }

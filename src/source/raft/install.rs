@@ -60,7 +60,9 @@ impl ActiveLearner<'_> {
                 Err(stalled) if seen.iter().eq([&leader]) => {
                     self.transport.fail_snapshot(leader, &stalled);
                 }
-                Err(_) => tracing::debug!(endpoint = endpoint.endpoint(), "a member stalls"),
+                Err(_) => {
+                    tracing::debug!(endpoint = endpoint.endpoint(), "a member is not responding");
+                }
             }
         }
     }
@@ -74,11 +76,14 @@ impl ActiveLearner<'_> {
     ) -> Result<(), Fatal> {
         let config = &self.cx.config;
         let Some(primary) = &config.primary else {
-            let message = "a watch wrote this standby: go on with --source watch, or give \
-                           --primary-endpoints, so that a snapshot tells its place in the raft log";
+            let message = "the standby was written by --source watch, so its checkpoint has no \
+                           raft log position; hint: continue with --source watch, or set \
+                           --primary-endpoints so that etcd-syncer can get the position from a \
+                           snapshot";
             return Err(Fatal::new(Exit::CannotResume, message));
         };
-        let what = "fetching a snapshot, to go on from the checkpoint of a watch; a primary of etcd 3.4 must get a write now";
+        let what = "fetching a snapshot to resume from a checkpoint of --source watch (on etcd \
+                    3.4, this waits for the next write to the primary)";
         tracing::info!("{what}");
         self.cx.contacting(what);
         let watched = WatchedPrimary::discover(primary, &config.replica.scope).await?;
@@ -99,9 +104,9 @@ impl ActiveLearner<'_> {
     /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
     pub(super) async fn await_snapshot(&self, channels: &mut LearnerChannels) -> Option<Delivery> {
         tracing::warn!(
-            "waiting for a snapshot of the primary, to be compared with the standby. A leader \
-             sends one when its log no longer reaches back to the checkpoint; to get one at once, \
-             remove this learner from the primary and add it again"
+            "waiting for a snapshot of the primary to compare with the standby: the leader sends \
+             one only after compacting its raft log past the checkpoint; hint: to get a snapshot \
+             now, remove this learner from the primary and add it again"
         );
         let what = "waiting for a snapshot of the primary".to_owned();
         self.cx
@@ -141,7 +146,7 @@ impl ActiveLearner<'_> {
             // stopped.
             _ended = channels.deliveries.recv() => return Break(Stop::Cancelled),
             () = self.cx.stop.cancelled() => {
-                tracing::info!("stopped while a snapshot is being installed");
+                tracing::info!("stopped during a snapshot installation");
                 return Break(Stop::Cancelled);
             }
         };

@@ -84,12 +84,10 @@ impl ActiveLearner<'_> {
             }
             let waiting_for = match lookup {
                 Ok(Lookup::Found(found)) if found.versions.is_some() => return Ok(Some(found)),
-                Ok(Lookup::Found(_)) => {
-                    "no member of the primary says which release of etcd it runs".into()
-                }
+                Ok(Lookup::Found(_)) => "no member of the primary reports its etcd version".into(),
                 // The previously active instance has had the voter removed.
                 Ok(Lookup::NotListed { .. }) if *self.transport.is_voter().borrow() => {
-                    let why = "it had been made a voter".to_owned();
+                    let why = "it had been promoted to a voter".to_owned();
                     return Err(removed(&self.cx.config, &self.transport, why).await);
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
@@ -130,7 +128,8 @@ impl ActiveLearner<'_> {
         let tls = self.peers.tls.as_ref()?;
         let why = tls.check_own_certificate(None).await?;
         Some(format!(
-            "members would refuse us: {why}; mend that before you add this program to the primary"
+            "the primary's members would reject this learner: {why}; hint: fix the certificate \
+             before you add the learner to the primary"
         ))
     }
 

@@ -28,18 +28,25 @@ impl ToMessage for NotListed<'_> {
         let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
             let add = self.primary.add_learner(stream, url);
-            return message![advice, ": waiting for ", add];
+            return message![advice, "; hint: add the learner with ", add];
         };
         let (id, urls) = (learner.id, learner.peer_urls.join(",").escaped());
         advice.push(&format!(
-            ", and learner {id} with {urls} holds the place for learners"
+            ", and learner {id} with {urls} occupies the learner slot"
         ));
         if !self.is_waiting {
             let replace = self.primary.set_urls(self.version, id, stream, url);
-            advice.push(&message!["; if it is this one, run ", replace]);
+            advice.push(&message![
+                "; hint: if that learner is this instance, run ",
+                replace
+            ]);
         }
         let add = self.primary.add_urls(self.version, learner, stream, url);
-        message![advice, "; if it is another replica of this stream, ", add]
+        message![
+            advice,
+            "; hint: if that learner is another instance of this stream, ",
+            add
+        ]
     }
 }
 
@@ -84,8 +91,9 @@ mod tests {
         let members = [member(1, "http://a:2380", false)];
         assert_eq!(
             active_advice(&members, "3.5.33", false),
-            "no member of the primary c has the peer URL http://us:2390: waiting for `etcdctl \
-             --endpoints=http://a:2379 member add etcd-syncer-s --learner --peer-urls=http://us:2390`"
+            "no member of the primary c has the peer URL http://us:2390; hint: add the learner \
+             with `etcdctl --endpoints=http://a:2379 member add etcd-syncer-s --learner \
+             --peer-urls=http://us:2390`"
         );
         let with_user = active_advice(&members, "3.5.33", true);
         let command = "`etcdctl --endpoints=http://a:2379 --user=root member add ";
@@ -98,13 +106,13 @@ mod tests {
             member(1, "http://a:2380", false),
             member(0xabc, "http://localhost:2390", true),
         ];
-        let beginning = "no member of the primary c has the peer URL http://us:2390, and learner abc \
-                         with http://localhost:2390 holds the place for learners; if it is this one, \
-                         run `etcdctl --endpoints=http://a:2379 member ";
-        let end = "; if it is another replica of this stream, `etcdctl ";
+        let beginning = "no member of the primary c has the peer URL http://us:2390, and learner \
+                         abc with http://localhost:2390 occupies the learner slot; hint: if that \
+                         learner is this instance, run `etcdctl --endpoints=http://a:2379 member ";
+        let end = "; hint: if that learner is another instance of this stream, `etcdctl ";
         let update = format!(
-            "{beginning}update abc --peer-urls=http://us:2390`; if it is another replica of this stream, \
-             `etcdctl --endpoints=http://a:2379 member update abc \
+            "{beginning}update abc --peer-urls=http://us:2390`; hint: if that learner is another \
+             instance of this stream, `etcdctl --endpoints=http://a:2379 member update abc \
              --peer-urls=http://localhost:2390,http://us:2390`"
         );
         for release in ["3.5.31", "3.6.12", "3.7.0"] {

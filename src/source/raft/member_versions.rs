@@ -46,12 +46,12 @@ const RESPONSES_MAX: usize = 1_000;
 impl PrimaryVersion {
     pub(super) fn of(found: &Enrollment) -> Result<Self, Fatal> {
         let Some(versions) = found.versions else {
-            let message = "no member of the primary says which release of etcd it runs";
+            let message = "no member of the primary reports its etcd version";
             return Err(Fatal::new(Exit::Failed, message));
         };
         let version = versions.server;
         let rules = Rules::of(version).map_err(|error| Fatal::new(Exit::Failed, error))?;
-        tracing::info!(%version, "the primary's release");
+        tracing::info!(%version, "detected the primary's version");
         warn_if_newer(version);
         Ok(Self { version, rules })
     }
@@ -156,8 +156,8 @@ impl VersionQuery {
             if is_gone && !std::mem::replace(&mut is_told, true) {
                 tracing::warn!(
                     %member,
-                    "a member has started and does not say which release it runs: an entry that \
-                     releases apply differently waits for that"
+                    "a member has started but does not report its etcd version; entries whose \
+                     effect depends on the version will wait until it does"
                 );
             }
             last = runs.or(last);
@@ -177,11 +177,15 @@ fn log_version_change(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) 
         tracing::warn!(
             from,
             to,
-            "the primary's members run several releases; an entry that these apply differently is \
-             looked up at --primary-endpoints, or halts the stream"
+            "the primary's members run different etcd versions; an entry whose effect depends on \
+             the version is looked up at --primary-endpoints, or halts replication"
         );
     } else {
-        tracing::info!(from, to, "the primary's members run one release again");
+        tracing::info!(
+            from,
+            to,
+            "the primary's members run the same etcd version again"
+        );
     }
 }
 
@@ -189,8 +193,8 @@ fn warn_if_newer(version: Version) {
     if version.is_beyond_known() {
         tracing::warn!(
             %version,
-            "this patch release is newer than the rules known here; an entry that it may apply \
-             differently is looked up at --primary-endpoints, or halts the stream"
+            "this etcd patch version is newer than etcd-syncer knows; an entry whose effect may \
+             differ in it is looked up at --primary-endpoints, or halts replication"
         );
     }
 }

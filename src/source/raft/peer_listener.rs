@@ -101,7 +101,7 @@ impl PeerListener {
         if let State::Serving(serving) = state
             && serving.await.is_err()
         {
-            tracing::warn!("the transport ended in a panic");
+            tracing::warn!("the raft transport panicked");
         }
     }
 

@@ -37,7 +37,7 @@ impl ActiveLearner<'_> {
                 let querying = self.query_former_member(joined, before);
                 let history = self.cx.unless_stopped(querying).await;
                 let history = history.ok_or(Stop::Cancelled)?;
-                self.cx.contacting("asking the standby");
+                self.cx.contacting("contacting the standby");
                 learner::check_member_history(us, (before, index), history)
             }
             RecordedLearner::Diverged => Some(NewHistory::FoundBefore { index }),
@@ -59,7 +59,7 @@ impl ActiveLearner<'_> {
                 return known;
             }
             // Another instance may be able to reach members that know the former member id.
-            let what = "asking the primary whether it still has the history of the standby";
+            let what = "checking whether the primary still has the standby's history";
             let phase = Phase::Joining(what.into());
             self.cx.board.phase.send_replace(phase);
             tokio::time::sleep(backoff.next_wait()).await;

@@ -62,8 +62,9 @@ pub(super) async fn watch(
             if let Some(urls) = found.filter(|urls| *urls != *board.discovered_endpoints.borrow()) {
                 tracing::warn!(
                     members = urls.join(","),
-                    "--primary-endpoints is outdated, or a proxy there is down: using the members' own \
-                     URLs. The promote and switch commands use only the configured URLs"
+                    "--primary-endpoints is outdated, or a proxy there is down: using the \
+                     members' own URLs; hint: update the option or repair the proxy, because \
+                     promote and switch use only the configured URLs"
                 );
                 members =
                     MemberClients::new([&urls[..], &client.endpoints].concat(), &client.session);

@@ -102,7 +102,7 @@ impl RaftSource {
             return std::future::pending().await;
         }
         if let Err(error) = self.listener.open(&self.peers, &self.transport) {
-            tracing::warn!(%error, "cannot open the peer port before the lock is ours");
+            tracing::warn!(%error, "cannot open the peer port before acquiring the lock");
             return std::future::pending().await;
         }
         drop(phase.wait_for(is_held).await);
@@ -121,7 +121,7 @@ impl RaftSource {
             if let Some(why) = &barred
                 && board.takeover_blocker.borrow().is_none()
             {
-                tracing::warn!("this replica could not take over: {why}");
+                tracing::warn!("this passive instance would be unable to take over: {why}");
             }
             board.takeover_blocker.send_replace(barred);
             sleep(CHECK_URL_EVERY).await;

@@ -10,7 +10,7 @@ const NAME: &str = "unfinished.db";
 /// Creates a hard link, which needs no extra space.
 pub(super) async fn keep(data_dir: &Path, snapshot: &Path) {
     if let Err(error) = tokio::fs::hard_link(snapshot, data_dir.join(NAME)).await {
-        tracing::warn!(%error, "the snapshot will not outlast this process");
+        tracing::warn!(%error, "cannot keep the snapshot for use after a restart");
     }
 }
 

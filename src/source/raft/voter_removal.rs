@@ -23,6 +23,7 @@ use crate::peer::member_lookup::{self, Enrollment};
 use crate::source::Stop;
 use crate::status::{Board, Joined, Phase};
 use crate::text::{Command, Side, ToMessage as _, message};
+use crate::tls::join_failures;
 
 /// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
 /// the member is removed, losing the leader may leave the primary without one.
@@ -53,8 +54,9 @@ pub(super) async fn remove_when_voter(
         ]);
         tracing::error!(
             member = %us,
-            "the primary counts this learner as a voter: somebody, or a tool such as k3s, promoted it \
-             or changed its URLs. It never votes, so it must not stay: {by_hand}"
+            "the primary counts this learner as a voter: an operator or a tool such as k3s \
+             promoted it or changed its URLs; etcd-syncer never votes, so the member must be \
+             removed; hint: run {by_hand}"
         );
         sleep(GRACE).await;
         let mut said = String::new();
@@ -63,10 +65,11 @@ pub(super) async fn remove_when_voter(
                 tracing::error!(
                     member = %us,
                     reason = why,
-                    "cannot have this voter removed, going on trying. Do it by hand, before a member \
-                     of the primary is restarted: {by_hand}. If that times out, too, the primary has \
-                     no leader and takes no writes: start its members that are down, or its only \
-                     member once with --force-new-cluster (runbook promoted-to-voter)"
+                    "cannot remove this voter from the primary, retrying; hint: before any \
+                     member of the primary is restarted, run {by_hand}; hint: if that also times \
+                     out, the primary has no leader and accepts no writes: start the members \
+                     that are down, or start its only member once with --force-new-cluster \
+                     (runbook promoted-to-voter)"
                 );
                 said = why;
             }
@@ -93,20 +96,29 @@ pub(super) async fn make_removal_durable(config: &Config, transport: &Transport)
     if let Some(us) = us.filter(|_| config.primary.is_some() && *transport.is_voter().borrow())
         && let Err(why) = remove(config, transport, us).await
     {
-        tracing::warn!(reason = why, "cannot make sure that the removal is durable");
+        tracing::warn!(
+            reason = why,
+            "cannot confirm that the member removal is durable"
+        );
     }
 }
 
 /// Tries each endpoint until one removes the member.
 async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<(), String> {
     let Some(primary) = &config.primary else {
-        return Err("--primary-endpoints are not given".to_owned());
+        return Err("--primary-endpoints is not set".to_owned());
     };
     if !transport.was_contacted() {
-        return Err("no member has connected to this process as that member".to_owned());
+        return Err(
+            "no member of the primary has connected to this instance under that member id"
+                .to_owned(),
+        );
     }
     if !has_quorum_without(us, &transport.members(), &transport.reachable_members()) {
-        return Err("too many other members are down: without it they have no quorum".to_owned());
+        return Err(
+            "too many other members are down: the primary would have no quorum without this voter"
+                .to_owned(),
+        );
     }
     let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let mut errors = Vec::new();
@@ -117,11 +129,11 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
         let error = match timeout(REMOVE_TIMEOUT, asked).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {REMOVE_TIMEOUT:?}"),
+            Err(_) => format!("no response within {REMOVE_TIMEOUT:?}"),
         };
         errors.push(format!("{endpoint}: {error}"));
     }
-    Err(errors.join("; "))
+    Err(join_failures(errors))
 }
 
 /// Acknowledges all entries until the primary has removed this member, without writing to the
@@ -149,13 +161,13 @@ pub(super) async fn acknowledge_until_removed(
         });
     let why = why.map(|why| why.to_message()).unwrap_or_default();
     let reason = config.connections().complete(&why);
-    tracing::error!(%reason, "the stream has halted");
+    tracing::error!(%reason, "replication halted");
     let halt = Halt::new(Exit::NotALearner, &reason);
     board.phase.send_replace(Phase::Halted(halt));
     let mut removed_by = transport.removed_by();
     let removed = stop.run_until_cancelled(removed_by.wait_for(Option::is_some));
     match removed.await.and_then(|by| by.ok().and_then(|by| *by)) {
-        Some(by) => Err(join::removed(config, transport, format!("member {by} says so")).await),
+        Some(by) => Err(join::removed(config, transport, format!("reported by member {by}")).await),
         None => Ok(Exit::NotALearner),
     }
 }

@@ -26,9 +26,9 @@ pub async fn until_not_needed_for_quorum(board: Arc<Board>) {
             let remove = Command::etcdctl(Side::Primary, "member remove").arg(joined.member);
             let remove = board.connections.complete(&remove);
             tracing::error!(
-                "the primary counts this process as a voter and takes no writes without it, so it \
-                 does not end yet: {remove}, and it ends by itself. Told once more it ends at once, \
-                 and the primary stands still"
+                "delaying shutdown: the primary counts this instance as a voter and cannot \
+                 accept writes without it; a second signal exits immediately and stalls the \
+                 primary; hint: run {remove}, and etcd-syncer exits by itself"
             );
             is_logged = true;
         }

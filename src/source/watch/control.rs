@@ -33,7 +33,7 @@ impl WatchSession<'_> {
             };
             if let Err(failure) = responding.await {
                 // The replica reports a failing standby.
-                tracing::debug!(%failure, "cannot look for commands, retrying");
+                tracing::debug!(%failure, "cannot poll for operator commands, retrying");
                 standby.try_another_endpoint();
             }
             tokio::time::sleep(CHECK_EVERY).await;

@@ -42,9 +42,9 @@ pub(super) async fn follow_members(configured: ClusterConfig, board: Arc<Board>)
                     if replaces(&list.urls, in_use.endpoints()) {
                         tracing::warn!(
                             members = list.urls.join(","),
-                            "--primary-endpoints is outdated: no member responds there, so set it \
-                             to the members. A restart and the other commands use only the \
-                             configured URLs"
+                            "--primary-endpoints is outdated: no member responds there; hint: \
+                             set it to the client URLs of the current members, because a restart \
+                             and the other commands use only the configured URLs"
                         );
                         in_use = connect(list.urls.clone());
                         board.discovered_endpoints.send_replace(list.urls.clone());

@@ -18,28 +18,32 @@ const EVENT_BYTES: usize = 200;
 /// Why a watch cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Interruption {
-    #[error("the primary does not answer at --primary-endpoints: {0}")]
+    #[error("the primary does not respond at --primary-endpoints: {0}")]
     Unreachable(String),
     #[error(
-        "the primary serves reads, but a watch does not open ({0}): restart a proxy in between, or \
-         set --primary-endpoints to the members themselves"
+        "the primary serves reads, but a watch does not open ({0}); hint: restart any proxy in \
+         between, or set --primary-endpoints to the members' own URLs"
     )]
     NoWatch(String),
-    #[error("the primary refuses: {0}")]
+    #[error("the primary rejected a request: {0}")]
     Refused(String),
     #[error("cannot copy the primary to a file: {0}")]
     File(String),
     #[error("cannot get a snapshot of the primary: {0}")]
     Snapshot(String),
     #[error(
-        "--primary-endpoints show only a part of the cluster's keys, as grpc-proxy does with \
+        "--primary-endpoints exposes only part of the cluster's keys, as grpc-proxy does with \
          --namespace: {0}"
     )]
     Namespace(String),
-    #[error("the watch is closed until the standby has caught up: --receive-bytes-max is used up")]
+    #[error(
+        "the watch is closed until the standby catches up: the buffer has reached \
+         --receive-bytes-max"
+    )]
     BufferFull,
     #[error(
-        "the watch skipped from revision {last} to {next}, as etcd before 3.4.31 and 3.5.13 does after a compaction"
+        "the watch skipped from revision {last} to {next}, as etcd before 3.4.31 and 3.5.13 does \
+         after a compaction"
     )]
     Gap { last: Revision, next: Revision },
     /// Only a full copy of the primary can bring the standby up to date.
@@ -48,7 +52,7 @@ pub enum Interruption {
     #[error("{}", self.to_message())]
     NewHistory(String),
     #[error(
-        "--primary-endpoints belong to cluster {found}, but the stream's primary is {expected}"
+        "--primary-endpoints points to cluster {found}, but the stream's primary is {expected}"
     )]
     OtherCluster {
         found: ClusterId,
@@ -62,10 +66,10 @@ impl ToMessage for Interruption {
             return Message::plain(self);
         };
         message![
-            "the primary has another history than the standby, as after a restore from a backup: \
-             {evidence}. The standby stays as it is; ",
+            "the primary's history differs from the standby's, as after a restore from a backup: \
+             {evidence}; the standby is left unchanged; hint: run ",
             Command::syncer("resync"),
-            " makes it the copy of the new history"
+            " to overwrite the standby with the primary's new history"
         ]
     }
 }
@@ -74,7 +78,8 @@ impl From<Failure> for Interruption {
     fn from(failure: Failure) -> Self {
         if failure.is_permission_denied() {
             return Self::Refused(
-                "--primary-user has lost its right to read the watched keys: grant it again"
+                "--primary-user no longer has permission to read the watched keys; hint: grant \
+                 the permission again"
                     .to_owned(),
             );
         }

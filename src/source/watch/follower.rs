@@ -92,7 +92,7 @@ impl<'a> Follower<'a> {
                 backoff.reset();
             }
             if is_gap || progress.borrow().error.is_none() {
-                tracing::warn!(reason = %end, "the watch has ended");
+                tracing::warn!(reason = %end, "the watch was interrupted");
             }
             progress.send_modify(|progress| {
                 progress.interruptions += u64::from(progress.error.is_none());
@@ -146,7 +146,8 @@ impl<'a> Follower<'a> {
         let head = head?;
         if head < held {
             return Err(Interruption::NewHistory(format!(
-                "it is at revision {head}, and the standby holds {held}"
+                "the primary is at revision {head}, but the standby has replicated revision \
+                 {held}"
             )));
         }
         primary.check_history().await?;
@@ -160,7 +161,11 @@ impl<'a> Follower<'a> {
         primary
             .progress
             .send_modify(|progress| progress.error = None);
-        tracing::info!(revision = %held, endpoint = primary.cluster.endpoint(), "watching the primary");
+        tracing::info!(
+            revision = %held,
+            endpoint = primary.cluster.endpoint(),
+            "watching the primary"
+        );
         // Before 3.4.36 and 3.5.18, etcd loses deletions if a compaction occurs while a watch
         // catches up. Only the key count reveals that.
         while self.mirror().revision() < head || !self.check_key_count(primary).await? {
@@ -226,7 +231,9 @@ impl<'a> Follower<'a> {
         }
         Err(
             match is_same.is_some() && primary.has_revision(previous).await? {
-                true => Interruption::NewHistory(format!("its revision {held} has other events")),
+                true => Interruption::NewHistory(format!(
+                    "revision {held} has different events on the primary"
+                )),
                 false => Interruption::NeedsCopy(format!(
                     "the primary no longer has the events of revision {held}"
                 )),
@@ -260,7 +267,9 @@ impl<'a> Follower<'a> {
         match timeout(TTL_TIMEOUT, self.primary.cluster.granted_ttls(leases)).await {
             Ok(Ok(ttls)) => ttls,
             Ok(Err(_)) | Err(_) => {
-                tracing::debug!("no TTLs from the primary: the next poll asks again");
+                tracing::debug!(
+                    "cannot read lease TTLs from the primary, retrying at the next poll"
+                );
                 Ttls::new()
             }
         }

@@ -113,7 +113,7 @@ impl WatchedPrimary {
         attempt: CopyAttempt<'_>,
     ) -> Result<Result<(), SnapshotError>, Interruption> {
         if !self.sees_all_keys() {
-            let why = "only a part of the keys can be read".to_owned();
+            let why = "only some of the keys are readable".to_owned();
             return Ok(Err(SnapshotError::Refused(why)));
         }
         let head = self.head().await?;
@@ -135,7 +135,8 @@ impl WatchedPrimary {
         // for a restored primary.
         if contents.revision < attempt.standby_revision && attempt.standby_revision <= head {
             return Ok(Err(SnapshotError::Failed(format!(
-                "its member lags: it is at revision {}, and the standby at {}",
+                "the member that sent the snapshot is lagging: it is at revision {}, and the \
+                 standby is at {}",
                 contents.revision, attempt.standby_revision
             ))));
         }

@@ -47,7 +47,10 @@ pub(super) async fn verify(
         Ok(read) => read,
         Err(_) if earlier.iter().any(is_contained) => return Ok(()),
         Err(failure) => {
-            let why = format!("it cannot be compared with a read: {}", failure.reason());
+            let why = format!(
+                "cannot verify the snapshot against a range read: {}",
+                failure.reason()
+            );
             return Err(Interruption::Snapshot(why));
         }
     };
@@ -57,9 +60,12 @@ pub(super) async fn verify(
     }
     Err(match read.kvs().iter().any(is_contained) {
         true => Interruption::Snapshot(format!(
-            "its {keys} keys at revision {revision} differ from the {count} that a read finds"
+            "the snapshot's {keys} keys at revision {revision} differ from the {count} that a \
+             range read returns"
         )),
-        false => Interruption::Namespace("a snapshot has other keys than a read".to_owned()),
+        false => {
+            Interruption::Namespace("a snapshot and a range read return different keys".to_owned())
+        }
     })
 }
 

@@ -23,7 +23,7 @@ const AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
 const AUDIT_PAGE_KEYS: usize = 1_000;
 const AUDIT_PAUSE: Duration = Duration::from_millis(250);
 const NOT_LISTED: &str =
-    "leases without keys are not replicated: the primary does not list them for --primary-user";
+    "leases without keys are not replicated: --primary-user has no permission to list leases";
 
 /// The result of a poll, with a warning if some data was unavailable.
 type PollResult = Result<Option<String>, Interruption>;
@@ -193,7 +193,8 @@ impl Follower<'_> {
         };
         match primary.count_at(revision).await? {
             Some(theirs) if theirs != ours => Err(Interruption::NeedsCopy(format!(
-                "the primary's count of keys at revision {revision} is {theirs}, and the ledger's {ours}"
+                "the primary's key count at revision {revision} is {theirs}, but the replication \
+                 metadata has {ours}"
             ))),
             theirs => Ok(theirs.is_some()),
         }
@@ -254,7 +255,7 @@ impl Follower<'_> {
         match theirs.eq(ours.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
             true => Ok(rest),
             false => Err(Interruption::NeedsCopy(format!(
-                "the primary's keys at revision {revision} differ from the ledger"
+                "the primary's keys at revision {revision} differ from the replication metadata"
             ))),
         }
     }

@@ -50,9 +50,10 @@ impl WatchedPrimary {
         }
         let range = found.map_err(|failure| match failure.is_permission_denied() {
             true => Interruption::Refused(format!(
-                "user {:?} may not read one range around all keys in scope ({}): give one of its roles the right to \
-                 read all keys. Or do without a seed, name one prefix that it may read with --include-prefix, \
-                 and run a stream for each",
+                "user {:?} has no permission to read a single range that covers all keys in \
+                 scope ({}); hint: grant one of the user's roles permission to read all keys; \
+                 hint: or skip the seed and run one stream per readable prefix, each with its \
+                 own --include-prefix",
                 client.user,
                 scope.prefixes()
             )),
@@ -100,13 +101,14 @@ impl WatchedPrimary {
     pub fn limitations(&self) -> Option<&'static str> {
         if self.is_namespace {
             return Some(
-                "--primary-endpoints show only a namespace, so the standby has revisions of its \
-                 own, and a lost event shows only in a later audit",
+                "--primary-endpoints exposes only a namespace, so the standby does not preserve \
+                 revisions, and a lost event is detected only by a later audit",
             );
         }
         (!self.sees_all_keys()).then_some(
-            "only the scope is watched, so the standby has revisions of its own, and a lost event \
-             shows only in a later audit: let --primary-user read all keys",
+            "only the keys in scope are watched, so the standby does not preserve revisions, and \
+             a lost event is detected only by a later audit; hint: grant --primary-user \
+             permission to read all keys",
         )
     }
 

@@ -41,7 +41,7 @@ pub fn adopt_checkpoint(replica: &mut Replica<EtcdStandby>) {
 impl WatchSession<'_> {
     /// The endpoints expose only a namespace, which the next session follows like a prefix.
     fn reconnect_as_namespace(&self, evidence: &Interruption) -> Stop {
-        tracing::warn!("{evidence}; following that part, without snapshots");
+        tracing::warn!("{evidence}; replicating only those keys, without snapshots");
         self.is_namespace.store(true, Ordering::Relaxed);
         Stop::Reconnect
     }
@@ -61,7 +61,7 @@ impl WatchSession<'_> {
     pub(super) async fn resume(&self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let checkpoint = replica.checkpoint();
         if checkpoint.is_marked_diverged() && !checkpoint.is_by_content() {
-            let evidence = "an earlier process found that out".to_owned();
+            let evidence = "an earlier run detected this".to_owned();
             return new_history(&Interruption::NewHistory(evidence));
         }
         adopt_checkpoint(replica);
@@ -87,7 +87,7 @@ impl WatchSession<'_> {
             ));
             let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
                 true => Box::pin(self.follow(replica, reader, &mut users)).await?,
-                false => "a comparison was asked for, or not finished".to_owned(),
+                false => "a comparison was requested, or an earlier one did not finish".to_owned(),
             };
             if began.elapsed() > COMPARE_WAIT_MAX {
                 backoff.reset();
@@ -196,7 +196,8 @@ impl WatchSession<'_> {
                 if let Some(reason) = &copied.no_snapshot {
                     tracing::warn!(
                         reason,
-                        "no snapshot: the keys were read in pages, without history"
+                        "no snapshot is available: the keys were copied with range reads, \
+                         without history"
                     );
                 }
                 let target = target(file.path(), index)?;

@@ -62,7 +62,7 @@ impl WatchedPrimary {
             if before.is_some() {
                 short_looks += 1;
                 if short_looks == SHORT_LOG_CONFIRMATIONS {
-                    let why = "its raft log is too short for its revision";
+                    let why = "the primary's raft log is too short for its revision";
                     return Err(Interruption::NewHistory(why.to_owned()));
                 }
                 // Writes during the pause raise the index, which would hide a short log if compared
@@ -72,7 +72,8 @@ impl WatchedPrimary {
             }
         }
         Err(Interruption::Unreachable(
-            "its history cannot be verified: reads and status requests reach different members"
+            "cannot verify the primary's history: reads and status requests reach different \
+             members"
                 .to_owned(),
         ))
     }

@@ -52,7 +52,7 @@ impl WatchSource {
     /// Retries until the primary responds and permits reading.
     async fn connect_with_retry(&self, cx: &Context) -> WatchedPrimary {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
-        let phase = Phase::Joining("asking the primary".into());
+        let phase = Phase::Joining("contacting the primary".into());
         cx.board.phase.send_replace(phase);
         loop {
             let client = with_discovered(self.primary.clone(), &cx.board);

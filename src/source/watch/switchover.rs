@@ -113,8 +113,8 @@ impl LastPoll {
             return Ok(());
         }
         let message = format!(
-            "the primary has {} at revision {head}, and the standby {ours} at {revision}: they \
-             differ",
+            "the primary and the standby differ: the primary has {} at revision {head}, but the \
+             standby has {ours} at revision {revision}",
             pluralize(theirs, "key")
         );
         Err(Fatal::new(Exit::Failed, message))
@@ -155,7 +155,7 @@ pub(crate) fn unknown_ttls(replica: &Replica<EtcdStandby>) -> Option<String> {
         .count();
     (count > 0 && replica.checkpoint().is_from_watch()).then(|| {
         format!(
-            "a TTL of {UNKNOWN_TTL} s stands in for that of up to {}",
+            "a TTL of {UNKNOWN_TTL} s is assumed for up to {} whose TTL is unknown",
             pluralize(count, "lease")
         )
     })

@@ -18,9 +18,10 @@ use crate::pipeline::resolve::{
 use crate::snapshot::{self, bbolt::PageSource as _};
 use crate::standby::{Auth as _, EtcdStandby, read_users};
 
-pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does not \
-    enable auth on the standby: give --primary-user role root";
-pub const NOT_SHARED: &str = "are not copied by a shared stream";
+pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does \
+                            not enable auth on the standby; hint: grant role root to \
+                            --primary-user";
+pub const NOT_SHARED: &str = "not replicated by a stream that shares its standby";
 /// Matches no hash, so the standby's status lists the user as unable to log in.
 const UNKNOWN_PASSWORD: Password = Password::Digest([0xff; 16]);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -114,12 +115,12 @@ impl UserPoller {
                 Err(why) => (self.tried, self.failed) = (Some((Instant::now(), MINUTE)), Some(why)),
             }
         }
-        let waits = has_changed.then_some("their hashes come with the next snapshot");
+        let waits = has_changed.then_some("password hashes are replicated with the next snapshot");
         self.warning = self
             .failed
             .as_deref()
             .or(waits)
-            .map(|why| format!("passwords may be old: {why}"));
+            .map(|why| format!("passwords may be outdated: {why}"));
         Ok(listed)
     }
 

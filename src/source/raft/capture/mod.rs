@@ -70,7 +70,7 @@ impl Capture {
                 last_error: String::new(),
             };
             if let Err(error) = log.write_all(received) {
-                tracing::error!("--capture {}: {error}", path.display());
+                tracing::error!("cannot write to --capture {}: {error}", path.display());
             }
             // The receiver may have timed out.
             let _gone = end.send(());
@@ -106,7 +106,9 @@ impl Capture {
         let room = Arc::clone(&self.room);
         let Ok(room) = room.try_acquire_many_owned(bytes.min(WAITING_BYTES_MAX)) else {
             if !std::mem::replace(&mut self.is_late, true) {
-                tracing::error!("--capture: the disk is slower than the stream: entries are lost");
+                tracing::error!(
+                    "--capture is dropping entries: its disk is slower than replication"
+                );
             }
             return;
         };
@@ -129,7 +131,10 @@ impl Capture {
     pub async fn finish(self) {
         drop((self.batches, self.retrying));
         if timeout(FINISH_TIMEOUT, self.ended).await.is_err() {
-            tracing::error!("--capture: the disk hangs, and the last entries may be missing");
+            tracing::error!(
+                "the --capture disk is not responding, so the last entries may not have been \
+                 captured"
+            );
         }
     }
 }
@@ -142,8 +147,8 @@ fn capture_dir(path: PathBuf) -> PathBuf {
     }
     let folder = path.with_added_extension("wal");
     tracing::warn!(
-        "--capture {}: this is a file, as older releases wrote it. It stays as it is, and the log \
-         continues in {}",
+        "--capture {} is a file in the format of an older version; leaving it unchanged and \
+         capturing to {}",
         path.display(),
         folder.display()
     );
@@ -181,7 +186,8 @@ impl CaptureThread<'_> {
             let error = error.to_string();
             if error != self.last_error {
                 tracing::error!(
-                    "--capture {}: {error}. This is tried again every {RETRY_EVERY:?}; the stream goes on",
+                    "capture to {} failed, retrying every {RETRY_EVERY:?} (replication \
+                     continues): {error}",
                     self.path.display()
                 );
                 self.last_error = error;

@@ -49,19 +49,21 @@ pub(super) enum CaptureError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Wal(#[from] wal::WalError),
-    #[error("another process writes to it: name another directory")]
+    #[error(
+        "another process is writing to the directory; hint: set --capture to another directory"
+    )]
     Locked,
     #[error(
-        "it holds the log of member {} of cluster {}, and we are member {} of cluster {}: name \
-         another directory",
+        "the directory contains the log of member {} of cluster {}, but this learner is member \
+         {} of cluster {}; hint: set --capture to another directory",
         found.member, found.cluster, us.member, us.cluster
     )]
     OtherMember { found: Metadata, us: Metadata },
-    #[error("{0} is damaged: name another directory")]
+    #[error("{0} is damaged; hint: set --capture to another directory")]
     Damaged(SegmentName),
     #[error(
-        "it has term {theirs} at index {index}, and the stream has term {ours}: the primary was \
-         restored or rebuilt; name another directory"
+        "the captured log has term {theirs} at index {index}, but the stream has term {ours}: \
+         the primary was restored or rebuilt; hint: set --capture to another directory"
     )]
     History {
         index: RaftIndex,
@@ -181,7 +183,8 @@ impl<'a> CaptureFiles<'a> {
             tracing::warn!(
                 after = %last,
                 before = %place.index.next(),
-                "entries are missing in the captured log: a replay across them needs a snapshot"
+                "entries are missing in the captured log: a replay across the gap requires a \
+                 snapshot"
             );
         }
         let name = SegmentName {
@@ -344,7 +347,8 @@ mod tests {
             ..US
         };
         let error = CaptureFiles::open(path, other).unwrap_err().to_string();
-        let words = "it holds the log of member 8 of cluster 7, and we are member 9";
+        let words = "the directory contains the log of member 8 of cluster 7, but this learner \
+                     is member 9";
         assert!(error.starts_with(words), "{error}");
         // A different history, detected at the last captured entry and after it.
         for start in [place(5, 3), place(4, 3), place(9, 1)] {

@@ -21,7 +21,7 @@ pub enum ConvertError {
     #[error("a learner does not exchange raft messages of type {0}")]
     MessageType(u32),
     /// etcd writes only types 0 (normal) and 1 (conf change), never `ConfChangeV2`.
-    #[error("entry {index} has the unknown type {entry_type}")]
+    #[error("entry {index} has unknown type {entry_type}")]
     EntryType { index: u64, entry_type: u32 },
 }
 

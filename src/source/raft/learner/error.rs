@@ -21,19 +21,19 @@ pub enum LearnerError {
     NewHistory(#[from] NewHistory),
     #[error("{}", self.to_message())]
     SnapshotWithoutLearner { leader: MemberId, index: RaftIndex },
-    #[error("leader {leader} sends a snapshot at index {index} with impossible members: {why}")]
+    #[error("leader {leader} sent a snapshot at index {index} with an invalid member list: {why}")]
     SnapshotMembers {
         leader: MemberId,
         index: RaftIndex,
         why: &'static str,
     },
-    #[error("cannot go on from index {index}, whose members are impossible: {why}")]
+    #[error("cannot resume from index {index}, which has an invalid member list: {why}")]
     LogStartMembers { index: RaftIndex, why: &'static str },
     #[error(transparent)]
     Convert(#[from] convert::ConvertError),
     #[error(transparent)]
     Membership(#[from] membership::MembershipError),
-    #[error("raft refuses {what}: {why}")]
+    #[error("raft rejected {what}: {why}")]
     Raft { what: String, why: String },
 }
 
@@ -45,25 +45,26 @@ impl ToMessage for LearnerError {
                 believed,
                 last,
             } => message![
-                "leader {leader} believes that this learner holds index {believed}, but it holds \
-                 {last}: the standby was emptied or restored from a backup after that was \
-                 acknowledged, or the learner served another --stream before; remove this member \
-                 from the primary, add it again with ",
+                "leader {leader} expects this learner to have index {believed}, but its last \
+                 index is {last}: the standby was emptied or restored from a backup, or the \
+                 learner was used for another --stream; hint: remove this member from the \
+                 primary, add it again with ",
                 Command::add_learner(),
-                ", and start this process again"
+                ", and restart etcd-syncer"
             ],
             Self::NewHistory(evidence) => message![
-                "the primary was restored from a backup or rebuilt, or a copy of it runs and \
-                 reaches this process: {evidence}; the standby stays as it is, as it may hold the \
-                 only copy of what was lost; ",
+                "the primary was restored from a backup or rebuilt, or a copy of it is \
+                 connecting to this learner: {evidence}; the standby is left unchanged because \
+                 it may have the only copy of the lost writes; hint: run ",
                 Command::syncer("resync"),
-                " makes it the copy of the new history"
+                " to overwrite the standby with the primary's new history"
             ],
             Self::SnapshotWithoutLearner { leader, index } => message![
-                "leader {leader} sends a snapshot at index {index} of a primary that does not have \
-                 this member: remove it from the primary, add it again with ",
+                "leader {leader} sent a snapshot at index {index} whose member list does not \
+                 include this learner; hint: remove the learner from the primary, add it again \
+                 with ",
                 Command::add_learner(),
-                ", and start this process again"
+                ", and restart etcd-syncer"
             ],
             Self::SnapshotMembers { .. }
             | Self::LogStartMembers { .. }

@@ -37,7 +37,7 @@ pub enum MemberChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    #[error("conf change at index {index} has the unknown type {kind}")]
+    #[error("conf change at index {index} has unknown type {kind}")]
     Kind { index: RaftIndex, kind: u32 },
     /// The context is not the member JSON that etcd writes.
     #[error("conf change at index {index} has no readable member")]
@@ -140,10 +140,10 @@ impl Membership {
 
     fn add(&mut self, member: Member) -> MemberChange {
         if self.removed.contains(&member.id) {
-            return MemberChange::Refused("the id was removed before");
+            return MemberChange::Refused("the id belongs to a removed member");
         }
         if self.members.contains_key(&member.id) {
-            return MemberChange::Refused("the id is a member already");
+            return MemberChange::Refused("the id is already in use");
         }
         if self.url_taken(&member.peer_urls, None) {
             return MemberChange::Refused("a peer URL belongs to another member");
@@ -237,12 +237,14 @@ impl fmt::Display for MemberChange {
             }
             Self::SecondLearner(id) => write!(
                 f,
-                "learner {id} was refused, unless --max-learners of the primary is above 1"
+                "learner {id} was rejected, unless the primary's --max-learners is above 1"
             ),
             Self::Promoted(id) => write!(f, "learner {id} became a voter"),
             Self::Removed(id) => write!(f, "member {id} was removed"),
-            Self::Updated(id, urls) => write!(f, "member {id} has {} now", urls.join(",")),
-            Self::Refused(why) => write!(f, "a change was refused: {why}"),
+            Self::Updated(id, urls) => {
+                write!(f, "member {id} changed its peer URLs to {}", urls.join(","))
+            }
+            Self::Refused(why) => write!(f, "a membership change was rejected: {why}"),
         }
     }
 }
@@ -256,9 +258,9 @@ pub(crate) fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
     if group.voters.is_empty() {
         Err("there is no voter")
     } else if is_joint || group.auto_leave {
-        Err("they change in a way that etcd does not use")
+        Err("it uses joint consensus, which etcd does not use")
     } else if !all.into_iter().all(|id| *id != 0 && seen.insert(*id)) {
-        Err("one is listed twice or has no id")
+        Err("a member is listed twice or has no id")
     } else {
         Ok(())
     }
@@ -359,13 +361,13 @@ mod tests {
                 0,
                 7,
                 r#"{"id":7,"peerURLs":["http://x"]}"#,
-                "the id is a member already",
+                "the id is already in use",
             ),
             (
                 3,
                 8,
                 r#"{"id":8,"peerURLs":["http://x"]}"#,
-                "the id was removed before",
+                "the id belongs to a removed member",
             ),
             (
                 3,

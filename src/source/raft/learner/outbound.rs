@@ -59,7 +59,7 @@ impl Learner {
             }
             Ok(()) => {}
             Err(refused) => {
-                tracing::debug!(member = %to, %refused, "cannot send an answer");
+                tracing::debug!(member = %to, %refused, "cannot send a response");
             }
         }
     }
@@ -70,7 +70,10 @@ impl Learner {
         let is_heartbeat = message.r#type == MessageKind::Heartbeat.number();
         if is_heartbeat && self.ack_loss.note_heartbeat(now, message) {
             let leader = MemberId(message.from);
-            tracing::warn!(%leader, "the leader does not get our answers, trying another connection");
+            tracing::warn!(
+                %leader,
+                "the leader is not receiving this learner's responses, trying another connection"
+            );
             self.transport.close_message_stream(leader);
         }
         !self.ack_loss.is_late()
@@ -115,8 +118,8 @@ impl Learner {
         if !keeps_up && !self.is_discarding {
             self.is_discarding = true;
             tracing::error!(
-                "the standby gets no more entries from this member: the primary counts it as a voter \
-                 and cannot wait, so the rest is acknowledged and dropped"
+                "replication has stopped: the primary counts this learner as a voter and cannot \
+                 wait for the standby, so further entries are acknowledged and discarded"
             );
             self.transport.set_muted(true);
         }

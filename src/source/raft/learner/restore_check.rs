@@ -30,12 +30,15 @@ use crate::peer::removed_member::MemberHistory;
 /// Evidence that the primary has a different history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NewHistory {
-    #[error("a process of this stream found that out at index {index}")]
+    #[error("an earlier run detected this at index {index}")]
     FoundBefore { index: RaftIndex },
-    #[error("it never had member {former}, as which this stream followed it to index {index}")]
+    #[error(
+        "the primary never had member {former}, the id under which this stream replicated up to \
+         index {index}"
+    )]
     UnknownMemberId { former: MemberId, index: RaftIndex },
     #[error(
-        "leader {leader} has term {theirs} at index {index}, where this stream applied term {ours}"
+        "leader {leader} has term {theirs} at index {index}, but this stream applied term {ours}"
     )]
     OtherTerm {
         leader: MemberId,
@@ -44,21 +47,26 @@ pub enum NewHistory {
         ours: Term,
     },
     #[error(
-        "leader {leader} has another entry of term {term} at index {index} than this stream applied: \
-         old files were put back, as a failed upgrade does"
+        "leader {leader} has a different entry of term {term} at index {index} than this stream \
+         applied: old data files were restored, as happens after a failed upgrade"
     )]
     OtherEntry {
         leader: MemberId,
         index: RaftIndex,
         term: Term,
     },
-    #[error("the log of leader {leader} ends at index {last}, and this stream applied {applied}")]
+    #[error(
+        "the log of leader {leader} ends at index {last}, but this stream applied index {applied}"
+    )]
     ShorterLog {
         leader: MemberId,
         last: RaftIndex,
         applied: RaftIndex,
     },
-    #[error("leader {leader} has term {theirs}, and this stream followed one of term {ours}")]
+    #[error(
+        "leader {leader} has term {theirs}, but this stream already followed a leader of term \
+         {ours}"
+    )]
     LowerTerm {
         leader: MemberId,
         theirs: Term,

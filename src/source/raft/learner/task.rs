@@ -92,10 +92,13 @@ pub enum LearnerEnd {
     Removed(String),
     #[error(transparent)]
     Raft(#[from] LearnerError),
-    #[error("member {from} sends something that this version does not know: {what}; upgrade")]
+    #[error(
+        "member {from} sent data that this version of etcd-syncer does not support: {what}; \
+         hint: upgrade etcd-syncer"
+    )]
     Unknown { from: MemberId, what: String },
     /// The learner's channels were closed.
-    #[error("the rest of the process has stopped")]
+    #[error("the rest of etcd-syncer has stopped")]
     ChannelsClosed,
 }
 
@@ -103,9 +106,9 @@ impl ToMessage for LearnerEnd {
     fn to_message(&self) -> crate::text::Message {
         match self {
             Self::Removed(why) => message![
-                "this member was removed from the primary ({why}): add it again with ",
+                "this member was removed from the primary ({why}); hint: add it again with ",
                 Command::add_learner(),
-                ", then start this process again"
+                ", then restart etcd-syncer"
             ],
             Self::Raft(error) => error.to_message(),
             Self::Stopped | Self::Unknown { .. } | Self::ChannelsClosed => self.to_string().into(),
@@ -255,10 +258,14 @@ impl Learner {
         match inbound {
             Inbound::Message(message) => self.receive_message(message),
             Inbound::Snapshot(snapshot) => self.receive_snapshot(snapshot),
-            Inbound::Removed { by } => Err(LearnerEnd::Removed(format!("member {by} says so"))),
+            Inbound::Removed { by } => Err(LearnerEnd::Removed(format!("reported by member {by}"))),
             Inbound::ClusterMismatch { at, theirs } => {
                 let theirs = theirs.map_or("of another cluster".to_owned(), |id| id.to_string());
-                tracing::warn!(member = %at, cluster = theirs, "another cluster has a member's URL");
+                tracing::warn!(
+                    member = %at,
+                    cluster = theirs,
+                    "a member's peer URL is served by another cluster"
+                );
                 Ok(())
             }
             Inbound::Unknown { from, what } => Err(LearnerEnd::Unknown { from, what }),
@@ -281,7 +288,8 @@ impl Learner {
                     Reaction::Respond(answer) => self.send(&answer),
                     Reaction::LogFromStart => {
                         tracing::info!(
-                            "the leader sends its log from the first entry: emptying the standby for it"
+                            "the leader is sending its log from the first entry: emptying the \
+                             standby to apply it"
                         );
                         self.deliver(LogStart::default(), None, Delivery::LogFromStart)?;
                     }
@@ -399,7 +407,7 @@ impl Learner {
             Event::Members(index, change) => {
                 // Changes that predate joining are not logged.
                 if self.joined_at.is_some_and(|joined| *index > joined) {
-                    tracing::info!(%index, %change, "the primary's membership changes");
+                    tracing::info!(%index, %change, "the primary's membership changed");
                 }
                 self.transport.refresh();
                 if *change == MemberChange::Removed(self.us) {
