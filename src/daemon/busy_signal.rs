@@ -24,7 +24,7 @@ impl ActiveInstance {
                 Ok(now) => is_raised = now,
                 // The replica reports a failing standby.
                 Err(failure) => {
-                    tracing::debug!(%failure, "cannot look for a promotion, retrying");
+                    tracing::debug!(%failure, "cannot check for a promotion, retrying");
                     standby.try_another_endpoint();
                 }
             }

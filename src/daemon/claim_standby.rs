@@ -24,7 +24,10 @@ impl ActiveInstance {
     pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         match Box::pin(self.try_claim(session)).await {
             Err(Stop::Fatal(fatal)) if fatal.exit == Exit::Fenced => {
-                tracing::warn!(reason = %fatal, "taking the stream from a process without the lock");
+                tracing::warn!(
+                    reason = %fatal,
+                    "taking over the stream from an instance that does not hold the lock"
+                );
                 let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
                 let superseding = resync::fence_lockless_writer(&mut standby, stream, &self.holder);
                 // If that fails too, the first error is the more informative one.
@@ -117,8 +120,8 @@ impl ActiveInstance {
         for (endpoint, cluster) in members.clusters(timeout).await {
             if cluster != standby {
                 let message = format!(
-                    "--standby-endpoints belong to different clusters, {endpoint} to {cluster} and \
-                     another one to {standby}: name one cluster only"
+                    "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, \
+                     another endpoint to {standby}; hint: specify endpoints of one cluster only"
                 );
                 return Err(Fatal::new(Exit::ClusterMismatch, message));
             }
@@ -137,17 +140,19 @@ impl ActiveInstance {
         };
         let others = match primary.member {
             Some(_) => "--primary-peer-urls",
-            None => "another one",
+            None => "another endpoint",
         };
         let (clusters, primary) = (members.clusters(timeout).await, primary.cluster);
         if clusters.is_empty() {
-            tracing::warn!("the primary's client URLs do not answer, going on without");
+            tracing::warn!(
+                "--primary-endpoints are unreachable, continuing without the primary's client API"
+            );
         }
         for (endpoint, cluster) in clusters {
             if cluster != primary {
                 let message = format!(
-                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but \
-                     {others} to {primary}: name one cluster only"
+                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but {others} \
+                     to {primary}; hint: specify URLs of one cluster only"
                 );
                 return Err(Fatal::new(Exit::ClusterMismatch, message));
             }

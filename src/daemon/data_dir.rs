@@ -26,17 +26,18 @@ impl DataDir {
                 format!("--data-dir {}: {what}: {error}", path.display()),
             )
         };
-        std::fs::create_dir_all(path).map_err(|error| failed("create the folder", &error))?;
+        std::fs::create_dir_all(path)
+            .map_err(|error| failed("cannot create the directory", &error))?;
         let file = OpenOptions::new()
             .read(true)
             .append(true)
             .create(true)
             .open(path.join("lock"));
-        let mut file = file.map_err(|error| failed("open lock", &error))?;
+        let mut file = file.map_err(|error| failed("cannot open the lock file", &error))?;
         match file.try_lock() {
             Ok(()) => {
-                let instance_id =
-                    read_instance_id(&mut file).map_err(|error| failed("use lock", &error))?;
+                let instance_id = read_instance_id(&mut file)
+                    .map_err(|error| failed("cannot use the lock file", &error))?;
                 Ok(Self {
                     lock: file,
                     instance_id,
@@ -45,8 +46,8 @@ impl DataDir {
             Err(TryLockError::WouldBlock) => Err(Fatal::new(
                 Exit::DataDir,
                 format!(
-                    "--data-dir {}: another etcd-syncer uses this folder; stop it or name another \
-                     folder",
+                    "--data-dir {}: another etcd-syncer instance uses this directory; hint: stop \
+                     that instance, or specify another directory",
                     path.display()
                 ),
             )),
@@ -62,7 +63,10 @@ impl DataDir {
             SystemTime::UNIX_EPOCH
         };
         if let Err(error) = self.lock.set_modified(time) {
-            tracing::debug!(%error, "cannot note the lock: a restart will wait for it to expire");
+            tracing::debug!(
+                %error,
+                "cannot record the lock in --data-dir: a restart will wait for the lock to expire"
+            );
         }
     }
 

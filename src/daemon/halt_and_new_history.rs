@@ -41,7 +41,7 @@ impl ActiveInstance {
         };
         // The halt determines the exit code.
         if let Err(error) = dump(replica.as_deref()) {
-            tracing::error!(%error, "cannot dump the state");
+            tracing::error!(%error, "cannot write --dump-state");
         }
         if let Some(cause) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
             return Ok(Some(Outcome::Exit(self.halt(cause).await)));
@@ -52,8 +52,8 @@ impl ActiveInstance {
                 if !new.needs_restart {
                     return Ok(None);
                 }
-                let message =
-                    "the next process makes the standby the copy of the new history: start it";
+                let message = "a restart is required to resync the standby with the primary's new \
+                               history; hint: start etcd-syncer again";
                 return Err(Fatal::new(Exit::Halted, message));
             }
             if !(replica.as_deref()).is_some_and(|it| it.checkpoint().is_marked_diverged()) {
@@ -113,10 +113,10 @@ impl ActiveInstance {
         halt.reason = self.cx.board.connections.complete(&halt.reason);
         // The guard finds out whether the cause is a promotion, which is not an error.
         if halt.exit == Exit::Fenced {
-            tracing::info!(reason = %halt.reason, "replication has ended");
+            tracing::info!(reason = %halt.reason, "replication has stopped");
             return halt.exit;
         }
-        tracing::error!(reason = %halt.reason, "the stream has halted");
+        tracing::error!(reason = %halt.reason, "replication has halted");
         let (exit, waits) = (halt.exit, !halt.ends_process());
         self.cx.board.phase.send_replace(Phase::Halted(halt));
         if waits {
@@ -134,8 +134,8 @@ impl ActiveInstance {
             let resync = connections.complete(&Command::syncer("resync"));
             tracing::error!(
                 %error,
-                "cannot note in the standby that the primary has another history: start no other \
-                 process of this stream before {resync}"
+                "cannot record in the standby that the primary's history has diverged; hint: do \
+                 not start another instance of this stream before running {resync}"
             );
         }
     }
@@ -144,7 +144,7 @@ impl ActiveInstance {
     pub(super) async fn request_resync(&self, evidence: &str) -> Result<(), Fatal> {
         tracing::warn!(
             reason = %evidence,
-            "the standby becomes the copy of the primary's new history"
+            "resyncing: overwriting the standby with the primary's new history"
         );
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
         let marked = resync::mark_for_resync(&mut standby, stream, Some(&self.holder)).await;

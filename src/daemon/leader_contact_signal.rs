@@ -31,7 +31,10 @@ impl ActiveInstance {
             (is_raised, renewed) = (has_contact, tokio::time::Instant::now());
             if let Err(failure) = result {
                 // The replica reports a failing standby.
-                tracing::debug!(%failure, "cannot signal the contact with the leader, retrying");
+                tracing::debug!(
+                    %failure,
+                    "cannot record the leader contact in the standby, retrying"
+                );
                 standby.try_another_endpoint();
             }
         }

@@ -85,7 +85,7 @@ impl Instance {
         let (finished, interrupted) = tokio::select! {
             result = &mut replicating => (Some(result), None),
             lost = Box::pin(self.keep_lock(lock, source)) => {
-                tracing::warn!("the lock is lost: {lost}");
+                tracing::warn!("lost the lock: {lost}");
                 source.on_lock_lost();
                 (None, Some(Outcome::LockLost))
             }
@@ -129,7 +129,7 @@ impl Instance {
             {
                 return lost;
             }
-            tracing::warn!(reason = %lost, "the lock has expired, taking it again");
+            tracing::warn!(reason = %lost, "the lock has expired, reacquiring it");
             loop {
                 let is_regained = lock.try_reacquire().await;
                 if self.has_successor(lock).await {
@@ -140,7 +140,7 @@ impl Instance {
                 }
                 sleep(CHECK_EVERY).await;
             }
-            tracing::info!("the lock is ours again");
+            tracing::info!("reacquired the lock");
         }
     }
 

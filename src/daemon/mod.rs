@@ -52,18 +52,23 @@ pub async fn run(
     {
         let message = format!(
             "primary and standby are the same cluster: --primary-endpoints and \
-             --standby-endpoints both name {url}"
+             --standby-endpoints both contain {url}; hint: specify a separate cluster as the \
+             standby"
         );
         return Err(Fatal::new(Exit::SameCluster, message));
     }
     let registry = prometheus::Registry::new();
     let metrics = Metrics::register(&registry)
-        .map_err(|error| Fatal::new(Exit::Failed, format!("register metrics: {error}")))?;
+        .map_err(|error| Fatal::new(Exit::Failed, format!("cannot register metrics: {error}")))?;
     let status = std::net::TcpListener::bind(config.listen_status)
         .map_err(|error| Fatal::cannot_listen("--listen-status", config.listen_status, &error))?;
     let status_tls = config.status_tls.clone();
-    status::serve(status, status_tls, Arc::clone(&board), registry)
-        .map_err(|error| Fatal::new(Exit::Failed, format!("serve the status page: {error}")))?;
+    status::serve(status, status_tls, Arc::clone(&board), registry).map_err(|error| {
+        Fatal::new(
+            Exit::Failed,
+            format!("cannot serve the status page: {error}"),
+        )
+    })?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         status = %config.listen_status,

@@ -36,7 +36,7 @@ pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
             Ok(()) => {}
             Err(why @ ContactError::Promoted { .. }) => return Fatal::new(Exit::Fenced, why),
             Err(error) => {
-                tracing::debug!(%error, "cannot tell whether the standby was promoted");
+                tracing::debug!(%error, "cannot determine whether the standby was promoted");
                 standby.try_another_endpoint();
                 if matches!(error, ContactError::Refused(_)) {
                     sleep(AFTER_REFUSAL).await;

@@ -27,13 +27,16 @@ async fn until_backlog_is_safe(board: &Board) {
         && board.last_heard() < Some(signalled)
     {
         if signalled.elapsed() > WRITTEN_WITHIN {
-            tracing::warn!("stopping with a backlog that only the primary has from now on");
+            tracing::warn!(
+                "shutting down with unreplicated entries, which now exist only on the primary"
+            );
             return;
         }
         if signalled.elapsed() > HEARD_WITHIN && !board.replica.is_shutting_down.send_replace(true)
         {
             tracing::warn!(
-                "the primary is silent: writing its backlog first, for {WRITTEN_WITHIN:?} at most"
+                "no contact with the primary: writing the backlog before shutdown, for at most \
+                 {WRITTEN_WITHIN:?}"
             );
         }
         tokio::time::sleep(CHECK_EVERY).await;

@@ -44,7 +44,10 @@ impl Presence {
             sleep(RENEW_EVERY).await;
             let waits = matches!(*board.phase.borrow(), Phase::Waiting(_));
             if waits && let Err(failure) = self.renew().await {
-                tracing::debug!(error = %failure, "cannot show that this replica waits");
+                tracing::debug!(
+                    error = %failure,
+                    "cannot register this passive instance in the standby"
+                );
                 self.standby.switch_endpoint();
             }
         }
@@ -71,7 +74,7 @@ impl Presence {
         let leases = [self.lease];
         let revoking = self.standby.revoke(&leases);
         if self.may_exist && timeout(REVOKE_TIMEOUT, revoking).await != Ok(Ok(())) {
-            tracing::debug!("left the lease of a waiting replica to expire");
+            tracing::debug!("cannot revoke the passive instance's lease, leaving it to expire");
         }
     }
 }

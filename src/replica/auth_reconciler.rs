@@ -128,7 +128,7 @@ impl AuthReconciler {
             let Err(failed) = self.attempt(standby, wanted, digest_key).await else {
                 self.backoff.reset();
                 if self.trouble.send_replace(None).is_some() {
-                    tracing::info!("the standby takes users and roles again");
+                    tracing::info!("the standby accepts changes to users and roles again");
                 }
                 return Ok(());
             };
@@ -240,7 +240,7 @@ impl AuthReconciler {
         calls: &[AuthCall],
     ) -> Result<(), Failed> {
         for call in calls {
-            tracing::debug!(call = call.kind(), "change the standby's users");
+            tracing::debug!(call = call.kind(), "changing the standby's users and roles");
             // From here on the call may have been applied, even if it fails or is cancelled.
             self.given.note_uncertain(call);
         }
@@ -278,7 +278,7 @@ impl AuthReconciler {
         } else if let AuthCall::AddUser { name, .. } = call
             && *name == self.own_user
         {
-            tracing::info!(user = name, "created our own user on the standby");
+            tracing::info!(user = name, "created etcd-syncer's user on the standby");
         }
     }
 
@@ -287,25 +287,38 @@ impl AuthReconciler {
         let old = old.map(|view| view.shortfall).unwrap_or_default();
         for (user, why) in &shortfall.passwords {
             if !old.passwords.contains(&(user.clone(), *why)) {
-                tracing::warn!(user = %user.escaped(), reason = %why, "the standby does not take this user's password");
+                tracing::warn!(
+                    user = %user.escaped(),
+                    reason = %why,
+                    "cannot replicate this user's password"
+                );
             }
         }
         for refused @ (role, permission) in &shortfall.permissions {
             if !old.permissions.contains(refused) {
                 let key = permission.key.escaped();
                 let range_end = permission.range_end.escaped();
-                tracing::warn!(role = %role.escaped(), %key, %range_end, "the standby would refuse this permission");
+                tracing::warn!(
+                    role = %role.escaped(),
+                    %key,
+                    %range_end,
+                    "cannot replicate this permission: the standby would reject it"
+                );
             }
         }
         if shortfall.is_own_user_taken && !old.is_own_user_taken {
             tracing::warn!(
                 user = self.own_user,
-                "the primary has a user with the name of our own in the standby, and that one is not \
-                 replicated; choose another --standby-user if it matters"
+                "a user of the primary is not replicated because it has the same name as \
+                 etcd-syncer's user on the standby; hint: to replicate it, set a different \
+                 --standby-user"
             );
         }
         if let Some(why) = shortfall.enable.filter(|why| Some(*why) != old.enable) {
-            tracing::warn!(reason = %why, "auth is enabled on the primary and not yet on the standby");
+            tracing::warn!(
+                reason = %why,
+                "auth is enabled on the primary but not yet on the standby"
+            );
         }
         self.view.send_replace(Some(AuthSyncStatus {
             enabled: store.enabled,
@@ -319,7 +332,10 @@ impl AuthReconciler {
         let wait = self.backoff.next_wait();
         let failure = &failed.failure;
         if self.trouble.borrow().is_none() {
-            tracing::warn!(error = %failure, "the standby does not take a user, retrying");
+            tracing::warn!(
+                error = %failure,
+                "cannot write users and roles to the standby, retrying"
+            );
         }
         self.trouble.send_replace(Some(failure.to_message()));
         // A change whose response was lost may still be pending at this endpoint, where the next

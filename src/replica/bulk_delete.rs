@@ -56,7 +56,7 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
             .await?;
         self.checkpoint.finish_deletion();
         let written = self.write_with_checkpoint(Vec::new()).await?;
-        tracing::debug!(index = %deletion.index, "deleted the keys of an entry by a lease");
+        tracing::debug!(index = %deletion.index, "completed a bulk delete using a lease");
         Ok(written)
     }
 
@@ -91,7 +91,10 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
             match deletes_of(&key, number, &record) {
                 Ok(ranges) => deletes.extend(ranges),
                 Err(damaged) => {
-                    tracing::error!(error = %damaged, "a snapshot of the primary is needed");
+                    tracing::error!(
+                        error = %damaged,
+                        "the ledger is damaged: a snapshot of the primary is required"
+                    );
                     return Ok(None);
                 }
             }
@@ -141,7 +144,7 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
         self.checkpoint
             .note_merged(self.checkpoint.revision, reached);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
-            let why = "keys to delete".to_owned();
+            let why = "too many keys to delete".to_owned();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         self.writer.write(writes, self.checkpoint.encode()).await

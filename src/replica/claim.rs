@@ -117,7 +117,11 @@ impl<S: Standby> Claimable<S> {
         let before = self.checkpoint.member.stored_id();
         // A seeded database has no member id yet.
         if before != member && before != MemberId(0) && !self.is_first() {
-            tracing::info!(%before, now = %member, "we were added to the primary again");
+            tracing::info!(
+                %before,
+                now = %member,
+                "the learner was added to the primary again, with a new member id"
+            );
         }
         self.checkpoint.member = member.into();
         self
@@ -262,7 +266,7 @@ async fn contact<S: Standby>(
     show: &mut impl FnMut(&str),
 ) -> Result<Option<Contact>, Fatal> {
     let mut retry = StandbyRetry::default();
-    show("asking the standby");
+    show("contacting the standby");
     loop {
         let request = first_contact(standby, claim);
         let Some(response) = stop.run_until_cancelled(request).await else {

@@ -140,7 +140,7 @@ impl<S: Standby + Leases> Replica<S> {
         let Some(mut writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let enough = enough_txn_ops(ops);
             let why =
-                format!("{ops} in one revision; --max-txn-ops={enough} on the standby is enough");
+                format!("{ops} in one revision; hint: set --max-txn-ops={enough} on the standby");
             return Err(Failure::TooManyOps(why));
         };
         let state = self.pipeline.state();

@@ -14,13 +14,13 @@ pub enum CommitError {
     #[error("{0}")]
     TooLarge(Failure),
     #[error(
-        "write the ledger: {0}; raise --max-request-bytes and --max-txn-ops on the standby to \
-         etcd's defaults or more"
+        "cannot write the ledger: {0}; hint: raise --max-request-bytes and --max-txn-ops on the \
+         standby to at least etcd's defaults"
     )]
     Ledger(Failure),
     #[error(
-        "the records of entry {0} in the ledger were damaged while its keys were deleted; the next \
-         process compares a snapshot of the primary with the standby"
+        "the ledger records of entry {0} were damaged while its keys were being deleted; hint: \
+         restart etcd-syncer, which then compares the standby with a snapshot of the primary"
     )]
     Unfinished(RaftIndex),
 }

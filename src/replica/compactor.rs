@@ -70,7 +70,10 @@ impl Compactor {
             }
             Err(failure) if failure.is_permission_denied() => {
                 self.compacted = compaction.primary;
-                tracing::warn!(error = %failure, "the standby is not compacted, and grows");
+                tracing::warn!(
+                    error = %failure,
+                    "cannot compact the standby, so its database keeps growing"
+                );
                 false
             }
             Err(failure) => {

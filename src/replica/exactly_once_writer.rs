@@ -37,21 +37,21 @@ use crate::text::{Escape as _, Message, ToMessage};
 pub enum WriteError {
     /// Another process wrote the checkpoint. Nothing of the batch was written.
     #[error(
-        "another process writes this stream: the checkpoint {} is {found}; two processes must \
-         not replicate one stream, stop one of them. A promotion begins in this way, too",
+        "another instance or command writes to this stream: the checkpoint {} is {found}; hint: \
+         unless a promotion is in progress, stop one of the two instances",
         .key.escaped()
     )]
     Fenced { key: Bytes, found: String },
-    #[error("the standby was promoted, and this stream has ended")]
+    #[error("the standby was promoted, so this stream has ended")]
     Promoted,
     #[error(
-        "the standby was emptied: its checkpoint {} is gone, and it has no record of a promotion; \
-         start this process again, and it says what to do",
+        "the standby was emptied: its checkpoint {} is missing, and it has no record of a \
+         promotion; hint: start etcd-syncer again, which reports the next step",
         .key.escaped()
     )]
     Emptied { key: Bytes },
     /// Like `Fenced`, but the other writer is an instance that took over the stream's lock.
-    #[error("another replica has taken the stream over: the checkpoint is {found}")]
+    #[error("another instance has taken over the stream: the checkpoint is {found}")]
     TakenOver { found: String },
     /// The standby rejected the request, and a retry will not help. Nothing was written.
     #[error(transparent)]
@@ -247,7 +247,7 @@ impl<S: Standby> StreamWriter<S> {
             }
             Err(Failure::TooLarge(what)) => {
                 let enough = self.standby.required_request_bytes(chain);
-                let what = format!("{what}; --max-request-bytes={enough} on the standby is enough");
+                let what = format!("{what}; hint: set --max-request-bytes={enough} on the standby");
                 Err(WriteError::Refused(Failure::TooLarge(what)))
             }
             Err(
@@ -371,13 +371,13 @@ impl<S: Standby> StreamWriter<S> {
     /// The error for a guard that failed although the checkpoint is unchanged.
     fn unexplained_guard_failure(&self) -> WriteError {
         match self.guard {
-            Guard::WrittenAt(_) => self.fenced("changed and changed back"),
+            Guard::WrittenAt(_) => self.fenced("unchanged, but was rewritten"),
             Guard::SeparatePromotion(_) | Guard::NoRecord => {
-                self.fenced("gone already, with a promotion in its place")
+                self.fenced("missing, replaced by the record of a promotion")
             }
             Guard::EmptyScope => WriteError::Refused(Failure::Refused(
-                "keys appeared in it since it was found empty; a standby must be empty at first \
-                 contact"
+                "keys were written to the standby after it was found empty; hint: stop other \
+                 clients of the standby, which must be empty at the first start"
                     .into(),
             )),
         }
@@ -418,7 +418,7 @@ impl<S: Standby> StreamWriter<S> {
         let wait = self.backoff.next_wait();
         let known = self.write_error.borrow().is_some();
         if !known {
-            tracing::warn!(error = %failure, "the standby does not take the batch, retrying");
+            tracing::warn!(error = %failure, "cannot write to the standby, retrying");
         }
         self.write_error.send_replace(Some(failure.to_message()));
         if failure.is_retryable() {
@@ -430,7 +430,7 @@ impl<S: Standby> StreamWriter<S> {
     fn recovered(&mut self) {
         self.backoff.reset();
         if self.write_error.send_replace(None).is_some() {
-            tracing::info!("the standby takes batches again");
+            tracing::info!("the standby accepts writes again");
         }
     }
 }
@@ -472,7 +472,8 @@ impl<S: Standby + Leases> StreamWriter<S> {
 
 fn describe(record: &Checkpoint, revision: i64) -> String {
     let mut text = format!(
-        "at index {} of cluster {}, written by process {:016x} in the standby's revision {revision}",
+        "at index {} of cluster {}, written by instance {:016x} at the standby's revision \
+         {revision}",
         record.index, record.primary, record.writer
     );
     if let Some(holder) = &record.holder {

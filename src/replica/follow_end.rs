@@ -15,7 +15,7 @@ pub enum FollowEnd {
     Stopped,
     /// Cancelled, and the standby did not respond to the batch in flight in time. The next instance
     /// learns the outcome from the checkpoint.
-    #[error("stopped while the standby did not answer")]
+    #[error("stopped while waiting for a response from the standby")]
     StoppedInFlight,
     /// The input channel was closed, and all entries are written.
     #[error("the input was closed")]
@@ -27,7 +27,7 @@ pub enum FollowEnd {
     Version(#[from] UnknownVersion),
     #[error(transparent)]
     Write(#[from] CommitError),
-    #[error("entry {index} does not fit into a request of the standby: {failure}")]
+    #[error("entry {index} is too large for one request to the standby: {failure}")]
     TooLarge {
         index: RaftIndex,
         /// The standby's error, with a limit that would be sufficient.

@@ -9,8 +9,8 @@ impl<S> Replica<S> {
                 %index,
                 cause = ?disagreement.cause,
                 keys = ?disagreement.keys,
-                "members of the primary may have applied this entry differently; the standby gets \
-                 what most of them did"
+                "members of the primary may have applied this entry differently: replicating the \
+                 majority's result"
             );
             self.status
                 .follow

@@ -15,24 +15,29 @@ pub enum ResyncError {
     #[error("{}", self.to_message())]
     Standby(#[from] Failure),
     #[error(
-        "the standby has no checkpoint of stream {0:?}: there is nothing to be taken back; name the \
-         stream with --stream"
+        "the standby has no checkpoint for stream {0:?}, so there is nothing to resync; hint: \
+         specify the stream with --stream"
     )]
     NoStream(String),
-    #[error("this cluster was promoted, and stream {0:?} has ended: there is nothing to resync")]
+    #[error("this cluster was promoted, so stream {0:?} has ended and there is nothing to resync")]
     Promoted(String),
-    #[error("read the checkpoint of stream {stream:?}: {why}; {}", unreadable_checkpoint_hint(.stream))]
+    #[error(
+        "cannot read the checkpoint of stream {stream:?}: {why}; {}",
+        unreadable_checkpoint_hint(.stream)
+    )]
     Unreadable {
         stream: String,
         why: checkpoint::CheckpointError,
     },
     /// A running process advances the checkpoint faster than it can be read and replaced.
     #[error(
-        "the checkpoint moved {0} times meanwhile: stop the process of this stream, and repeat"
+        "the checkpoint changed {0} times during the resync; hint: stop this stream's instances, \
+         then run the command again"
     )]
     Busy(u32),
     #[error(
-        "stream {0:?} follows ZooKeeper, which has no snapshots: use `etcd-syncer check --repair`"
+        "stream {0:?} replicates ZooKeeper, which has no snapshots; hint: use `etcd-syncer check \
+         --repair`"
     )]
     NoSnapshots(String),
 }
@@ -40,7 +45,7 @@ pub enum ResyncError {
 impl ToMessage for ResyncError {
     fn to_message(&self) -> Message {
         if let Self::Standby(failure) = self {
-            return message!["ask the standby: ", failure];
+            return message!["cannot query the standby: ", failure];
         }
         Message::plain(self)
     }

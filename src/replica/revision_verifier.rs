@@ -100,11 +100,11 @@ impl ToMessage for RevisionMismatch {
         let (member, index, theirs, ours) = (self.member, self.index, self.theirs, self.ours);
         message![
             "the standby differs from the primary: at index {index} member {member} has revision \
-             {theirs}, and the replicated entries made {ours}. If the primary was restored from a \
-             backup, the standby may hold the only copy of later writes, which a promotion keeps. To \
-             overwrite the standby instead, run ",
+             {theirs}, but the replicated entries produce revision {ours}; hint: if the primary \
+             was restored from a backup, the standby may have the only copy of later writes: \
+             promote it to keep them; hint: to overwrite the standby instead, run ",
             Command::syncer("resync"),
-            ", then start this process again"
+            ", then restart etcd-syncer"
         ]
     }
 }
@@ -184,13 +184,14 @@ impl RevisionVerifier {
             ours,
         } = self.differences(1).next()?;
         let advice = if self.differences(PERSISTENT).next().is_some() {
-            "most members agree with the standby, so remove this one from the primary and add it again"
+            "most members agree with the standby; hint: remove this member from the primary and \
+             add it again"
         } else {
-            "the stream halts if that persists"
+            "replication will halt if the difference persists"
         };
         Some(format!(
-            "at index {index} member {member} has revision {theirs}, and the replicated entries made \
-             {ours}: {advice}"
+            "at index {index} member {member} has revision {theirs}, but the replicated entries \
+             produce revision {ours}: {advice}"
         ))
     }
 
@@ -319,10 +320,11 @@ mod tests {
         assert_eq!(
             shown.as_deref(),
             Some(
-                "the standby differs from the primary: at index 17 member 1 has revision 11, and the \
-                 replicated entries made 10. If the primary was restored from a backup, the standby \
-                 may hold the only copy of later writes, which a promotion keeps. To overwrite the \
-                 standby instead, run `etcd-syncer resync`, then start this process again"
+                "the standby differs from the primary: at index 17 member 1 has revision 11, but \
+                 the replicated entries produce revision 10; hint: if the primary was restored \
+                 from a backup, the standby may have the only copy of later writes: promote it \
+                 to keep them; hint: to overwrite the standby instead, run `etcd-syncer resync`, \
+                 then restart etcd-syncer"
             )
         );
         assert!(differing(&[(1, good), (2, bad)], 3).difference().is_some());

@@ -152,7 +152,7 @@ impl Instance {
         };
         let Some(mut records) = records.filter(is_promoting) else {
             if matches!(ended, Ok(Exit::Fenced)) {
-                tracing::error!("exiting: another process has taken the stream");
+                tracing::error!("exiting: another instance or command has taken over the stream");
             }
             return Next::End(ended);
         };
@@ -174,12 +174,14 @@ impl Instance {
             records = next;
         };
         self.env.board.phase.send_replace(Phase::Promoted);
-        tracing::info!("the standby was promoted, and is open for clients");
+        tracing::info!("the standby was promoted and accepts writes");
         if Box::pin(self.guard(&mut new, &promotion, records)).await {
             tracing::info!("the cluster is a standby again: resuming replication");
             return Next::Replicate;
         }
-        tracing::info!("exiting: the standby was promoted, and nothing is left to guard");
+        tracing::info!(
+            "exiting: the standby was promoted, and no guard of the old primary is needed"
+        );
         Next::End(if exit == Exit::Fenced {
             Ok(exit)
         } else {
@@ -210,7 +212,10 @@ impl Instance {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
                         if self.env.config.after_promotion == AfterPromotion::Exit {
-                            tracing::warn!(reason = %self.env.board.connections.complete(&why), "the old primary cannot be guarded");
+                            tracing::warn!(
+                                reason = %self.env.board.connections.complete(&why),
+                                "cannot guard the old primary"
+                            );
                             return None;
                         }
                         sleep(RETRY_REFUSED_AFTER).await;
@@ -313,7 +318,7 @@ async fn read_first_records(new: &mut NewPrimary) -> Option<Records> {
         };
         refusals_left -= i32::from(matches!(failure, Failure::Refused(_)));
         if refusals_left < 0 || !wait.wait_for_retry("the standby", &failure).await {
-            tracing::debug!(%failure, "cannot tell whether the standby was promoted");
+            tracing::debug!(%failure, "cannot determine whether the standby was promoted");
             return None;
         }
     }

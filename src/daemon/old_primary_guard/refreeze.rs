@@ -212,12 +212,14 @@ async fn freeze_again(
     // primary meanwhile.
     if new.cluster().half_frozen_by().await?.contains(&member) {
         new.cluster().thaw(&[member]).await?;
-        let message = format!("{} leads to the new primary", old.endpoint());
+        let message = format!("{} now points to the new primary", old.endpoint());
         return Err(Fatal::new(Exit::ClusterMismatch, message));
     }
     if frozen.is_ok() {
         context.page.send_modify(|page| page.freezes += 1);
-        tracing::warn!("froze the old primary: writes that it accepted meanwhile exist only there");
+        tracing::warn!(
+            "froze the old primary: writes that it accepted since the promotion are not replicated"
+        );
     }
     Signal::Freezing.lower(new, context.stream).await?;
     frozen

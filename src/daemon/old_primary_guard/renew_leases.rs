@@ -71,7 +71,7 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
 async fn retry(context: &Context<'_>, new: &Cluster, failure: &Failure) {
     context.page.send_modify(|page| {
         if page.lease_error.is_none() {
-            tracing::warn!(%failure, "cannot guard the leases, retrying");
+            tracing::warn!(%failure, "cannot guard the old primary's leases, retrying");
         }
         page.lease_error = Some(failure.to_string());
     });
@@ -125,7 +125,8 @@ impl LeaseGuard<'_> {
                 %lease,
                 keys = keys.join(", "),
                 has_expired,
-                "a client still renews its lease on the old primary: move the client"
+                "a client still renews its lease on the old primary; hint: move the client to the \
+                 new primary"
             );
             let listed = LeaseLeftBehind {
                 id: lease.to_string(),

@@ -128,8 +128,8 @@ impl Aligner {
             tracing::warn!(
                 standby = at,
                 primary = %checkpoint.revision,
-                "others write to the standby: it does not keep the primary's revisions any \
-                 longer, and clients will notice when they are moved"
+                "other clients write to the standby: it is no longer aligned with the primary's \
+                 revisions, so clients will notice a failover or switchover"
             );
             checkpoint.numbering = Numbering::Own;
         }
@@ -144,11 +144,11 @@ impl Aligner {
             self.is_merge_logged = true;
             tracing::info!(
                 after = %before.revision,
-                "revisions are merged: a promotion compacts the standby past them"
+                "merging revisions: a promotion will compact the standby past them"
             );
         } else if self.is_merge_logged && self.standby_revision >= merged.last.0 + EXACT_AGAIN {
             self.is_merge_logged = false;
-            tracing::info!(after = %merged.last, "revisions are exact again");
+            tracing::info!(after = %merged.last, "revisions are no longer merged");
         }
     }
 
@@ -174,7 +174,7 @@ impl Aligner {
             tracing::debug!(
                 standby = at,
                 strayed = count,
-                "keys with a lease have other create revisions"
+                "keys with a lease have different create revisions in the standby"
             );
         }
     }
@@ -196,10 +196,9 @@ impl Aligner {
         self.merge_policy.note_chain_len_max(chain_len_max);
         let (reason, limit) = match self.merge_policy.decide(backlog, self.exact_replay_max) {
             Decision::TooLong(limit) => ("would take longer than --exact-replay-max", limit),
-            Decision::Takes(time) if time > HURRIED_REPLAY_MAX && is_hurried.await => (
-                "would keep a promotion or a stop waiting",
-                HURRIED_REPLAY_MAX,
-            ),
+            Decision::Takes(time) if time > HURRIED_REPLAY_MAX && is_hurried.await => {
+                ("would delay a promotion or a shutdown", HURRIED_REPLAY_MAX)
+            }
             Decision::Takes(_) | Decision::Exact => return Decision::Exact,
             merged @ (Decision::Merged | Decision::MergedFully) => return merged,
         };
@@ -208,7 +207,7 @@ impl Aligner {
             tracing::warn!(
                 waiting,
                 ?limit,
-                "merging the backlog: one revision at a time {reason}"
+                "merging the backlog: replaying each revision separately {reason}"
             );
         }
         self.merge_policy.begin();

@@ -52,7 +52,7 @@ async fn acknowledge_probe(standby: &mut (impl Standby + Leases), probe: MemberI
         match standby.grant(&ack).await.pop() {
             Some(Err(Failure::AlreadyDone(_)) | Ok(())) | None => return,
             Some(Err(failure)) => {
-                tracing::warn!(error = %failure, "cannot answer a switch-over");
+                tracing::warn!(error = %failure, "cannot respond to a switchover request");
                 standby.try_another_endpoint();
             }
         }

@@ -50,7 +50,7 @@ impl<S: Standby + Leases> Replica<S> {
                     .auditor
                     .poll_request(&mut self.writer, &self.options.stream);
                 if stop.run_until_cancelled(polling).await.transpose()? == Some(true) {
-                    tracing::info!("somebody asks for a comparison of the standby with the ledger");
+                    tracing::info!("received a request to compare the standby with the ledger");
                     self.request_audit();
                 }
                 // Return after polling, so that users are repaired before the first page.
@@ -160,7 +160,7 @@ impl<S: Standby + Leases> Replica<S> {
         tracing::error!(
             keys = count,
             first = differences.first().map(|it| it.name.escaped()),
-            "somebody else changed keys of the standby"
+            "stray writes: another client changed keys in the standby"
         );
         self.auditor.note_differing(count);
         if self.stray_repair.is_tracking() {

@@ -32,15 +32,15 @@ pub enum ContactError {
     #[error("{}", self.to_message())]
     Refused(Failure),
     #[error(
-        "primary and standby are the same cluster {0}: --standby-endpoints must name another one"
+        "primary and standby are the same cluster {0}; hint: set --standby-endpoints to a \
+         different cluster"
     )]
     SameCluster(ClusterId),
     #[error(
-        "the standby {cluster} holds keys ({}) and no checkpoint of stream {stream:?}. Are the two \
-         sides exchanged, and is this your primary? Then exchange the URLs of --standby-endpoints and \
-         --primary-endpoints, and name the other cluster's members in --primary-peer-urls. If not, \
-         name an empty cluster: at first contact a standby holds no keys but those that the stream's \
-         scope leaves alone",
+        "standby {cluster} is not empty (found {}) and has no checkpoint for stream {stream:?}; \
+         hint: use a cluster that has no keys in the stream's scope, or one restored from a \
+         seed; hint: if this cluster is your primary, swap the URLs of --standby-endpoints and \
+         --primary-endpoints, and set --primary-peer-urls to the other cluster's members",
         display_keys(.keys)
     )]
     NotEmpty {
@@ -51,8 +51,9 @@ pub enum ContactError {
         keys: Vec<Bytes>,
     },
     #[error(
-        "the standby {cluster} was promoted at index {index} of {primary}: it is a primary now, and \
-         stream {stream:?} has ended; to follow it, name it as the primary of another standby"
+        "standby {cluster} was promoted at index {index} of {primary} and is now a primary, so \
+         stream {stream:?} has ended; hint: to replicate this cluster, specify it as the primary \
+         of another standby"
     )]
     Promoted {
         cluster: ClusterId,
@@ -62,14 +63,16 @@ pub enum ContactError {
     },
     /// A command took over the stream while this instance was waiting for the lock.
     #[error(
-        "a replay, a resync or a promotion has taken stream {0:?} from the replica that wrote it: \
-         this one ends, too; start it again after a replay or a resync"
+        "a replay, resync or promotion has taken over stream {0:?} from the active instance, so \
+         this passive instance exits too; hint: after a replay or resync, start this instance \
+         again"
     )]
     TakenByCommand(String),
     /// The checkpoint belongs to a different primary.
     #[error(
-        "the checkpoint of stream {stream:?} was made from cluster {found}, and this primary is \
-         {expected}: use another --stream and an empty standby, or name the right primary"
+        "the checkpoint of stream {stream:?} belongs to primary {found}, but the configured \
+         primary is {expected}; hint: specify the correct primary, or use another --stream and \
+         an empty standby"
     )]
     OtherPrimary {
         stream: String,
@@ -78,9 +81,9 @@ pub enum ContactError {
     },
     /// The checkpoint was created with different prefixes.
     #[error(
-        "the checkpoint of stream {stream:?} was made with another scope: it has {found}, and this \
-         process {expected}; what a stream replicates stays the same: give the same prefixes again, \
-         or use another --stream, for which the standby must not hold keys in scope yet"
+        "the checkpoint of stream {stream:?} has a different scope: it was created with {found}, \
+         but this instance is configured for {expected}; hint: pass the original prefixes, or \
+         use another --stream whose scope has no keys in the standby yet"
     )]
     OtherScope {
         stream: String,
@@ -98,8 +101,8 @@ pub enum ContactError {
     },
     /// The first transaction cannot verify that the whole scope is empty.
     #[error(
-        "the scope has {ranges} ranges of keys on the standby, and one transaction of it looks at \
-         {most} at most: raise --max-txn-ops on the standby, or use fewer prefixes"
+        "the scope has {ranges} key ranges on the standby, but one transaction can check at most \
+         {most}; hint: raise --max-txn-ops on the standby, or use fewer prefixes"
     )]
     TooManyRanges {
         /// The number of ranges in the scope.
@@ -108,7 +111,7 @@ pub enum ContactError {
         most: usize,
     },
     #[error(
-        "read the checkpoint of stream {stream:?}: {why}; {}",
+        "cannot read the checkpoint of stream {stream:?}: {why}; {}",
         unreadable_checkpoint_hint(.stream)
     )]
     Unreadable {
@@ -146,7 +149,7 @@ impl ToMessage for ContactError {
     fn to_message(&self) -> Message {
         match self {
             Self::Unreachable(failure) | Self::Refused(failure) => {
-                message!["ask the standby: ", failure]
+                message!["cannot query the standby: ", failure]
             }
             Self::OtherStream {
                 stream,
@@ -157,20 +160,21 @@ impl ToMessage for ContactError {
                 let (keys, time) = (display_range(shared), last_wrote(*time));
                 let (delete, name) = (delete_records(other), other.escaped());
                 message![
-                    "stream \"{name}\" writes to the same keys of the standby ({keys}) as stream \
-                     {stream:?} is to: did you mean `--stream {name}`? If not, give them scopes that \
-                     do not meet there (--include-prefix, --exclude-prefix, --rewrite-prefix), or \
-                     begin each stream from etcd with --shared. Only if no process runs with \
-                     `--stream {name}` any more{time}, delete its records: ",
+                    "stream {stream:?} overlaps stream \"{name}\" in the standby ({keys}); hint: \
+                     to resume the existing stream, pass `--stream {name}`; hint: to run both, \
+                     give them scopes that do not overlap (--include-prefix, --exclude-prefix, \
+                     --rewrite-prefix), or start each stream from etcd with --shared; hint: only \
+                     if no instance runs with `--stream {name}` any more{time}, delete its \
+                     records: ",
                     delete
                 ]
             }
             Self::UnreadableScope { stream, why } => {
                 let name = stream.escaped();
                 message![
-                    "read the checkpoint of stream \"{name}\": its scope is none ({why}), so it may \
-                     write to any key. Only if no process runs with `--stream {name}` any more, \
-                     delete its records: ",
+                    "the checkpoint of stream \"{name}\" has an invalid scope ({why}), so that \
+                     stream may write to any key; hint: only if no instance runs with `--stream \
+                     {name}` any more, delete its records: ",
                     delete_records(stream)
                 ]
             }
@@ -195,8 +199,8 @@ fn delete_records(stream: &str) -> Command {
 #[must_use]
 pub fn unreadable_checkpoint_hint(stream: &str) -> String {
     format!(
-        "the version of this program that wrote it can go on; to begin stream {stream:?} again \
-         instead, name an empty cluster as the standby"
+        "hint: use the etcd-syncer version that wrote the checkpoint, or start stream {stream:?} \
+         again with an empty cluster as the standby"
     )
 }
 
@@ -207,7 +211,7 @@ fn last_wrote(time: u64) -> String {
     let time = time.filter(|time| *time > UNIX_EPOCH);
     time.map_or_else(String::new, |time| {
         let time = humantime::format_rfc3339_seconds(time);
-        format!(" (it wrote last at {time})")
+        format!(" (last write at {time})")
     })
 }
 

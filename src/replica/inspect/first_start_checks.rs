@@ -101,7 +101,7 @@ fn is_allowed_rescope(record: &Checkpoint, claim: &Claim<'_>) -> bool {
 /// A ZooKeeper stream compares its whole scope at each start, so the scope may change. Keys outside
 /// the new scope stay in the ledger, and are replicated again if their prefix is added back.
 fn rescoped(mut record: Checkpoint, claim: &Claim<'_>) -> Checkpoint {
-    tracing::warn!(previous = %record.scope, "the prefixes of the stream have changed");
+    tracing::warn!(previous = %record.scope, "the stream's prefixes have changed");
     record.scope = claim.scope.prefixes().clone();
     record.source.rescope(claim.scope);
     record

@@ -88,15 +88,15 @@ async fn load_existing<S: Standby>(
                     leases = stored.state.leases().len(),
                     ledger_bytes = stored.ledger.bytes(),
                     seconds = started.elapsed().as_secs_f64(),
-                    "going on from the checkpoint"
+                    "resuming from the checkpoint"
                 );
                 return Ok(Some((checkpoint.clone(), stored)));
             }
             Err(LoadError::Damaged(damaged)) => {
                 tracing::error!(
                     error = %damaged,
-                    "the ledger is damaged: a snapshot of the primary will be compared with the \
-                     standby's own keys"
+                    "the ledger is damaged: the standby's keys will be compared with a snapshot \
+                     of the primary"
                 );
                 return Ok(Some(without_ledger(stream, checkpoint, rules)));
             }

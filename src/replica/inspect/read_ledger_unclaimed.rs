@@ -55,7 +55,9 @@ pub async fn read_recorded_state<S: Standby>(
         attempts += 1;
         let stored = standby.read(&reserved::checkpoint_key(stream)).await;
         let stored = stored?.ok_or_else(|| {
-            let message = format!("the standby has no stream {stream:?}: name it with --stream");
+            let message = format!(
+                "the standby has no stream {stream:?}; hint: specify the stream with --stream"
+            );
             Fatal::new(Exit::CannotTell, message)
         })?;
         let mut checkpoint = decode_active_checkpoint(&stored.value, Exit::CannotTell)?;

@@ -37,7 +37,9 @@ impl StandbyRetry {
         if let Some(exit) = error.exit() {
             return Err(Fatal::new(exit, error));
         }
-        let what = format!("{error}; is it up at --standby-endpoints?");
+        let what = format!(
+            "{error}; hint: check that the standby is running and reachable at --standby-endpoints"
+        );
         if self.is_new_message(&what) {
             tracing::warn!("{what}");
         }

@@ -12,15 +12,15 @@ use crate::text::{Command, Message, ToMessage, message};
 /// installation resumes from there.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    #[error("open the snapshot: {0}")]
+    #[error("cannot open the snapshot: {0}")]
     Open(#[from] snapshot::FileError),
-    #[error("read the snapshot: {0}")]
+    #[error("cannot read the snapshot: {0}")]
     Read(#[from] snapshot::DatabaseError),
-    #[error("read a value of the snapshot: {0}")]
+    #[error("cannot read a value from the snapshot: {0}")]
     Value(#[from] snapshot::bbolt::BboltError),
     #[error(
-        "the snapshot should be at index {said}, but its database is at {found}: it belongs to another \
-         cluster, or was damaged"
+        "the snapshot should be at index {said}, but its database is at {found}: it is damaged or \
+         belongs to another cluster"
     )]
     Index {
         /// The index in the leader's message.
@@ -45,15 +45,15 @@ pub enum InstallError {
         held: Revision,
     },
     #[error(
-        "the database has older users than the standby, so its member was behind: take another member, \
-         or go without it"
+        "the database has older users and roles than the standby, so its member was lagging; \
+         hint: use another member's database, or continue without one"
     )]
     OlderUsers,
     #[error(transparent)]
     Write(CommitError),
-    #[error("a key of the snapshot does not fit into a request of the standby: {0}")]
+    #[error("a key in the snapshot is too large for one request to the standby: {0}")]
     TooLarge(Failure),
-    #[error("reading the snapshot ended in a panic; see the log")]
+    #[error("the snapshot reader panicked; hint: see the log for details")]
     Panicked,
 }
 
@@ -86,22 +86,22 @@ impl ToMessage for InstallError {
     fn to_message(&self) -> Message {
         match self {
             Self::Older { found, held } => message![
-                "the snapshot is at revision {found}, and the standby holds {held} of this primary \
-                 already: the primary was restored from a backup, or lost entries; ",
-                Command::syncer("resync"),
-                " makes the standby its copy again"
+                "the snapshot is at revision {found}, but the standby has already replicated \
+                 revision {held}: the primary was restored from a backup, or lost entries; hint: \
+                 to overwrite the standby with the primary's current state, run ",
+                Command::syncer("resync")
             ],
             Self::Rewritten {
                 key,
                 revision,
                 held,
             } => message![
-                "the snapshot differs in {key} as written at revision {revision} from the standby, \
-                 which holds the primary up to revision {held}: the primary was restored from a \
-                 backup, or old files were put back; the standby stays as it is, as it may hold \
-                 the only copy of what was lost; ",
-                Command::syncer("resync"),
-                " makes it the copy of the new history"
+                "the snapshot differs from the standby in {key}, written at revision {revision} \
+                 (the standby has replicated up to revision {held}): the primary was restored \
+                 from a backup or from old files. The standby is not modified, because it may \
+                 have the only copy of the lost writes; hint: to overwrite the standby with the \
+                 primary's new history, run ",
+                Command::syncer("resync")
             ],
             Self::Write(error) => error.to_message(),
             Self::Open(_)

@@ -38,7 +38,7 @@ impl Stage {
         match self {
             Self::Reading => "reading the snapshot",
             Self::Replaying => "replaying its history; the standby can be promoted",
-            Self::Writing => "writing what differs",
+            Self::Writing => "writing the differences",
             Self::Done => "done",
         }
     }

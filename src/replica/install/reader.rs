@@ -88,7 +88,7 @@ impl PageSource for CancellableFile<'_> {
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         if self.messages.is_closed() {
-            return Err(io::Error::other("nobody waits for it any more"));
+            return Err(io::Error::other("the installation was cancelled"));
         }
         self.file.read_exact_at(buffer, offset)
     }

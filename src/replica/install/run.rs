@@ -127,7 +127,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if revision < self.checkpoint.revision {
             self.checkpoint.numbering = Numbering::Own;
         }
-        tracing::info!(%revision, keys, "read the snapshot, writing what differs");
+        tracing::info!(%revision, keys, "read the snapshot, writing the differences");
         self.checkpoint.phase = Phase::Installing {
             index: target.index,
             term: target.term,

@@ -52,13 +52,14 @@ impl<S: Standby + Leases> Replica<S> {
         self.repair(Vec::new()).await?;
         tracing::info!(
             keys = count,
-            "took the keys of an older version off their leases"
+            "detached keys from the leases that an older version granted"
         );
         if let Some(key) = missing.first() {
             tracing::warn!(
                 keys = missing.len(),
                 first = %key.escaped(),
-                "keys are gone with leases that ran out: a snapshot of the primary will bring them back"
+                "keys were deleted when their leases expired: a snapshot of the primary will \
+                 restore them"
             );
         }
         Ok(())

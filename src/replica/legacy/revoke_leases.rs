@@ -43,13 +43,16 @@ impl LegacyLeases {
                 if !granted.is_empty() {
                     tracing::info!(
                         leases = granted.len(),
-                        "looking for leases of an older release"
+                        "checking for leases that an older version granted"
                     );
                 }
                 self.candidates = granted;
             }
             Err(failure) => {
-                tracing::debug!(error = %failure, "leases of an older release are left to run out");
+                tracing::debug!(
+                    error = %failure,
+                    "cannot revoke the leases of an older version, leaving them to expire"
+                );
             }
         }
     }
@@ -72,7 +75,7 @@ impl LegacyLeases {
             writer.call_lease(lease, LeaseCall::Revoke).await?;
         }
         if self.candidates.is_empty() {
-            tracing::info!("no lease of an older release is left in the standby");
+            tracing::info!("no leases of an older version remain in the standby");
         }
         Ok(())
     }

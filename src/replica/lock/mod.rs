@@ -107,7 +107,7 @@ impl<S: Standby + Leases> Lock<S> {
                     // Do not log an uncontended reacquisition: an instance that waits for the
                     // primary acquires the lock repeatedly.
                     if is_news {
-                        tracing::info!("the lock is ours");
+                        tracing::info!("acquired the lock");
                     }
                     return Ok(Some(Self {
                         standby,
@@ -197,9 +197,11 @@ impl<S: Standby + Leases> Lock<S> {
         match self.standby.revoke(&[self.lease]).await {
             Ok(()) => {}
             // Expected after a promotion, which deletes the stream's user.
-            Err(Failure::Refused(why)) => tracing::debug!(why = &*why, "left the lock to expire"),
+            Err(Failure::Refused(why)) => {
+                tracing::debug!(why = &*why, "cannot release the lock, leaving it to expire");
+            }
             Err(failure) => {
-                tracing::warn!(error = %failure, "cannot release the lock: it ends by itself");
+                tracing::warn!(error = %failure, "cannot release the lock, leaving it to expire");
             }
         }
     }
@@ -233,7 +235,7 @@ impl Lock<EtcdStandby> {
             }
             Ok(false) => {}
             Err(failure) => {
-                tracing::debug!(error = %failure, "cannot take the lock again, retrying");
+                tracing::debug!(error = %failure, "cannot reacquire the lock, retrying");
                 self.standby.try_another_endpoint();
             }
         }
@@ -255,7 +257,7 @@ async fn try_acquire<S: Standby + Leases>(
     let last = checkpoint.and_then(|found| found.holder);
     let held_by = || match last.as_ref().filter(|last| last.replica != wanted.replica) {
         Some(holder) => format!("the lock is held {holder}"),
-        None => "the lock is held by a replica that has not written yet".to_owned(),
+        None => "the lock is held by an instance that has not written yet".to_owned(),
     };
     match next {
         WaiterAction::GiveUp => return Err(ContactError::TakenByCommand(stream.clone())),
@@ -272,7 +274,7 @@ async fn try_acquire<S: Standby + Leases>(
             if !has_ended {
                 return Ok(Err(held_by()));
             }
-            tracing::info!("the replica that had the lock has ended");
+            tracing::info!("the instance that held the lock has exited");
             standby.revoke(&[lease]).await.map_err(contact_error)?;
         }
     }

@@ -22,9 +22,9 @@ pub(super) struct HeldLock {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lost {
-    #[error("the standby did not renew it within {0:?}")]
+    #[error("the standby did not renew the lock's lease within {0:?}")]
     Late(Duration),
-    #[error("the standby has ended it")]
+    #[error("the lock's lease expired or was revoked in the standby")]
     Ended,
 }
 

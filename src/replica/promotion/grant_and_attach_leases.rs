@@ -78,7 +78,7 @@ impl<S: Standby + Leases> Promoting<S> {
             }
             self.put_leases(keys.into_iter().map(|key| (key, LeaseId(0))).collect())
                 .await?;
-            let why = Failure::NotApplied("other writers keep changing them".to_owned());
+            let why = Failure::NotApplied("other clients keep changing these keys".to_owned());
             if !wait.wait_for_retry("the shared keys", &why).await {
                 return Err(WriteError::Refused(why));
             }
@@ -142,7 +142,9 @@ impl<S: Standby + Leases> Promoting<S> {
         while let Some(puts) = attaching.next_puts() {
             let written = self.write_step(step, puts).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
-                && wait.wait_for_retry("a lease that ran out", gone).await
+                && wait
+                    .wait_for_retry("an expired lease to be granted again", gone)
+                    .await
             {
                 self.grant_leases().await?;
                 continue;

@@ -111,7 +111,8 @@ impl LeaseKeeper {
                 return Ok(others);
             }
         }
-        let why = "another process grants the same leases; stop older syncers of this stream";
+        let why = "another instance grants the same leases; hint: stop older etcd-syncer \
+                   instances of this stream";
         Err(Failure::NotApplied(why.to_owned()))
     }
 

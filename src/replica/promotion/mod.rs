@@ -199,7 +199,7 @@ impl<S: Standby> Promoting<S> {
         self.record.step = step;
         self.record.checkpoint.batch += 1;
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
-            let why = "keys of leases".to_owned();
+            let why = "too many keys to attach to leases".to_owned();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         let writing = self.writer.write(writes, self.record.encode());
@@ -211,7 +211,7 @@ impl<S: Standby> Promoting<S> {
     /// The error for a write that timed out.
     fn timeout_error(&self) -> WriteError {
         let why = self.trouble.borrow().clone();
-        let why = why.unwrap_or_else(|| "it does not answer".into());
+        let why = why.unwrap_or_else(|| "the standby does not respond".into());
         let message = format!("nothing was written within {WRITE_TIMEOUT:?}: {why}");
         WriteError::Refused(Failure::Unknown(message))
     }

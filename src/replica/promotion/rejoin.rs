@@ -124,7 +124,7 @@ impl<S: Standby> Rejoining<S> {
         self.batch += 1;
         let has_events = writes.iter().any(is_visible_to_clients);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
-            let why = "what the old primary holds".to_owned();
+            let why = "too many changes to the old primary".to_owned();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         let checkpoint = Checkpoint {

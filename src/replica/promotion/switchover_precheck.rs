@@ -107,9 +107,8 @@ async fn check_count(
     if missing > 0 {
         let missing = pluralize(missing, "key");
         let message = message![
-            "the standby lacks {missing} that a client deleted there: run ",
-            Command::syncer("check --repair"),
-            " first"
+            "the standby is missing {missing} that another client deleted there; hint: first run ",
+            Command::syncer("check --repair")
         ];
         return Err(Fatal::new(Exit::Failed, message));
     }

@@ -22,7 +22,7 @@ pub(in crate::replica) async fn look_up_write(
     state: &PrimaryState,
     write: Change,
 ) -> Result<Evidence, String> {
-    let members = members.ok_or("it is asked only by a syncer that has --primary-endpoints")?;
+    let members = members.ok_or("--primary-endpoints is not set")?;
     let (index, mut wait) = (state.position().index.next(), RetryTimer::new(RETRY_FOR));
     loop {
         let queries = members
@@ -31,18 +31,19 @@ pub(in crate::replica) async fn look_up_write(
         let (responses, failures): (Vec<_>, Vec<_>) =
             join_all(queries).await.into_iter().partition_result();
         if !responses.iter().map(|(is_there, _)| is_there).all_equal() {
-            let why = "ITS OWN MEMBERS DIFFER since this entry; before a resync, replace those that are wrong";
+            let why = "ITS MEMBERS HAVE DIVERGED at this entry, so replace the incorrect \
+                       members before a resync";
             return Err(why.to_owned());
         }
         if let Some((is_there, committed)) = responses.into_iter().min() {
-            tracing::info!(%index, is_there, "looked for the write of an entry in the primary");
+            tracing::info!(%index, is_there, "queried the primary for the outcome of an entry");
             return Ok(Evidence {
                 write,
                 is_there,
                 committed,
             });
         }
-        let failure = failures.first().ok_or("it has no endpoint")?;
+        let failure = failures.first().ok_or("no endpoint is configured")?;
         if matches!(failure, Failure::Refused(_))
             || !wait.wait_for_retry("the primary", failure).await
         {
@@ -61,7 +62,7 @@ async fn query_member(
     // The read is linearizable, so the member has applied the entry.
     let (header, revision) = (member.read_header().await?, state.position().revision.0);
     if header.cluster != primary || header.revision < revision {
-        let why = format!("{} has another history", member.endpoint());
+        let why = format!("{} has a different history", member.endpoint());
         return Err(Failure::Refused(why.into()));
     }
     let puts = write.puts.iter();

@@ -99,7 +99,7 @@ impl TtlChecks {
         if mismatch.granted > mismatch.recorded {
             tracing::info!(
                 seconds = mismatch.granted,
-                "the primary grants no lease a shorter TTL"
+                "detected the primary's minimum lease TTL"
             );
             state.set_lease_ttl_min(mismatch.granted)
         } else {

@@ -144,7 +144,11 @@ impl<'a> History<'a> {
             }
             Ok(FoundWrites::unknown())
         };
-        let late = || Failure::Unknown(format!("no end of the history within {READ_WITHIN:?}"));
+        let late = || {
+            Failure::Unknown(format!(
+                "reading the history did not finish within {READ_WITHIN:?}"
+            ))
+        };
         let found = timeout(READ_WITHIN, reading).await;
         found.unwrap_or_else(|_| Err(late()))
     }

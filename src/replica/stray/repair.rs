@@ -174,7 +174,11 @@ impl Strays {
                     value: Some(value), ..
                 }) if state.digest_key().digest(&value) == meta.digest => return Some(value),
                 Ok(_) => {}
-                Err(failure) => tracing::debug!(%failure, revision, "no earlier value of a key"),
+                Err(failure) => tracing::debug!(
+                    %failure,
+                    revision,
+                    "cannot read a key's previous value"
+                ),
             }
         }
         None

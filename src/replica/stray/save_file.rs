@@ -37,7 +37,10 @@ pub(super) fn append(path: &Path, writes: &[StrayWrite]) -> io::Result<()> {
     let mut file = options.append(true).create(true).mode(MODE).open(path)?;
     let before = file.metadata()?;
     if before.len() >= FILE_BYTES_MAX {
-        let full = format!("it has reached {} MiB", FILE_BYTES_MAX >> 20);
+        let full = format!(
+            "the file has reached its limit of {} MiB",
+            FILE_BYTES_MAX >> 20
+        );
         return Err(io::Error::other(full));
     }
     if before.permissions().mode() & 0o777 != MODE {
@@ -102,7 +105,10 @@ mod tests {
         let file = File::create(&path).unwrap();
         file.set_len(FILE_BYTES_MAX).unwrap();
         let error = append(&path, &[StrayWrite::example("a", 5, None)]).unwrap_err();
-        assert_eq!(error.to_string(), "it has reached 64 MiB");
+        assert_eq!(
+            error.to_string(),
+            "the file has reached its limit of 64 MiB"
+        );
         assert_eq!(file.metadata().unwrap().len(), FILE_BYTES_MAX);
     }
 }

@@ -231,8 +231,8 @@ impl StrayRepair {
         let is_due = self.comparison == Comparison::Needed && self.next_comparison <= now;
         if is_due {
             tracing::warn!(
-                "another client wrote to the standby, and its history does not show all of the \
-                 keys: comparing all keys with the ledger"
+                "another client wrote to the standby, and the standby's history does not show all \
+                 affected keys: comparing all keys with the ledger"
             );
             self.comparison = Comparison::Running;
             self.next_comparison = now + COMPARE_EVERY;
