@@ -1,55 +1,85 @@
-# Alerts for Prometheus: name this file under `rule_files`. The same rules for the Prometheus operator are in
-# deploy/kubernetes/components/monitoring.
+# Prometheus alerts: list this file under `rule_files`. The same rules for the Prometheus Operator
+# are in deploy/kubernetes/components/monitoring and in the Helm chart.
 #
-# What has the same `job` and `namespace` counts as the replicas of one stream, see docs/metrics.md.
-# `runbook` is a file of deploy/runbooks.
+# Targets with the same `namespace`, `job` and `stream` labels are the instances of one stream; see
+# docs/monitoring.md. `stream` is a target label because passive and starting instances report no
+# cluster ids, and names such as "default" are unique only within one standby.
+# `runbook` is a file in deploy/runbooks.
 groups:
   - name: etcd-syncer
     rules:
+      # The second term covers targets without a `stream` label, where a healthy stream would hide
+      # the others. It uses the names that the instances report.
       - alert: EtcdSyncerNotInSync
         expr: |
-          max by (namespace, job) (etcd_syncer_in_sync) == 0
-          unless on (namespace, job) etcd_syncer_phase{phase="promoted"} == 1
+          (
+            max by (namespace, job, stream) (etcd_syncer_in_sync) == 0
+            unless on (namespace, job, stream) etcd_syncer_phase{phase="promoted"} == 1
+          ) or (
+            group by (namespace, job, stream) (
+              etcd_syncer_stream_info
+              and on (namespace, job, instance) etcd_syncer_in_sync{stream=""}
+            )
+            and on (namespace, job) (
+              etcd_syncer_in_sync{stream=""} == 1
+              or etcd_syncer_phase{stream="", phase="promoted"} == 1
+            )
+            unless on (namespace, job, stream) (
+              etcd_syncer_stream_info and on (namespace, job, instance) (
+                etcd_syncer_in_sync == 1 or etcd_syncer_phase{phase="promoted"} == 1
+              )
+            )
+          )
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: Losing the primary now would lose writes, as the standby is not proven to follow it.
+          summary: >-
+            Stream {{ or $labels.stream $labels.job }} is not in sync. A failover now could lose
+            writes.
           runbook: not-in-sync.md
 
       - alert: EtcdSyncerSplitBrain
         expr: |
-          max by (namespace, job) (etcd_syncer_split_brain) == 1
-          or max by (namespace, job) (increase(etcd_syncer_old_primary_freezes_total[15m])) > 0
+          max by (namespace, job, stream) (etcd_syncer_split_brain) == 1
+          or max by (namespace, job, stream) (
+            increase(etcd_syncer_old_primary_freezes_total[15m])
+          ) > 0
         labels:
           severity: critical
         annotations:
-          summary: The old primary accepts writes, or did so until it was frozen again.
+          summary: >-
+            The old primary of stream {{ or $labels.stream $labels.job }} accepts writes, or did
+            until it was frozen again.
           runbook: split-brain.md
 
       - alert: EtcdSyncerClientsLeftBehind
-        expr: max by (namespace, job) (etcd_syncer_leases_left_behind) > 0
+        expr: max by (namespace, job, stream) (etcd_syncer_leases_left_behind) > 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: Clients still renew {{ $value }} leases on the old primary.
+          summary: >-
+            Clients still renew {{ $value }} leases on the old primary of stream
+            {{ or $labels.stream $labels.job }}.
           runbook: clients-left-behind.md
 
       - alert: EtcdSyncerHalted
-        expr: max by (namespace, job) (etcd_syncer_phase{phase="halted"}) == 1
+        expr: max by (namespace, job, stream) (etcd_syncer_phase{phase="halted"}) == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: The stream has halted, and nothing reaches the standby until a person acts.
+          summary: >-
+            Stream {{ or $labels.stream $labels.job }} has halted. Replication is stopped until an
+            operator acts.
           runbook: halted.md
 
       - alert: EtcdSyncerNoProgress
         expr: |
-          max by (namespace, job) (etcd_syncer_primary_committed_index)
-            > max by (namespace, job) (etcd_syncer_durable_index)
-          and on (namespace, job) sum by (namespace, job) (
+          max by (namespace, job, stream) (etcd_syncer_primary_committed_index)
+            > max by (namespace, job, stream) (etcd_syncer_durable_index)
+          and on (namespace, job, stream) sum by (namespace, job, stream) (
             changes(etcd_syncer_durable_index[10m])
             + changes(etcd_syncer_snapshot_received_bytes[10m])
             + changes(etcd_syncer_snapshot_compared_keys[10m])
@@ -58,49 +88,86 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The primary goes on, and nothing has reached the standby for 10 minutes.
+          summary: >-
+            Stream {{ or $labels.stream $labels.job }} is behind the primary and has made no
+            progress for 10 minutes.
           runbook: no-progress.md
 
-      - alert: EtcdSyncerAbsent
+      # `etcd_syncer:stream_expected` is recorded by the Helm chart or by your own rules.
+      - alert: EtcdSyncerExpectedStreamAbsent
         expr: |
-          group by (namespace, job) (present_over_time(etcd_syncer_build_info[7d]))
-          unless on (namespace, job) group by (namespace, job) (etcd_syncer_build_info)
+          max by (namespace, job, stream) (etcd_syncer:stream_expected) == 1
+          unless on (namespace, job, stream) etcd_syncer_build_info
+          unless on (namespace, job, stream) etcd_syncer_stream_info
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: No etcd-syncer of this stream runs, or Prometheus does not reach it; the standby falls behind.
+          summary: >-
+            Stream {{ or $labels.stream $labels.job }} is expected, but never started or has no
+            instance that Prometheus can scrape.
+          runbook: absent.md
+
+      # Detects different stream names among unlabelled targets, and different names or standbys
+      # under one label.
+      - alert: EtcdSyncerStreamLabelMissing
+        expr: |
+          count by (namespace, job) (
+            group by (namespace, job, stream) (
+              etcd_syncer_stream_info
+              and on (namespace, job, instance) etcd_syncer_build_info{stream=""}
+            )
+          ) > 1
+          or count by (namespace, job, stream) (
+            group by (namespace, job, stream, exported_stream, standby_cluster_id) (
+              etcd_syncer_stream_info{standby_cluster_id!=""}
+            )
+          ) > 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Job {{ $labels.job }} has several streams that no target label tells apart, so a healthy
+            stream can hide a broken one. Give the targets of each stream a unique "stream" label.
           runbook: absent.md
 
       - alert: EtcdSyncerHeadroomLow
-        expr: max by (namespace, job) (etcd_syncer_log_headroom_entries) < 1000
+        expr: max by (namespace, job, stream) (etcd_syncer_log_headroom_entries) < 1000
         for: 2m
         labels:
           severity: warning
         annotations:
           summary: >-
-            The standby is so far behind that the primary's log hardly reaches back to it: it will need a snapshot,
-            and cannot be promoted while that is installed.
+            Stream {{ or $labels.stream $labels.job }} is close to the end of the primary's retained
+            raft log and may need a snapshot. The standby cannot be promoted while a snapshot is
+            being installed.
           runbook: headroom-low.md
 
       - alert: EtcdSyncerPromotedToVoter
-        expr: max by (namespace, job) (etcd_syncer_promoted_to_voter) == 1
+        expr: max by (namespace, job, stream) (etcd_syncer_promoted_to_voter) == 1
         labels:
           severity: critical
         annotations:
-          summary: The learner was made a voter. It never votes, so the primary can lose one member less until it is removed.
+          summary: >-
+            The learner of stream {{ or $labels.stream $labels.job }} was promoted to a voter. It
+            never votes, so the primary tolerates one failure fewer until it is removed.
           runbook: promoted-to-voter.md
 
       - alert: EtcdSyncerCertificateExpires
-        expr: min by (namespace, job, link) (etcd_syncer_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        expr: |
+          min by (namespace, job, stream, link) (etcd_syncer_certificate_expiry_timestamp_seconds)
+            - time() < 14 * 86400
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: Replication ends in {{ $value | humanizeDuration }}, with a certificate of the {{ $labels.link }} link.
+          summary: >-
+            A certificate for the {{ $labels.link }} connection of stream
+            {{ or $labels.stream $labels.job }} expires in {{ $value | humanizeDuration }}.
           runbook: certificate-expires.md
 
-      # Of every etcd that this Prometheus scrapes; the standby must be among them.
+      # Covers every etcd member that this Prometheus scrapes, which should include the standby.
       - alert: EtcdSyncerDatabaseNearlyFull
         expr: |
           max by (namespace, job, instance) (etcd_mvcc_db_total_size_in_bytes)
@@ -109,79 +176,134 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: This etcd takes no writes when its database is full, and {{ $value | humanizePercentage }} are used.
+          summary: >-
+            The database of etcd member {{ $labels.instance }} is at
+            {{ $value | humanizePercentage }} of its quota. etcd rejects writes when it is full.
           runbook: database-nearly-full.md
 
       - alert: EtcdSyncerStandbyChanged
-        expr: max by (namespace, job) (etcd_syncer_check_differing_keys) > 0
+        expr: max by (namespace, job, stream) (etcd_syncer_check_differing_keys) > 0
         labels:
           severity: warning
         annotations:
-          summary: Somebody else writes to the standby, and had changed {{ $value }} keys by the last check.
+          summary: >-
+            The last check of stream {{ or $labels.stream $labels.job }} found {{ $value }} keys
+            that another client changed in the standby.
           runbook: standby-changed.md
 
       - alert: EtcdSyncerStrayWrites
         # The first term catches writes that an instance found before its first scrape.
         expr: |
-          max by (namespace, job) (
+          max by (namespace, job, stream) (
             (etcd_syncer_stray_writes_total unless etcd_syncer_stray_writes_total offset 15m)
             or increase(etcd_syncer_stray_writes_total[15m])
           ) > 0
         labels:
           severity: warning
         annotations:
-          summary: A client writes to the standby. Its writes are saved to a file and reverted.
+          summary: >-
+            Another client writes to the standby of stream {{ or $labels.stream $labels.job }}. The
+            stray writes are saved to a file and reverted.
           runbook: standby-changed.md
 
       - alert: EtcdSyncerCheckOld
         expr: |
-          time() - max by (namespace, job) (etcd_syncer_check_timestamp_seconds)
-            > 3 * (max by (namespace, job) (etcd_syncer_check_interval_seconds) > 0)
+          time() - max by (namespace, job, stream) (etcd_syncer_check_timestamp_seconds)
+            > 3 * (max by (namespace, job, stream) (etcd_syncer_check_interval_seconds) > 0)
         for: 2h
         labels:
           severity: warning
         annotations:
-          summary: The standby's keys were not checked for long, so nobody would see what others do to them.
+          summary: >-
+            The periodic check of stream {{ or $labels.stream $labels.job }} is overdue, so changes
+            to the standby may go undetected.
           runbook: check-old.md
 
-      # In Kubernetes by the metrics of kube-state-metrics, elsewhere by the address.
+      # The host comes from kube-state-metrics in Kubernetes, otherwise from the target's address.
       - alert: EtcdSyncerReplicasTogether
         expr: |
-          count by (namespace, job, node) (
+          count by (namespace, job, stream, node) (
             etcd_syncer_build_info
             * on (namespace, pod) group_left (node) max by (namespace, pod, node) (kube_pod_info)
           ) > 1
-          or count by (namespace, job, node) (
+          or count by (namespace, job, stream, node) (
             label_replace(etcd_syncer_build_info, "node", "$1", "instance", "(.+):[0-9]+")
           ) > 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: Losing {{ $labels.node }} stops replication, as all replicas run there.
+          summary: >-
+            The instances of stream {{ or $labels.stream $labels.job }} share {{ $labels.node }}.
+            Losing that host stops replication.
           runbook: replicas-together.md
 
       - alert: EtcdSyncerOrderedWritesFallback
-        expr: max by (namespace, job) (etcd_syncer_ordered_writes_fallback) == 1
+        expr: max by (namespace, job, stream) (etcd_syncer_ordered_writes_fallback) == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: The standby's peer port is not used, so revisions are merged under load.
+          summary: >-
+            Stream {{ or $labels.stream $labels.job }} cannot use the standby's peer port, so
+            revisions are merged under load.
           runbook: ordered-writes-fallback.md
 
       - alert: EtcdSyncerDeletionsHeld
-        expr: max by (namespace, job) (etcd_syncer_zookeeper_holding - etcd_syncer_zookeeper_other_tree) == 1
+        expr: |
+          max by (namespace, job, stream) (
+            etcd_syncer_zookeeper_holding - etcd_syncer_zookeeper_other_tree
+          ) == 1
         labels:
           severity: critical
         annotations:
-          summary: Most nodes have vanished from ZooKeeper. Their keys will be deleted unless they return in time.
+          summary: >-
+            Most ZooKeeper nodes of stream {{ or $labels.stream $labels.job }} have disappeared.
+            Their keys will be deleted unless the nodes return in time.
           runbook: deletions-held.md
 
       - alert: EtcdSyncerOtherZooKeeperTree
-        expr: max by (namespace, job) (etcd_syncer_zookeeper_other_tree) == 1
+        expr: max by (namespace, job, stream) (etcd_syncer_zookeeper_other_tree) == 1
         labels:
           severity: critical
         annotations:
-          summary: ZooKeeper was emptied or restored, or its name leads to another ensemble. No key is deleted.
+          summary: >-
+            The ZooKeeper tree of stream {{ or $labels.stream $labels.job }} was emptied or
+            restored, or belongs to another ensemble. No keys are deleted.
           runbook: deletions-held.md
+
+  # A separate group, so that reading a week of samples does not delay the other alerts.
+  - name: etcd-syncer-history
+    interval: 1m
+    rules:
+      # One term each for a labelled stream, a whole job without labels, and one stream of such a
+      # job. Streams that were declared as expected are left to EtcdSyncerExpectedStreamAbsent, so
+      # that removing the declaration retires a stream without an alert.
+      - alert: EtcdSyncerAbsent
+        expr: |
+          (
+            (
+              group by (namespace, job, stream) (
+                present_over_time(etcd_syncer_build_info{stream!=""}[7d])
+              )
+              unless on (namespace, job, stream) etcd_syncer_build_info
+            ) or (
+              group by (namespace, job) (present_over_time(etcd_syncer_build_info{stream=""}[7d]))
+              unless on (namespace, job) etcd_syncer_build_info
+            ) or (
+              group by (namespace, job, stream) (
+                present_over_time(etcd_syncer_stream_info{exported_stream=""}[7d])
+              )
+              and on (namespace, job) etcd_syncer_build_info{stream=""}
+              unless on (namespace, job, stream) etcd_syncer_stream_info
+            )
+          )
+          unless on (namespace, job, stream) present_over_time(etcd_syncer:stream_expected[8d])
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Stream {{ or $labels.stream $labels.job }} has no running instance that Prometheus can
+            scrape.
+          runbook: absent.md

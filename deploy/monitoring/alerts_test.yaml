@@ -1,10 +1,11 @@
-# `make monitoring` runs these: one case in which an alert fires, and one in which it must not.
+# `make monitoring` runs these tests. Each alert has a case in which it fires and one in which it
+# must not.
 rule_files:
   - alerts.yaml
 evaluation_interval: 1m
 
 tests:
-  - name: one replica proves it and the other waits, then nobody proves it
+  - name: the active instance is in sync and the other is passive, then neither is in sync
     interval: 1m
     input_series:
       - series: etcd_syncer_in_sync{job="orders", instance="a:2391"}
@@ -19,10 +20,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
-              summary: Losing the primary now would lose writes, as the standby is not proven to follow it.
+              summary: Stream orders is not in sync. A failover now could lose writes.
               runbook: not-in-sync.md
 
-  - name: after a promotion, clients stay behind and the old primary is thawed twice
+  - name: after a promotion, clients stay behind and the old primary accepts writes twice
     interval: 1m
     input_series:
       - series: etcd_syncer_in_sync{job="orders"}
@@ -43,7 +44,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
-              summary: Clients still renew 3 leases on the old primary.
+              summary: Clients still renew 3 leases on the old primary of stream orders.
               runbook: clients-left-behind.md
       - alertname: EtcdSyncerClientsLeftBehind
         eval_time: 8m
@@ -54,7 +55,8 @@ tests:
         exp_alerts: &split-brain
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
-              summary: The old primary accepts writes, or did so until it was frozen again.
+              summary: >-
+                The old primary of stream orders accepts writes, or did until it was frozen again.
               runbook: split-brain.md
       - alertname: EtcdSyncerSplitBrain
         eval_time: 35m
@@ -62,7 +64,7 @@ tests:
         eval_time: 45m
         exp_alerts: *split-brain
 
-  - name: it streams, then it has halted
+  - name: replication runs, then halts
     interval: 1m
     input_series:
       - series: etcd_syncer_phase{job="orders", phase="halted"}
@@ -77,10 +79,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
-              summary: The stream has halted, and nothing reaches the standby until a person acts.
+              summary: Stream orders has halted. Replication is stopped until an operator acts.
               runbook: halted.md
 
-  - name: a snapshot of half an hour is progress, and a primary at rest needs none
+  - name: a snapshot of half an hour is progress, and an idle primary needs none
     interval: 1m
     input_series:
       - series: etcd_syncer_primary_committed_index{job="installs"}
@@ -107,10 +109,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: installs}
             exp_annotations:
-              summary: The primary goes on, and nothing has reached the standby for 10 minutes.
+              summary: >-
+                Stream installs is behind the primary and has made no progress for 10 minutes.
               runbook: no-progress.md
 
-  - name: one replica is gone, then both
+  - name: one instance is gone, then both
     interval: 1m
     input_series:
       - series: etcd_syncer_build_info{job="orders", instance="a:2391", version="0.1.0"}
@@ -125,10 +128,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
-              summary: No etcd-syncer of this stream runs, or Prometheus does not reach it; the standby falls behind.
+              summary: Stream orders has no running instance that Prometheus can scrape.
               runbook: absent.md
 
-  - name: the log waits for the replica that writes, then it hardly does
+  - name: the active instance has enough headroom, then too little
     interval: 1m
     input_series:
       - series: etcd_syncer_log_headroom_entries{job="orders", instance="a:2391"}
@@ -144,8 +147,8 @@ tests:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
               summary: >-
-                The standby is so far behind that the primary's log hardly reaches back to it: it will need a snapshot,
-                and cannot be promoted while that is installed.
+                Stream orders is close to the end of the primary's retained raft log and may need a
+                snapshot. The standby cannot be promoted while a snapshot is being installed.
               runbook: headroom-low.md
 
   - name: a learner, then a voter
@@ -161,10 +164,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
-              summary: The learner was made a voter. It never votes, so the primary can lose one member less until it is removed.
+              summary: >-
+                The learner of stream orders was promoted to a voter. It never votes, so the primary
+                tolerates one failure fewer until it is removed.
               runbook: promoted-to-voter.md
 
-  - name: one certificate is good for 20 days, the other for 10
+  - name: one certificate is valid for 20 days, the other for 10
     interval: 1m
     input_series:
       - series: etcd_syncer_certificate_expiry_timestamp_seconds{job="orders", link="standby"}
@@ -177,7 +182,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: orders, link: peer}
             exp_annotations:
-              summary: Replication ends in 10d 0h 0m 0s, with a certificate of the peer link.
+              summary: >-
+                A certificate for the peer connection of stream orders expires in 10d 0h 0m 0s.
               runbook: certificate-expires.md
 
   - name: one member of the standby has room, the other hardly any
@@ -197,10 +203,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: "b:2379"}
             exp_annotations:
-              summary: This etcd takes no writes when its database is full, and 90% are used.
+              summary: >-
+                The database of etcd member b:2379 is at 90% of its quota. etcd rejects writes when
+                it is full.
               runbook: database-nearly-full.md
 
-  - name: all keys are right, then others had changed three
+  - name: all keys match, then a check finds three changed keys
     interval: 1m
     input_series:
       - series: etcd_syncer_check_differing_keys{job="orders"}
@@ -213,7 +221,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
-              summary: Somebody else writes to the standby, and had changed 3 keys by the last check.
+              summary: >-
+                The last check of stream orders found 3 keys that another client changed in the
+                standby.
               runbook: standby-changed.md
 
   - name: stray writes while an instance runs, and before the first scrape of another
@@ -231,7 +241,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
-              summary: A client writes to the standby. Its writes are saved to a file and reverted.
+              summary: >-
+                Another client writes to the standby of stream orders. The stray writes are saved to
+                a file and reverted.
               runbook: standby-changed.md
       - alertname: EtcdSyncerStrayWrites
         eval_time: 45m
@@ -240,7 +252,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: started}
             exp_annotations:
-              summary: A client writes to the standby. Its writes are saved to a file and reverted.
+              summary: >-
+                Another client writes to the standby of stream started. The stray writes are saved
+                to a file and reverted.
               runbook: standby-changed.md
       - alertname: EtcdSyncerStrayWrites
         eval_time: 75m
@@ -264,10 +278,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
-              summary: The standby's keys were not checked for long, so nobody would see what others do to them.
+              summary: >-
+                The periodic check of stream orders is overdue, so changes to the standby may go
+                undetected.
               runbook: check-old.md
 
-  - name: replicas apart and together, by pods and by addresses
+  - name: instances on separate and shared hosts, by pod and by address
     interval: 1m
     input_series:
       - series: etcd_syncer_build_info{namespace="apart", job="orders", pod="s-0", instance="10.0.0.1:2391"}
@@ -296,11 +312,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: together, job: orders, node: n1}
             exp_annotations:
-              summary: Losing n1 stops replication, as all replicas run there.
+              summary: The instances of stream orders share n1. Losing that host stops replication.
               runbook: replicas-together.md
           - exp_labels: {severity: warning, job: orders, node: db1}
             exp_annotations:
-              summary: Losing db1 stops replication, as all replicas run there.
+              summary: The instances of stream orders share db1. Losing that host stops replication.
               runbook: replicas-together.md
 
   - name: ordered writes fall back for longer than an election
@@ -316,7 +332,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: firewall}
             exp_annotations:
-              summary: The standby's peer port is not used, so revisions are merged under load.
+              summary: >-
+                Stream firewall cannot use the standby's peer port, so revisions are merged under
+                load.
               runbook: ordered-writes-fallback.md
 
   - name: deletions from ZooKeeper are held back
@@ -340,12 +358,395 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: vanished}
             exp_annotations:
-              summary: Most nodes have vanished from ZooKeeper. Their keys will be deleted unless they return in time.
+              summary: >-
+                Most ZooKeeper nodes of stream vanished have disappeared. Their keys will be deleted
+                unless the nodes return in time.
               runbook: deletions-held.md
       - alertname: EtcdSyncerOtherZooKeeperTree
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: critical, job: other}
             exp_annotations:
-              summary: ZooKeeper was emptied or restored, or its name leads to another ensemble. No key is deleted.
+              summary: >-
+                The ZooKeeper tree of stream other was emptied or restored, or belongs to another
+                ensemble. No keys are deleted.
               runbook: deletions-held.md
+
+  # Several streams in one job.
+  - name: one labelled stream of a job breaks, and all are named "default"
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="b:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="b:1", stream="orders", exported_stream="default"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="b:1", stream="orders"}
+        values: 0x30
+      - series: etcd_syncer_build_info{job="fleet", instance="a:2", stream="users"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:2", stream="users", exported_stream="default", standby_cluster_id="s2"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:2", stream="users"}
+        values: 1x10 0x20
+      - series: etcd_syncer_build_info{job="fleet", instance="a:3", stream="moved"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:3", stream="moved", exported_stream="default", standby_cluster_id="s3"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:3", stream="moved"}
+        values: 0x30
+      - series: etcd_syncer_phase{job="fleet", instance="a:3", stream="moved", phase="promoted"}
+        values: 1x30
+    alert_rule_test:
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 10m
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: users}
+            exp_annotations:
+              summary: Stream users is not in sync. A failover now could lose writes.
+              runbook: not-in-sync.md
+      - alertname: EtcdSyncerStreamLabelMissing
+        eval_time: 20m
+      - alertname: EtcdSyncerReplicasTogether
+        eval_time: 20m
+
+  - name: one stream breaks and one disappears in a job without target labels
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="b:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="b:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="b:1"}
+        values: 0x30
+      - series: etcd_syncer_build_info{job="fleet", instance="c:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="c:1", stream="users", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="c:1"}
+        values: 1x10 0x20
+      - series: etcd_syncer_build_info{job="fleet", instance="d:1"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="d:1", stream="search", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="d:1"}
+        values: 1x10 stale
+    alert_rule_test:
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 10m
+      - alertname: EtcdSyncerAbsent
+        eval_time: 10m
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: users}
+            exp_annotations:
+              summary: Stream users is not in sync. A failover now could lose writes.
+              runbook: not-in-sync.md
+      - alertname: EtcdSyncerAbsent
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: search}
+            exp_annotations:
+              summary: Stream search has no running instance that Prometheus can scrape.
+              runbook: absent.md
+      - alertname: EtcdSyncerStreamLabelMissing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: fleet}
+            exp_annotations:
+              summary: >-
+                Job fleet has several streams that no target label tells apart, so a healthy stream
+                can hide a broken one. Give the targets of each stream a unique "stream" label.
+              runbook: absent.md
+
+  - name: a promoted stream does not hide a broken one in a job without target labels
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="moved", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 0x30
+      - series: etcd_syncer_phase{job="fleet", instance="a:1", phase="promoted"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="c:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="c:1", stream="users", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="c:1"}
+        values: 0x30
+    alert_rule_test:
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: users}
+            exp_annotations:
+              summary: Stream users is not in sync. A failover now could lose writes.
+              runbook: not-in-sync.md
+
+  - name: two standbys have a stream "default", without a label or under the same label
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="b:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="b:1", stream="default", standby_cluster_id="s2"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="b:1"}
+        values: 0x30
+      - series: etcd_syncer_build_info{job="copied", instance="c:1", stream="x"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="copied", instance="c:1", stream="x", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="copied", instance="c:1", stream="x"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="copied", instance="d:1", stream="x"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="copied", instance="d:1", stream="x", exported_stream="default", standby_cluster_id="s2"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="copied", instance="d:1", stream="x"}
+        values: 0x30
+    alert_rule_test:
+      - alertname: EtcdSyncerStreamLabelMissing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: fleet, stream: default}
+            exp_annotations:
+              summary: >-
+                Job fleet has several streams that no target label tells apart, so a healthy stream
+                can hide a broken one. Give the targets of each stream a unique "stream" label.
+              runbook: absent.md
+          - exp_labels: {severity: warning, job: copied, stream: x}
+            exp_annotations:
+              summary: >-
+                Job copied has several streams that no target label tells apart, so a healthy stream
+                can hide a broken one. Give the targets of each stream a unique "stream" label.
+              runbook: absent.md
+
+  - name: one job for a stream needs no label, and each outage fires one alert
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="orders", instance="a:1"}
+        values: 1x21 stale
+      - series: etcd_syncer_stream_info{job="orders", instance="a:1", stream="default", standby_cluster_id="s1"}
+        values: 1x21 stale
+      - series: etcd_syncer_in_sync{job="orders", instance="a:1"}
+        values: 1x10 0x10 stale
+      - series: etcd_syncer_build_info{job="orders", instance="b:1"}
+        values: 1x21 stale
+      - series: etcd_syncer_stream_info{job="orders", instance="b:1", stream="default"}
+        values: 1x21 stale
+      - series: etcd_syncer_in_sync{job="orders", instance="b:1"}
+        values: 0x21 stale
+    alert_rule_test:
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 10m
+      - alertname: EtcdSyncerStreamLabelMissing
+        eval_time: 10m
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: orders}
+            exp_annotations:
+              summary: Stream orders is not in sync. A failover now could lose writes.
+              runbook: not-in-sync.md
+      - alertname: EtcdSyncerAbsent
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: orders}
+            exp_annotations:
+              summary: Stream orders has no running instance that Prometheus can scrape.
+              runbook: absent.md
+
+  - name: adding the target label does not make a stream absent
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="default", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 1x10 stale
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1", stream="orders"}
+        values: _x11 1x20
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", exported_stream="default", standby_cluster_id="s1"}
+        values: _x11 1x20
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1", stream="orders"}
+        values: _x11 1x20
+    alert_rule_test:
+      - alertname: EtcdSyncerAbsent
+        eval_time: 25m
+
+  - name: expected streams run, never start, disappear or are retired; one is not declared
+    interval: 1m
+    input_series:
+      - series: etcd_syncer:stream_expected{job="fleet", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer:stream_expected{job="fleet", stream="new"}
+        values: 1x30
+      - series: etcd_syncer:stream_expected{job="fleet", stream="lost"}
+        values: 1x30
+      - series: etcd_syncer:stream_expected{job="fleet", stream="retired"}
+        values: 1x10 stale
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="lost:1", stream="lost"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="lost:1", stream="lost", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="lost:1", stream="lost"}
+        values: 1x10 stale
+      - series: etcd_syncer_build_info{job="fleet", instance="retired:1", stream="retired"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="retired:1", stream="retired", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="retired:1", stream="retired"}
+        values: 1x10 stale
+      - series: etcd_syncer_build_info{job="fleet", instance="undeclared:1", stream="undeclared"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="undeclared:1", stream="undeclared", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="undeclared:1", stream="undeclared"}
+        values: 1x10 stale
+    alert_rule_test:
+      - alertname: EtcdSyncerExpectedStreamAbsent
+        eval_time: 4m
+      - alertname: EtcdSyncerExpectedStreamAbsent
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: new}
+            exp_annotations:
+              summary: >-
+                Stream new is expected, but never started or has no instance that Prometheus can
+                scrape.
+              runbook: absent.md
+      - alertname: EtcdSyncerExpectedStreamAbsent
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: new}
+            exp_annotations:
+              summary: >-
+                Stream new is expected, but never started or has no instance that Prometheus can
+                scrape.
+              runbook: absent.md
+          - exp_labels: {severity: critical, job: fleet, stream: lost}
+            exp_annotations:
+              summary: >-
+                Stream lost is expected, but never started or has no instance that Prometheus can
+                scrape.
+              runbook: absent.md
+      - alertname: EtcdSyncerAbsent
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: undeclared}
+            exp_annotations:
+              summary: Stream undeclared has no running instance that Prometheus can scrape.
+              runbook: absent.md
+
+  - name: an expected stream is matched by its own name or by its job without a target label
+    interval: 1m
+    input_series:
+      - series: etcd_syncer:stream_expected{job="fleet", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer:stream_expected{job="fleet"}
+        values: 1x30
+      - series: etcd_syncer:stream_expected{job="new"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 1x30
+    alert_rule_test:
+      - alertname: EtcdSyncerExpectedStreamAbsent
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: new}
+            exp_annotations:
+              summary: >-
+                Stream new is expected, but never started or has no instance that Prometheus can
+                scrape.
+              runbook: absent.md
+
+  - name: a busy stream hides neither a stalled one nor its overdue check
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_primary_committed_index{job="fleet", stream="busy"}
+        values: 9000+9x400
+      - series: etcd_syncer_durable_index{job="fleet", stream="busy"}
+        values: 9000+9x400
+      - series: etcd_syncer_snapshot_received_bytes{job="fleet", stream="busy"}
+        values: 0x400
+      - series: etcd_syncer_snapshot_compared_keys{job="fleet", stream="busy"}
+        values: 0x400
+      - series: etcd_syncer_check_timestamp_seconds{job="fleet", stream="busy"}
+        values: 0+60x400
+      - series: etcd_syncer_check_interval_seconds{job="fleet", stream="busy"}
+        values: 3600x400
+      - series: etcd_syncer_primary_committed_index{job="fleet", stream="stalled"}
+        values: 100+9x400
+      - series: etcd_syncer_durable_index{job="fleet", stream="stalled"}
+        values: 50x400
+      - series: etcd_syncer_snapshot_received_bytes{job="fleet", stream="stalled"}
+        values: 0x400
+      - series: etcd_syncer_snapshot_compared_keys{job="fleet", stream="stalled"}
+        values: 0x400
+      - series: etcd_syncer_check_timestamp_seconds{job="fleet", stream="stalled"}
+        values: 0x400
+      - series: etcd_syncer_check_interval_seconds{job="fleet", stream="stalled"}
+        values: 3600x400
+      - series: etcd_syncer_log_headroom_entries{job="fleet", stream="busy"}
+        values: 5000x30
+      - series: etcd_syncer_log_headroom_entries{job="fleet", stream="stalled"}
+        values: 900x30
+    alert_rule_test:
+      - alertname: EtcdSyncerNoProgress
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: stalled}
+            exp_annotations:
+              summary: Stream stalled is behind the primary and has made no progress for 10 minutes.
+              runbook: no-progress.md
+      - alertname: EtcdSyncerHeadroomLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: fleet, stream: stalled}
+            exp_annotations:
+              summary: >-
+                Stream stalled is close to the end of the primary's retained raft log and may need a
+                snapshot. The standby cannot be promoted while a snapshot is being installed.
+              runbook: headroom-low.md
+      - alertname: EtcdSyncerCheckOld
+        eval_time: 6h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: fleet, stream: stalled}
+            exp_annotations:
+              summary: >-
+                The periodic check of stream stalled is overdue, so changes to the standby may go
+                undetected.
+              runbook: check-old.md

@@ -1,10 +1,12 @@
 //! Tests the files in `deploy/monitoring`: `promtool` must accept the alerts and pass their tests,
-//! and each alert needs a test, a runbook and documented metrics.
+//! each alert needs a test, a runbook and documented metrics, and the dashboard's queries must
+//! tell streams apart.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
 
@@ -17,22 +19,54 @@ fn promtool() -> Result<PathBuf> {
     Ok(PathBuf::from(path.trim()))
 }
 
+fn run_promtool(directory: &Path, arguments: [&str; 3]) -> Result<()> {
+    let run = Command::new(promtool()?)
+        .args(arguments)
+        .current_dir(directory)
+        .output()?;
+    let stdout = String::from_utf8_lossy(&run.stdout);
+    let stderr = String::from_utf8_lossy(&run.stderr);
+    ensure!(run.status.success(), "{arguments:?}: {stdout}{stderr}");
+    Ok(())
+}
+
 #[test]
 fn alerts_fire_when_they_should() -> Result<()> {
-    let promtool = promtool()?;
-    for arguments in [
-        ["check", "rules", "alerts.yaml"],
-        ["test", "rules", "alerts_test.yaml"],
-    ] {
-        let run = Command::new(&promtool)
-            .args(arguments)
-            .current_dir(FOLDER)
-            .output()?;
-        let said = String::from_utf8_lossy(&run.stdout).into_owned();
-        let complained = String::from_utf8_lossy(&run.stderr);
-        ensure!(run.status.success(), "{arguments:?}: {said}{complained}");
+    run_promtool(Path::new(FOLDER), ["check", "rules", "alerts.yaml"])?;
+    run_promtool(Path::new(FOLDER), ["test", "rules", "alerts_test.yaml"])
+}
+
+/// Turns each query of the dashboard into a recording rule named `<panel title>:<refId>`, with all
+/// streams selected.
+fn dashboard_rules() -> Result<Value> {
+    let mut text = std::fs::read_to_string(Path::new(FOLDER).join("dashboard.json"))?;
+    for variable in ["$namespace", "$job", "$stream"] {
+        text = text.replace(variable, ".*");
     }
-    Ok(())
+    let dashboard: Value = serde_json::from_str(&text.replace("$__rate_interval", "5m"))?;
+    let mut rules = Vec::new();
+    for panel in dashboard["panels"].as_array().context("no panels")? {
+        let title = panel["title"].as_str().context("no title")?;
+        let title = title.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        for target in panel["targets"].as_array().context("no targets")? {
+            let id = target["refId"].as_str().context("no refId")?;
+            rules.push(json!({"record": format!("{title}:{id}"), "expr": target["expr"]}));
+        }
+    }
+    Ok(json!({"groups": [{"name": "dashboard", "rules": rules}]}))
+}
+
+#[test]
+fn dashboard_shows_the_state_of_each_stream() -> Result<()> {
+    let scratch = tempfile::tempdir()?;
+    let scratch = scratch.path();
+    let tests = include_str!("../monitoring/dashboard_test.yaml");
+    std::fs::write(scratch.join("dashboard_test.yaml"), tests)?;
+    let rules = dashboard_rules()?.to_string();
+    std::fs::write(scratch.join("dashboard.json"), rules)?;
+    let alerts = Path::new(FOLDER).join("alerts.yaml");
+    std::fs::copy(alerts, scratch.join("alerts.yaml"))?;
+    run_promtool(scratch, ["test", "rules", "dashboard_test.yaml"])
 }
 
 /// Returns every value of `key` in a YAML file of rules.
@@ -66,9 +100,12 @@ fn prometheus_operator_rule_has_the_same_alerts() -> Result<()> {
 fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
     let read = |name: &str| std::fs::read_to_string(Path::new(FOLDER).join(name));
     let (alerts, tests) = (read("alerts.yaml")?, read("alerts_test.yaml")?);
+    let manual = read("../../docs/monitoring.md")?;
     for alert in values(&alerts, "alert") {
         let is_tested = values(&tests, "alertname").contains(&alert);
         ensure!(is_tested, "{alert} has no test");
+        let link = format!("[{}](", alert.trim_start_matches("EtcdSyncer"));
+        ensure!(manual.contains(&link), "monitoring.md omits {alert}");
     }
     let runbooks = values(&alerts, "runbook");
     ensure!(runbooks.len() == values(&alerts, "alert").len());

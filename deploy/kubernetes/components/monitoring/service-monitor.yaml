@@ -9,3 +9,7 @@ spec:
   endpoints:
     - port: status
       interval: 15s
+      relabelings:
+        # Tells streams apart within one job. Pods without this label get no `stream` label.
+        - sourceLabels: [__meta_kubernetes_pod_label_etcd_syncer_stream]
+          targetLabel: stream

@@ -1,0 +1,201 @@
+# Tests the dashboard's queries. tests/real/monitoring.rs writes them to dashboard.json in a scratch
+# directory, as recording rules named <panel title>:<refId>, with all streams selected.
+# The table "Streams" has the columns A (state), B (in sync), C (lag) and D (instances).
+# States: 7 split brain, 6 halted, 5 absent, 4 not in sync, 3 installing snapshot,
+# 2 stream label missing, 1 promoted, 0 in sync.
+rule_files:
+  - alerts.yaml
+  - dashboard.json
+evaluation_interval: 1m
+group_eval_order: [etcd-syncer, etcd-syncer-history, dashboard]
+
+tests:
+  - name: each stream of a job has its own row
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="b:1", stream="orders"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="b:1", stream="orders", exported_stream="default"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="b:1", stream="orders"}
+        values: 0x30
+      - series: etcd_syncer_lag_seconds{job="fleet", instance="a:1", stream="orders"}
+        values: 2x30
+      - series: etcd_syncer_lag_seconds{job="fleet", instance="b:1", stream="orders"}
+        values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf
+      - series: etcd_syncer_build_info{job="fleet", instance="c:1", stream="users"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="c:1", stream="users", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="c:1", stream="users"}
+        values: 0x30
+      - series: etcd_syncer_build_info{job="fleet", instance="halted:1", stream="halted"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="halted:1", stream="halted", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="halted:1", stream="halted"}
+        values: 0x30
+      - series: etcd_syncer_phase{job="fleet", instance="halted:1", stream="halted", phase="halted"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="installing:1", stream="installing"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="installing:1", stream="installing", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="installing:1", stream="installing"}
+        values: 0x30
+      - series: etcd_syncer_phase{job="fleet", instance="installing:1", stream="installing", phase="installing"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="promoted:1", stream="promoted"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="promoted:1", stream="promoted", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="promoted:1", stream="promoted"}
+        values: 0x30
+      - series: etcd_syncer_phase{job="fleet", instance="promoted:1", stream="promoted", phase="promoted"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="d:1", stream="lost"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="d:1", stream="lost", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="d:1", stream="lost"}
+        values: 1x10 stale
+      - series: etcd_syncer_build_info{job="fleet", instance="e:1", stream="retired"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="e:1", stream="retired", exported_stream="default", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="e:1", stream="retired"}
+        values: 1x10 stale
+      - series: etcd_syncer:stream_expected{job="fleet", stream="retired"}
+        values: 1x10 stale
+      - series: etcd_syncer:stream_expected{job="fleet", stream="new"}
+        values: 1x30
+    promql_expr_test:
+      - expr: max by (stream) (Streams:A)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{stream="halted"}', value: 6}
+          - {labels: '{stream="lost"}', value: 5}
+          - {labels: '{stream="new"}', value: 5}
+          - {labels: '{stream="users"}', value: 4}
+          - {labels: '{stream="installing"}', value: 3}
+          - {labels: '{stream="promoted"}', value: 1}
+          - {labels: '{stream="orders"}', value: 0}
+      - expr: max by (stream) (Streams:B)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{stream="halted"}', value: 0}
+          - {labels: '{stream="lost"}', value: 0}
+          - {labels: '{stream="new"}', value: 0}
+          - {labels: '{stream="users"}', value: 0}
+          - {labels: '{stream="installing"}', value: 0}
+          - {labels: '{stream="promoted"}', value: 0}
+          - {labels: '{stream="orders"}', value: 1}
+      - expr: max by (stream) (Streams:C)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{stream="orders"}', value: 2}
+      - expr: max by (stream) (Streams:D)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{stream="halted"}', value: 1}
+          - {labels: '{stream="users"}', value: 1}
+          - {labels: '{stream="installing"}', value: 1}
+          - {labels: '{stream="promoted"}', value: 1}
+          - {labels: '{stream="orders"}', value: 2}
+      - expr: max(Worst_state:A)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{}', value: 6}
+      - expr: max(Streams_with_a_problem:A)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{}', value: 5}
+
+  - name: a job without target labels does not look healthy, and its broken stream is named
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="b:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="b:1", stream="users", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="b:1"}
+        values: 0x30
+    promql_expr_test:
+      - expr: max by (stream) (Streams:A)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{stream="users"}', value: 4}
+          - {labels: '{stream="-"}', value: 2}
+
+  - name: a watch stream reports no received index, which is not a backlog
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_primary_committed_index{job="fleet"}
+        values: 50x5
+      - series: etcd_syncer_received_index{job="fleet"}
+        values: 0x5
+      - series: etcd_syncer_applied_index{job="fleet"}
+        values: 50x5
+    promql_expr_test:
+      - expr: max(Backlog_by_stage:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{}', value: 0}
+
+  - name: two unlabelled streams with the same name do not look healthy
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="default", standby_cluster_id="s1"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 1x30
+      - series: etcd_syncer_build_info{job="fleet", instance="b:1"}
+        values: 1x30
+      - series: etcd_syncer_stream_info{job="fleet", instance="b:1", stream="default", standby_cluster_id="s2"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="fleet", instance="b:1"}
+        values: 0x30
+    promql_expr_test:
+      - expr: max by (stream) (Streams:A)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{stream="-"}', value: 2}
+
+  - name: one job for a stream needs no label, and adding one leaves no row behind
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1"}
+        values: 1x10 stale
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="default", standby_cluster_id="s1"}
+        values: 1x10 stale
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 1x10 stale
+      - series: etcd_syncer_build_info{job="fleet", instance="a:1", stream="orders"}
+        values: _x11 1x20
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders", exported_stream="default", standby_cluster_id="s1"}
+        values: _x11 1x20
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1", stream="orders"}
+        values: _x11 1x20
+    promql_expr_test:
+      - expr: max by (stream) (Streams:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{stream="-"}', value: 0}
+      - expr: max by (stream) (Streams:A)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{stream="orders"}', value: 0}
