@@ -10,17 +10,18 @@ impl Cluster {
         let user = self.session.credentials().map(|user| user.name.as_str());
         let user = user.unwrap_or_default().in_quotes();
         let mut text = format!(
-            "{what}: it does not let user {user} in; {options}user and {options}password-file must \
-             name a user of the {name} that has role root, and its password"
+            "{what}: the {name} rejected the login of user {user}; hint: set {options}user and \
+             {options}password-file to a user with role root and its password"
         );
         if let Some(credentials) = self.session.credentials() {
             let password = String::from_utf8_lossy(credentials.password.expose());
             if password.trim() != password {
-                text += ". The password begins or ends with a blank: remove it if it is not meant";
+                text += "; hint: the password starts or ends with whitespace: remove it if it is \
+                         unintended";
             }
         }
         if self.options.role == Role::STANDBY {
-            text += ". If the standby was promoted, that user was removed";
+            text += "; hint: check whether the standby was promoted, which removes this user";
         }
         text
     }
@@ -36,7 +37,7 @@ impl Cluster {
             Some(user) => {
                 let grant = Command::etcdctl(self.options.role.side, "user grant-role");
                 let (grant, user) = (grant.as_root().names([&user, "root"]), user.in_quotes());
-                message!["{what}: user {user} needs role root there: ", grant]
+                message!["{what}: user {user} needs role root; hint: run ", grant]
             }
             None => self.missing_login_message(what).into(),
         }
@@ -46,12 +47,12 @@ impl Cluster {
         let Role { name, options, .. } = self.options.role;
         match self.session.certificate_user().map(|user| user.in_quotes()) {
             Some(user) => format!(
-                "{what}: the {name} has auth enabled and does not let us in by our certificate, as \
-                 {user}: start its members with --client-cert-auth and give that user role root, \
-                 or set {options}password-file"
+                "{what}: the {name} has auth enabled and does not accept the client certificate \
+                 as user {user}; hint: start its members with --client-cert-auth and grant that \
+                 user role root, or set {options}password-file"
             ),
             None => format!(
-                "{what}: the {name} has auth enabled, and no user to log in as is configured: set \
+                "{what}: the {name} has auth enabled, but no user is configured; hint: set \
                  {options}user and {options}password-file, or {options}cert, to a user with role \
                  root"
             ),

@@ -82,8 +82,8 @@ impl Cluster {
             .get_or_insert_with(Instant::now);
         if since.elapsed() < CLUSTER_VERSION_TIMEOUT {
             return Err(Failure::NotApplied(
-                "its members have not agreed on a version of the cluster yet; until then it is not \
-                 known whether it takes hashes of passwords"
+                "its members have not agreed on a cluster version yet, so it is unknown whether \
+                 the cluster accepts password hashes"
                     .to_owned(),
             ));
         }

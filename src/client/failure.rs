@@ -24,16 +24,16 @@ pub enum Failure {
     #[error("not applied: {0}")]
     NotApplied(String),
     /// The request may have been applied, or may still be applied later.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Unknown(String),
     /// The standby is out of space. The request may have been applied nevertheless.
     #[error("{}", self.to_message())]
     NoSpace(String),
     /// Not applied: the request exceeds the standby's size limit.
-    #[error("the standby refuses the size of the request: {0}")]
+    #[error("the request is too large for the standby: {0}")]
     TooLarge(String),
     /// Not applied: a list in the transaction exceeds the standby's `--max-txn-ops`.
-    #[error("the standby refuses the number of operations: {0}")]
+    #[error("the transaction has too many operations for the standby: {0}")]
     TooManyOps(String),
     /// Not applied: a key or lease that the standby should have is missing.
     #[error("{}", self.to_message())]
@@ -42,7 +42,7 @@ pub enum Failure {
     #[error("{}", self.to_message())]
     LeaseNotFound(String),
     /// Not applied: the requested change was already made.
-    #[error("done already: {0}")]
+    #[error("already done: {0}")]
     AlreadyDone(String),
     /// Not applied, and a retry would fail too.
     #[error("{}", self.to_message())]
@@ -166,22 +166,22 @@ impl ToMessage for Failure {
     fn to_message(&self) -> Message {
         match self {
             Self::NoSpace(what) => message![
-                "the standby is out of space ({what}): compact and defragment it or raise \
+                "the standby is out of space ({what}); hint: compact and defragment it or raise \
                  --quota-backend-bytes, then clear the alarm with ",
                 Command::etcdctl(Side::Standby, "alarm disarm")
             ],
             Self::Diverged(what) => message![
-                "the standby lacks what this stream wrote to it ({what}): something else writes to \
-                 the standby; stop that, and begin with ",
+                "the standby is missing data that this stream wrote ({what}): another client \
+                 writes to the standby; hint: stop that client, then run ",
                 Command::syncer("resync")
             ],
             Self::LeaseNotFound(what) => message![
-                "the standby lacks a lease that this stream made ({what}): it expired or was \
-                 revoked there, and the keys attached to it are gone; ",
-                Command::syncer("resync"),
-                " brings them back"
+                "the standby is missing a lease that this stream granted ({what}): the lease \
+                 expired or was revoked there, which deleted its keys; hint: to restore the \
+                 keys, run ",
+                Command::syncer("resync")
             ],
-            Self::Refused(what) => message!["the standby refuses the request: ", what],
+            Self::Refused(what) => message!["the standby rejected the request: ", what],
             Self::NotApplied(_)
             | Self::Unknown(_)
             | Self::TooLarge(_)
@@ -195,7 +195,7 @@ impl ToMessage for Failure {
 impl From<Failure> for Fatal {
     fn from(failure: Failure) -> Self {
         if failure.is_retryable() {
-            let message = format!("the standby does not answer: {}", failure.reason());
+            let message = format!("the standby does not respond: {}", failure.reason());
             return Self::new(Exit::CannotTell, message);
         }
         Self::new(Exit::StandbyRefuses, failure)
@@ -234,7 +234,9 @@ const KNOWN_MESSAGES: [(&str, MakeFailure); 22] = [
 ];
 
 fn no_leader(text: String) -> Failure {
-    Failure::NotApplied(text + "; most of its members must run and reach each other")
+    Failure::NotApplied(
+        text + " (a majority of the members must be running and able to reach each other)",
+    )
 }
 
 #[cfg(test)]

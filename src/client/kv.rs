@@ -80,8 +80,8 @@ impl Cluster {
         let name = self.role().name;
         let message = match self.find_reachable_endpoint().await {
             Ok(_) => return Ok(self),
-            Err(Failure::Refused(why)) => format!("the {name} does not let us in: {why}"),
-            Err(failure) => format!("the {name} does not answer: {}", failure.reason()),
+            Err(Failure::Refused(why)) => format!("the {name} denied access: {why}"),
+            Err(failure) => format!("the {name} does not respond: {}", failure.reason()),
         };
         Err(Fatal::new(Exit::Failed, message))
     }
@@ -157,7 +157,8 @@ impl Cluster {
 }
 
 fn about(header: Option<&ResponseHeader>) -> Result<ClusterHeader, Failure> {
-    let header = header.ok_or_else(|| Failure::Unknown("an answer without a header".to_owned()))?;
+    let header =
+        header.ok_or_else(|| Failure::Unknown("a response without a header".to_owned()))?;
     Ok(ClusterHeader {
         cluster: ClusterId(header.cluster_id()),
         revision: header.revision(),

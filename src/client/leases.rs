@@ -27,7 +27,7 @@ const IN_FLIGHT_MAX: usize = 64;
 const BULK_LEASES_MIN: usize = 500;
 const STREAMS: usize = 8;
 
-const STREAM_ENDED: &str = "the end of the stream of keep-alives";
+const STREAM_ENDED: &str = "the keep-alive stream was closed";
 
 /// An existing lease, as the cluster reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -269,7 +269,10 @@ impl Cluster {
                     }
                     Some(answer) => {
                         let other = LeaseId(answer.id());
-                        let what = format!("an answer about lease {other}, asked about {id}");
+                        let what = format!(
+                            "expected a response for lease {id}, but received one for lease \
+                             {other}"
+                        );
                         return Err(Failure::Unknown(self.annotate_with_endpoint(&what)));
                     }
                     None => {

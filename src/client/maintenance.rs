@@ -25,7 +25,7 @@ impl Cluster {
     /// Returns the status of the member at the current endpoint.
     pub async fn status(&self) -> Result<StatusResponse, Fatal> {
         let response = self.call_with_retry(request_status).await;
-        response.map_err(|failure| self.fatal("ask for the status of", &failure))
+        response.map_err(|failure| self.fatal("query the status of", &failure))
     }
 
     /// Like `status`, but makes one attempt and returns the `Failure`.
@@ -185,7 +185,7 @@ impl Cluster {
             let mut client = connection.client.maintenance_client();
             let asked = tokio::time::timeout(HASH_KV_TIMEOUT, client.hash_kv(revision)).await;
             let answer =
-                asked.map_err(|_| failed(&format!("no answer within {HASH_KV_TIMEOUT:?}")))?;
+                asked.map_err(|_| failed(&format!("no response within {HASH_KV_TIMEOUT:?}")))?;
             answer.map_err(|error| failed(Failure::of(&error).reason()))
         })
     }

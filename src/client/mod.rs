@@ -286,7 +286,7 @@ impl Cluster {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
-            let what = format!("the {} to answer", self.options.role.name);
+            let what = format!("the {} to respond", self.options.role.name);
             if !failure.is_retryable() || !wait.wait_for_retry(&what, &failure).await {
                 return Err(failure);
             }

@@ -84,13 +84,21 @@ impl MemberClients {
                 match asked.await {
                     Ok(Ok((cluster, reading))) if cluster == expected => return Some(Ok(reading)),
                     Ok(Ok((cluster, _))) => {
-                        tracing::warn!(endpoint, %cluster, "a primary endpoint is another cluster");
+                        tracing::warn!(
+                            endpoint,
+                            %cluster,
+                            "an endpoint in --primary-endpoints belongs to another cluster"
+                        );
                     }
                     Ok(Err(failure)) if failure.is_permission_denied() => {
                         return Some(Err(failure));
                     }
-                    Ok(Err(failure)) => tracing::debug!(endpoint, %failure, "ask the primary"),
-                    Err(_) => tracing::debug!(endpoint, "the primary does not answer"),
+                    Ok(Err(failure)) => tracing::debug!(
+                        endpoint,
+                        %failure,
+                        "cannot query the primary"
+                    ),
+                    Err(_) => tracing::debug!(endpoint, "the primary does not respond"),
                 }
                 // Reuse a connection only after a valid response.
                 member.switch_endpoint();
@@ -186,7 +194,7 @@ impl Cluster {
         let (cluster, member, first) = parse_status(&self.try_status().await?)?;
         let (_, other, second) = parse_status(&self.try_status().await?)?;
         if member != other {
-            let what = format!("{member} and {other} answer in turn");
+            let what = format!("members {member} and {other} respond alternately at one endpoint");
             return Err(Failure::Unknown(what));
         }
         let reading = StatusReading {
@@ -200,7 +208,8 @@ impl Cluster {
 
 fn parse_status(status: &StatusResponse) -> Result<(ClusterId, MemberId, StatusSample), Failure> {
     let header = status.header();
-    let header = header.ok_or_else(|| Failure::Unknown("an answer without a header".to_owned()))?;
+    let header =
+        header.ok_or_else(|| Failure::Unknown("a response without a header".to_owned()))?;
     let figures = StatusSample {
         committed: RaftIndex(status.raft_index()),
         applied: RaftIndex(status.raft_applied_index()),

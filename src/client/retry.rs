@@ -54,7 +54,7 @@ impl RetryTimer {
             if passed >= self.next_log_after {
                 self.next_log_after = passed + LOG_INTERVAL;
                 let (now, most) = (passed.as_secs(), self.timeout.as_secs());
-                tracing::warn!("waiting for {what} for {now} s now, at most {most} s: {why}");
+                tracing::warn!("waiting for {what} ({now} s elapsed, timeout {most} s): {why}");
             }
             tokio::time::sleep(wait).await;
             true
@@ -76,7 +76,7 @@ fn warn_at_intervals(what: &str, began: Instant) -> BoxFuture<'_, Infallible> {
         let mut interval = tokio::time::interval_at(began + FIRST_LOG_DELAY, LOG_INTERVAL);
         loop {
             interval.tick().await;
-            tracing::warn!("still {what}, for {} s now", began.elapsed().as_secs());
+            tracing::warn!("still {what} ({} s elapsed)", began.elapsed().as_secs());
         }
     })
 }

@@ -28,8 +28,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
-    "the member served no read for {STALLED_AFTER:?} while it sent the snapshot, which may have \
-     blocked a defragmentation; the transfer was cancelled"
+    "the snapshot transfer was cancelled: the member served no reads for {STALLED_AFTER:?}, so \
+     the transfer may have been blocking a defragmentation"
 )]
 pub struct Stalled;
 
@@ -39,8 +39,8 @@ pub enum SnapshotError {
     #[error("{0}")]
     Refused(String),
     #[error(
-        "the database is larger than {0} bytes: if the primary's really is, raise \
-         --snapshot-bytes-max"
+        "the database is larger than {0} bytes; hint: if the primary's database is really that \
+         large, raise --snapshot-bytes-max"
     )]
     TooLarge(u64),
     #[error(transparent)]

@@ -348,8 +348,8 @@ struct TokenState {
 
 impl TokenState {
     fn of(token: &str) -> Result<Self, Status> {
-        let mut text =
-            HeaderValue::from_str(token).map_err(|_| Status::internal("the token is no text"))?;
+        let mut text = HeaderValue::from_str(token)
+            .map_err(|_| Status::internal("the auth token is not a valid header value"))?;
         text.set_sensitive(true);
         Ok(Self {
             text: Some(text),

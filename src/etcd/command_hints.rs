@@ -83,7 +83,10 @@ impl ConnectionFlags {
         if release.is_some_and(update_keeps_learner) {
             return steps;
         }
-        message![steps, ", and start the replica again that the removal ends"]
+        message![
+            steps,
+            ", and restart the instance that exits when the learner is removed"
+        ]
     }
 
     /// Adds this cluster's options to an etcdctl command. If a user is configured, the command logs

@@ -42,7 +42,7 @@ pub enum SchemaError {
     /// `path` is the dotted path of the enclosing message.
     #[error("unknown field {number} in {path}")]
     UnknownField { path: String, number: u64 },
-    #[error("field {number} in {path} has another type than it should")]
+    #[error("field {number} in {path} has the wrong wire type")]
     WrongType { path: String, number: u64 },
     #[error("{path} cannot be read: {flaw}")]
     Malformed { path: String, flaw: WireError },

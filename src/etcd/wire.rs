@@ -15,7 +15,7 @@ pub(crate) enum Wire<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    #[error("the bytes end inside a field")]
+    #[error("the data ends inside a field")]
     Truncated,
     #[error("a number has more than 64 bits")]
     Overlong,
@@ -23,7 +23,7 @@ pub enum WireError {
     #[error("field {0} has wire type {1}")]
     WireType(u64, u64),
     /// Fields are numbered from 1 to 2^29 - 1.
-    #[error("a field has the number {0}")]
+    #[error("invalid field number {0}")]
     Number(u64),
 }
 

@@ -60,11 +60,10 @@ pub(super) fn split(change: Change, bytes_max: usize, digest_key: &DigestKey) ->
 /// lists them.
 pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), RecordError> {
     decode_limits::check(body)?;
-    let part = ledgerpb::Part::decode(body).map_err(|_| RecordError::Malformed("no message"))?;
+    let part = ledgerpb::Part::decode(body)
+        .map_err(|_| RecordError::Malformed("not a protobuf message"))?;
     if part.encoded_len() != body.len() {
-        return Err(RecordError::Malformed(
-            "fields that this version does not know",
-        ));
+        return Err(RecordError::Malformed("unknown fields"));
     }
     let revoked = part.revoked.into_iter().map(|id| (LeaseId(id), None));
     let granted = part.granted.into_iter();
@@ -218,7 +217,7 @@ fn auth_in(auth: ledgerpb::Auth) -> Result<AuthChange, RecordError> {
 fn user_in(user: ledgerpb::User) -> Result<User, RecordError> {
     let password = if user.has_password {
         let digest = user.password_digest.as_ref().try_into();
-        Password::Digest(digest.map_err(|_| RecordError::Malformed("a digest of another length"))?)
+        Password::Digest(digest.map_err(|_| RecordError::Malformed("wrong digest length"))?)
     } else {
         Password::None
     };
@@ -226,7 +225,7 @@ fn user_in(user: ledgerpb::User) -> Result<User, RecordError> {
         0 => Login::Password,
         1 => Login::NoPassword,
         2 => Login::Unspecified,
-        _ => return Err(RecordError::Malformed("an unknown kind of login")),
+        _ => return Err(RecordError::Malformed("unknown login type")),
     };
     Ok(User {
         password,
@@ -266,7 +265,7 @@ fn alarms_in(alarms: ledgerpb::Alarms) -> Result<Alarms, RecordError> {
             capped,
             corrupt,
         }),
-        _ => return Err(RecordError::Malformed("another number of layers")),
+        _ => return Err(RecordError::Malformed("wrong number of layers")),
     };
     Ok(Alarms {
         raised: raised.map(|one| (MemberId(one.member), one.kind)).collect(),

@@ -61,7 +61,7 @@ impl Counts {
         let mut fields = WireFields::of(message);
         while let Some((number, wire)) = fields
             .next()
-            .map_err(|_| RecordError::Malformed("no message"))?
+            .map_err(|_| RecordError::Malformed("not a protobuf message"))?
         {
             let content = match wire {
                 Wire::Delimited(content) => content,
@@ -140,7 +140,7 @@ mod tests {
         assert_eq!(check(&within(7, &empty(1))), too_many);
         assert_eq!(
             check(b"\x0a\x05"),
-            Err(RecordError::Malformed("no message"))
+            Err(RecordError::Malformed("not a protobuf message"))
         );
     }
 }

@@ -38,14 +38,14 @@ pub(super) enum Kind {
 /// Why a stored value is not the expected ledger record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    #[error("it is damaged")]
+    #[error("the record is damaged")]
     Damaged,
-    #[error("it has format {0}, this version reads format {FORMAT} only")]
+    #[error("the record has format {0}, but this version reads only format {FORMAT}")]
     Format(u8),
-    #[error("it is another record")]
+    #[error("the record is stored under the wrong key")]
     Misplaced,
     /// The checksum is valid, but the body cannot be decoded.
-    #[error("its content is malformed ({0})")]
+    #[error("the record is malformed ({0})")]
     Malformed(&'static str),
 }
 
@@ -95,10 +95,10 @@ pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
             let mut body = vec![0; length];
             match lz4_flex::block::decompress_into(content, &mut body) {
                 Ok(written) if written == length => Ok(body),
-                Ok(_) | Err(_) => Err(RecordError::Malformed("packed wrongly")),
+                Ok(_) | Err(_) => Err(RecordError::Malformed("invalid compressed data")),
             }
         }
-        _ => Err(RecordError::Malformed("unknown packing")),
+        _ => Err(RecordError::Malformed("unknown compression")),
     }
 }
 

@@ -76,7 +76,7 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Rec
         let shared = usize::try_from(*shared).unwrap_or(usize::MAX);
         let rest = usize::try_from(*rest).unwrap_or(usize::MAX);
         if shared > last.len() || rest > rests.len() {
-            return Err(RecordError::Malformed("a key runs over its end"));
+            return Err(RecordError::Malformed("a key is out of bounds"));
         }
         total += shared + rest;
         if total > KEYS_BYTES_MAX {
@@ -105,7 +105,7 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Rec
         rows.push((key, meta));
     }
     if !rests.is_empty() {
-        return Err(RecordError::Malformed("bytes of keys are left over"));
+        return Err(RecordError::Malformed("trailing bytes after the keys"));
     }
     Ok(rows)
 }

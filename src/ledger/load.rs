@@ -15,9 +15,9 @@ use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings}
 /// Why a ledger cannot be used. The remedy is to install a snapshot of the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LedgerDamage {
-    #[error("the ledger's record {} is missing", String::from_utf8_lossy(.0))]
+    #[error("ledger record {} is missing", String::from_utf8_lossy(.0))]
     Missing(Bytes),
-    #[error("the ledger's record {}: {}", String::from_utf8_lossy(.0), .1)]
+    #[error("ledger record {}: {}", String::from_utf8_lossy(.0), .1)]
     Record(Bytes, RecordError),
 }
 

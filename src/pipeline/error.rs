@@ -12,21 +12,22 @@ pub enum PipelineError {
     Decode(#[from] entry::EntryError),
     #[error("{}", self.to_message())]
     Resolve(#[from] resolve::ResolveError),
-    #[error("plan a batch: {0}")]
+    #[error("cannot build a batch: {0}")]
     Plan(#[from] TooLarge),
     #[error(transparent)]
     Version(#[from] UnknownVersion),
     #[error(
-        "resolve entry {index} ({kind}): it compares by order the value of {key}, which is not in the \
-         stream's scope, so its value is not known here; begin again with another --stream and a scope \
-         that has the key in it, or install a snapshot taken after the entry"
+        "cannot evaluate entry {index} ({kind}): it has a less-than or greater-than comparison on \
+         the value of {key}, which is outside the stream's scope and therefore unknown; hint: \
+         install a snapshot taken after the entry, or start a new --stream whose scope includes \
+         the key"
     )]
     OutOfScope {
         index: RaftIndex,
         kind: &'static str,
         key: DisplayKey,
     },
-    #[error("entry {index} makes revision {revision}, beyond the last one that is wanted")]
+    #[error("entry {index} creates revision {revision}, which is past the last requested revision")]
     BeyondLastRevision {
         index: RaftIndex,
         revision: Revision,
@@ -34,19 +35,21 @@ pub enum PipelineError {
     #[error("{}", self.to_message())]
     Ambiguous(resolve::ResolveError, String),
     /// A source of updates, such as a watch, has lost an earlier update.
-    #[error("revision {revision} changes {key} in a way that does not follow from its last state")]
+    #[error(
+        "revision {revision} changes {key} in a way that is inconsistent with the key's last \
+         known state"
+    )]
     Gap { revision: Revision, key: DisplayKey },
 }
 
 impl ToMessage for PipelineError {
     fn to_message(&self) -> Message {
         match self {
-            Self::Decode(error) => message!["decode the log: ", error],
-            Self::Resolve(error) => message!["resolve the log: ", error],
+            Self::Decode(error) => error.to_message(),
+            Self::Resolve(error) => error.to_message(),
             Self::Ambiguous(error, why) => message![
-                "resolve the log: ",
-                error,
-                ". The primary could not settle it: {why}"
+                "querying the primary did not determine the outcome ({why}): ",
+                error
             ],
             Self::Plan(_)
             | Self::Version(_)

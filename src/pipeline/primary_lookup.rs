@@ -58,7 +58,7 @@ impl PrimaryLookup {
                 }
                 LookupVerdict::NeedsEntries => None,
                 LookupVerdict::Inconclusive => {
-                    return halt("its history does not show this entry apart from others");
+                    return halt("its history does not distinguish this entry from others");
                 }
             },
         )

@@ -74,6 +74,12 @@ pub fn copies(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/copy/").into())
 }
 
+/// Stores the status addresses of the stream's instances, separated by commas.
+#[must_use]
+pub fn status_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/status").into()
+}
+
 /// The range of all ledger keys of a stream, of every generation.
 #[must_use]
 pub fn ledger(stream: &str) -> KeyRange {

@@ -427,7 +427,7 @@ fn ordering_compare_out_of_scope_halts_and_reports_the_key() {
         let error = pipeline.poll().unwrap_err();
         assert!(matches!(error, PipelineError::OutOfScope { .. }), "{error}");
         let message = error.to_string();
-        for words in ["entry 3 (txn)", "\"b\"", "another --stream"] {
+        for words in ["entry 3 (txn)", "\"b\"", "a new --stream"] {
             assert!(message.contains(words), "{message}");
         }
     }
@@ -798,8 +798,8 @@ fn entry_is_resolved_by_the_version_that_applied_it() {
     let mut between = upgraded([start(), no_type(), start(), put("b", "1")]);
     assert_eq!(next(&mut between), Some((1, None)));
     let halted = between.poll().unwrap_err().to_string();
-    let words = "etcd 3.4.23 and 3.5.33 apply it differently, and which of them the primary's members \
-                 ran at this entry is not known; `etcd-syncer resync`";
+    let words = "etcd 3.4.23 and 3.5.33 apply it differently, and the version that the \
+                 primary's members ran at this entry is unknown; hint: run `etcd-syncer resync`";
     assert!(halted.contains(words), "{halted}");
 }
 
@@ -873,7 +873,7 @@ fn non_utf8_name_halts_only_when_the_user_is_created() {
     let mut allowed = with_auth(false);
     assert_eq!(next(&mut allowed), Some((1, None)));
     let halted = allowed.poll().unwrap_err().to_string();
-    assert!(halted.contains("is not UTF-8 text"), "{halted}");
+    assert!(halted.contains("is not valid UTF-8"), "{halted}");
 }
 
 #[test]

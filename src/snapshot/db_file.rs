@@ -18,21 +18,20 @@ pub struct DbFile {
 
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    #[error("open {}", path.display())]
+    #[error("cannot open {}", path.display())]
     Open {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("{} is no file", .0.display())]
+    #[error("{} is not a regular file", .0.display())]
     NoFile(PathBuf),
     #[error(
-        "{} is in use by an etcd, and cannot be read while it is; use `etcdctl snapshot save`, or \
-         stop that member",
+        "{} is in use by a running etcd; hint: use `etcdctl snapshot save`, or stop that member",
         .0.display()
     )]
     InUse(PathBuf),
-    #[error("lock {}, so that no etcd writes to it", path.display())]
+    #[error("cannot lock {} against writes by etcd", path.display())]
     Lock {
         path: PathBuf,
         #[source]

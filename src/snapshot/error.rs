@@ -6,22 +6,25 @@ use super::{bbolt, store};
 pub enum DatabaseError {
     #[error(transparent)]
     Bbolt(#[from] bbolt::BboltError),
-    #[error("there is no bucket \"{0}\": this is no database of etcd, or it is damaged")]
+    #[error("bucket \"{0}\" is missing: the file is not an etcd database, or is damaged")]
     NoBucket(&'static str),
     #[error(
-        "a record of bucket \"{bucket}\", value at byte {at}: {flaw}; the file is damaged, or a \
-         release of etcd wrote it that is not known"
+        "invalid record in bucket \"{bucket}\", value at byte {at}: {flaw}; the file is damaged, \
+         or was written by an unsupported etcd version"
     )]
     Record {
         bucket: &'static str,
         at: u64,
         flaw: store::RecordDecodeError,
     },
-    #[error("the SHA-256 hash at the end of the file is not that of the file; fetch it again")]
+    #[error(
+        "the SHA-256 hash at the end of the file does not match its content; hint: download it \
+         again"
+    )]
     HashMismatch,
     #[error(
-        "the file has {0} bytes, which is neither whole pages nor whole pages and a hash: it is \
-         cut short, or it is no database; fetch it again"
+        "the file is truncated or is not a database: its {0} bytes are not a whole number of \
+         pages, with or without a hash; hint: download it again"
     )]
     OddLength(u64),
 }

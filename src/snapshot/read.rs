@@ -236,5 +236,5 @@ impl<'a, S: PageSource> Buckets<'a, S> {
 }
 
 const UNKNOWN_RECORD: RecordDecodeError =
-    RecordDecodeError::Unknown("no known release of etcd writes it");
+    RecordDecodeError::Unknown("no supported etcd version writes this record");
 const LONG_VALUE: RecordDecodeError = RecordDecodeError::Range("the length of a value");

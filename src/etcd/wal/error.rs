@@ -12,10 +12,14 @@ pub enum WalError {
         source: std::io::Error,
     },
     #[error(
-        "{path} holds no WAL: name the data directory of an etcd member, or its member/wal folder"
+        "{path} contains no WAL; hint: specify the data directory of an etcd member, or its \
+         member/wal directory"
     )]
     NoFiles { path: String },
-    #[error("two WAL files have the sequence number {sequence}: leave the one that etcd wrote")]
+    #[error(
+        "two WAL files have the sequence number {sequence}; hint: keep only the file that etcd \
+         wrote"
+    )]
     SameSequence { sequence: u64 },
     #[error("WAL file {file}, offset {offset}: {problem}")]
     Damaged {
@@ -24,57 +28,60 @@ pub enum WalError {
         problem: RecordProblem,
     },
     #[error(
-        "the WAL does not hold entry {wanted}; it holds {first} to {last}: begin with a snapshot \
-         that reaches to {first} or further"
+        "the WAL does not contain entry {wanted}, only {first} to {last}; hint: start from a \
+         snapshot at index {first} or later"
     )]
     EntryNotInLog {
         wanted: RaftIndex,
         first: RaftIndex,
         last: RaftIndex,
     },
-    #[error("WAL file {file} changed while it was read: stop the member, or copy the files first")]
+    #[error(
+        "WAL file {file} changed while it was being read; hint: stop the member, or copy the \
+         files first"
+    )]
     Changed { file: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordProblem {
-    #[error("the file ends inside a length")]
+    #[error("the file ends inside a length field")]
     ShortLength,
-    #[error("{0:02x?} is no length of a record")]
+    #[error("{0:02x?} is not a valid record length")]
     Length([u8; 8]),
-    #[error("a record of {record} bytes in the {left} bytes that are left of the file")]
+    #[error("a record of {record} bytes exceeds the remaining {left} bytes of the file")]
     PastEndOfFile { record: u64, left: u64 },
-    #[error("a record of {0} bytes, more than raft can carry")]
+    #[error("a record of {0} bytes exceeds raft's size limit")]
     TooLong(u64),
     #[error("checksum {computed:08x} instead of {stated:08x}")]
     Checksum { stated: u32, computed: u32 },
     #[error(
-        "the file goes on from checksum {stated:08x}, and the file before it ends with {chain:08x}: \
-         records at its end are missing, or the two do not belong together"
+        "the file starts from checksum {stated:08x}, but the previous file ends with {chain:08x}: \
+         the previous file is truncated, or the files are from different logs"
     )]
     BrokenCrcChain { chain: u32, stated: u32 },
-    #[error("{what} does not decode: {why}")]
+    #[error("cannot decode {what}: {why}")]
     Undecodable { what: &'static str, why: String },
-    #[error("record type {0} is not known")]
+    #[error("unknown record type {0}")]
     RecordType(i64),
     #[error("{0} is {1}")]
     Number(&'static str, u64),
-    #[error("{0:?} is not a release of etcd")]
+    #[error("{0:?} is not an etcd version")]
     EtcdVersion(String),
-    #[error("the file does not begin with a checksum record")]
+    #[error("the file does not start with a checksum record")]
     NoHead,
-    #[error("no record says which member wrote this log")]
+    #[error("no metadata record identifies the member that wrote this log")]
     NoMetadata,
-    #[error("the file is of another member or cluster than the files before it")]
+    #[error("the file belongs to a different member or cluster than the previous files")]
     Metadata,
-    #[error("entry {found} follows entry {last}, and no snapshot stands between")]
+    #[error("entry {found} follows entry {last} without a snapshot between them")]
     Gap { last: RaftIndex, found: RaftIndex },
-    #[error("entry {index} has term {term}, and the one before it {before}")]
+    #[error("entry {index} has term {term}, but the previous entry has term {before}")]
     TermDecreases {
         index: RaftIndex,
         term: Term,
         before: Term,
     },
-    #[error("more than {0} {1}: this is no log that etcd wrote")]
+    #[error("more than {0} {1}: etcd did not write this log")]
     TooMany(usize, &'static str),
 }

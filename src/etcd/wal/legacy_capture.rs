@@ -119,7 +119,7 @@ impl<R: Read> LegacyCaptureReader<R> {
         let payload = payload.ok_or_else(|| self.damaged("nothing was captured"))?;
         let header = CaptureHeader::decode(payload).map_err(|error| self.damaged(error))?;
         if header.format != FORMAT {
-            return Err(self.damaged(format!("format {} is not known", header.format)));
+            return Err(self.damaged(format!("unknown format {}", header.format)));
         }
         let us = Metadata {
             member: MemberId(header.member),
@@ -172,7 +172,7 @@ impl<R: Read> LegacyCaptureReader<R> {
         if text.is_empty() {
             return Ok(None);
         }
-        let unknown = || self.damaged(format!("{text:?} is not a release of etcd"));
+        let unknown = || self.damaged(format!("{text:?} is not an etcd version"));
         Version::parse(text).ok_or_else(unknown).map(Some)
     }
 

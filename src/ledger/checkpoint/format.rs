@@ -9,19 +9,19 @@ pub(super) const FORMAT_WITH_LEASES: u32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
-    #[error("the checkpoint does not decode; it was damaged or written by something else")]
+    #[error("the checkpoint cannot be decoded: it is damaged, or was not written by etcd-syncer")]
     Bytes,
     #[error(
-        "the checkpoint has format {format}, written by etcd-syncer {}, and this is {}, which \
+        "the checkpoint has format {format}, written by etcd-syncer {}, but this version ({}) \
          reads formats {FORMAT_WITH_LEASES} to {FORMAT}",
         if version.is_empty() { "of an unknown version" } else { version },
         env!("CARGO_PKG_VERSION")
     )]
     Format { format: u32, version: String },
-    #[error("the checkpoint is in phase {0}, which this version does not know")]
+    #[error("the checkpoint is in phase {0}, which this version of etcd-syncer does not know")]
     Phase(u32),
-    #[error("the checkpoint holds fields that this version does not know")]
+    #[error("the checkpoint has fields that this version of etcd-syncer does not know")]
     Unknown,
-    #[error("the standby was promoted, and this stream has ended")]
+    #[error("the standby was promoted, so this stream has ended")]
     Promoted,
 }

@@ -49,7 +49,7 @@ fn decode_payload(committed: &Committed) -> Result<(Header, Op, StrippedParts), 
                 name: if kind == ENTRY_CONF_CHANGE_V2 {
                     "conf change v2"
                 } else {
-                    "no raft type"
+                    "not a raft entry type"
                 },
             });
         }

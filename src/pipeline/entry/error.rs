@@ -18,17 +18,17 @@ pub struct EntryError {
 impl ToMessage for EntryError {
     fn to_message(&self) -> Message {
         let Self { index, problem } = self;
-        let cause = message!["decode entry {index}: {problem}"];
+        let cause = message!["cannot decode entry {index}: {problem}"];
         if *problem != DecodeProblem::TooDeep {
             return cause;
         }
         message![
             cause,
-            ", which etcd-syncer cannot evaluate. Stop this process, save a snapshot of the \
+            ", which etcd-syncer cannot evaluate; hint: stop etcd-syncer, save a snapshot of the \
              primary, install it with ",
             Command::syncer("replay --snapshot FILE --primary-cluster-id ID"),
-            ", and restart. For etcd 3.4 use resync instead, once the leader has compacted its \
-             raft log past the entry"
+            ", and restart; hint: for etcd 3.4, use resync instead, once the leader has compacted \
+             its raft log past the entry"
         ]
     }
 }
@@ -37,14 +37,14 @@ impl ToMessage for EntryError {
 pub enum DecodeProblem {
     /// The raft entry type is neither normal nor conf change.
     #[error(
-        "entry type {kind} ({name}) is not known; \
-         check whether this version of etcd-syncer supports the primary's release"
+        "unknown entry type {kind} ({name}); hint: check that this version of etcd-syncer \
+         supports the primary's etcd version"
     )]
     EntryType { kind: u32, name: &'static str },
     /// An unknown field, a field with the wrong wire type, or malformed bytes.
     #[error(
-        "{finding}; check whether this version of etcd-syncer supports the primary's release, \
-         and if it does, compare the entry on the primary's members with etcd-dump-logs"
+        "{finding}; hint: check that this version of etcd-syncer supports the primary's etcd \
+         version. If it does, compare the entry across the primary's members with etcd-dump-logs"
     )]
     Content {
         /// The location and kind of the problem, without any of the entry's content.
@@ -54,8 +54,9 @@ pub enum DecodeProblem {
     TooDeep,
     /// All fields are known, but re-encoding the message gives a different length.
     #[error(
-        "{message} is {given_bytes} bytes long and {encoded_bytes} when written again: a field is \
-         repeated or written in a way that etcd does not use; inspect the entry with etcd-dump-logs"
+        "{message} is {given_bytes} bytes long, but {encoded_bytes} when re-encoded: a field is \
+         repeated, or encoded in a way that etcd does not use; hint: inspect the entry with \
+         etcd-dump-logs"
     )]
     NotCanonical {
         message: &'static str,
@@ -65,25 +66,25 @@ pub enum DecodeProblem {
         encoded_bytes: usize,
     },
     #[error(
-        "the entry holds no request that is known; \
-         check whether this version of etcd-syncer supports the primary's release"
+        "the entry contains no known request; hint: check that this version of etcd-syncer \
+         supports the primary's etcd version"
     )]
     NoRequest,
     #[error(
-        "the entry holds several requests ({}), which no etcd release proposes; \
-         inspect it with etcd-dump-logs",
+        "the entry contains several requests ({}), which no etcd version proposes; hint: inspect \
+         the entry with etcd-dump-logs",
         kinds.join(", ")
     )]
     SeveralRequests { kinds: Vec<&'static str> },
     #[error(
-        "the {kind} request has no id, on which every etcd release crashes; \
-         inspect the entry with etcd-dump-logs"
+        "the {kind} request has no id, which crashes every etcd version; hint: inspect the entry \
+         with etcd-dump-logs"
     )]
     NoId { kind: &'static str },
     /// A conf change type that etcd does not define.
     #[error(
-        "conf change type {0} is not known; \
-         check whether this version of etcd-syncer supports the primary's release"
+        "unknown conf change type {0}; hint: check that this version of etcd-syncer supports the \
+         primary's etcd version"
     )]
     ConfChangeType(u32),
 }

@@ -468,7 +468,7 @@ fn unknown_entry_types_are_rejected_and_reported() {
         problem(3, ""),
         DecodeProblem::EntryType {
             kind: 3,
-            name: "no raft type"
+            name: "not a raft entry type"
         }
     );
 }
@@ -538,15 +538,15 @@ fn fields_that_no_client_can_send_are_rejected() {
     assert_eq!(finding(&top), "unknown field 103 in request");
     assert_eq!(
         finding(&[0x20, 0x01]),
-        "field 4 in request has another type than it should"
+        "field 4 in request has the wrong wire type"
     );
     assert_eq!(
         finding(&[0x22, 0x05, 0x0a, 0x01]),
-        "request cannot be read: the bytes end inside a field"
+        "request cannot be read: the data ends inside a field"
     );
     assert_eq!(
         finding(&[0x22, 0x02, 0x0a, 0x01]),
-        "request.put cannot be read: the bytes end inside a field"
+        "request.put cannot be read: the data ends inside a field"
     );
 }
 

@@ -55,8 +55,9 @@ pub enum HistoryMode {
 /// A revision that does not fit in any transaction on the standby.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "entry {index} changes {ops} keys or ranges in one revision, and one transaction of the standby \
-     takes {capacity} at most: raise `--max-txn-ops` on the standby to {} (it is {txn_ops_max})",
+    "entry {index} changes {ops} keys or ranges in one revision, but one transaction on the \
+     standby can contain at most {capacity}; hint: raise `--max-txn-ops` on the standby to {} \
+     (currently {txn_ops_max})",
     enough_txn_ops(*ops)
 )]
 pub struct TooLarge {

@@ -184,7 +184,7 @@ impl Alarms {
             }
             ACTIVATE if is_raised => Err(Because("alarm is raised already")),
             ACTIVATE if kind == NONE && member == MemberId(0) => Err(Problem(
-                ResolveProblem::Poison("an alarm of no type is raised for no member"),
+                ResolveProblem::Poison("the entry raises an alarm with no type and no member"),
             )),
             ACTIVATE
                 if rules.unknown_alarm_crashes
@@ -192,7 +192,7 @@ impl Alarms {
                     && !self.is_raised(kind) =>
             {
                 Err(Problem(ResolveProblem::Poison(
-                    "an alarm of an undefined type is raised",
+                    "the entry raises an alarm of an undefined type",
                 )))
             }
             ACTIVATE => Ok(change),

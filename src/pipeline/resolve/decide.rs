@@ -253,19 +253,21 @@ fn needs(one: Decision, other: Decision) -> Decided {
 }
 
 const FIELD_UNKNOWN: ResolveProblem = ResolveProblem::Undecided(
-    "it has a field that the primary's release may know and this version of etcd-syncer does not: \
-     upgrade etcd-syncer",
+    "the entry has a field that this version of etcd-syncer does not know, but the primary may; \
+     hint: upgrade etcd-syncer",
 );
 const NO_TEXT: ResolveProblem = ResolveProblem::Undecided(
-    "the name or the password that it sets is not UTF-8 text, which not every etcd takes: delete that \
-     user or role on the primary",
+    "the entry sets a name or password that is not valid UTF-8, which only some etcd versions \
+     accept; hint: delete that user or role on the primary",
 );
-const NO_LAYERS: ResolveProblem = ResolveProblem::Undecided("no layers of checks are known");
+const NO_LAYERS: ResolveProblem =
+    ResolveProblem::Undecided("the alarm checks that the primary's members apply are unknown");
 const LAYERS_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
-    "alarms are raised (clear them first) and members may have started",
+    "alarms are active (disarm them first) and members may have restarted",
 );
 const RECORD_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
-    "the requester lost role root, which etcd 3.5 may not notice at once",
+    "the requesting user lost role root, which etcd 3.5 may not notice immediately",
 );
-const VIEW_UNKNOWN: ResolveProblem =
-    ResolveProblem::MembersDisagree("a range in the txn is looked at by its proposer only");
+const VIEW_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
+    "only the proposing member evaluates a range in this transaction",
+);

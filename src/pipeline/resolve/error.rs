@@ -34,16 +34,16 @@ impl ResolveError {
 impl ToMessage for ResolveError {
     fn to_message(&self) -> Message {
         let (index, kind, problem) = (self.index, self.kind, &self.problem);
-        let cause = message!["resolve entry {index} ({kind}): {problem}"];
+        let cause = message!["cannot evaluate entry {index} ({kind}): {problem}"];
         if !self.is_version_ambiguity() {
             return cause;
         }
         message![
             cause,
-            "; ",
+            "; hint: run ",
             Command::syncer("resync"),
-            " begins again with a snapshot of the primary. If the leader's log still has the \
-             entry, it is sent again: then install a snapshot with ",
+            " to start again from a snapshot of the primary; hint: if the leader still has the \
+             entry in its log and sends it again, install a snapshot with ",
             Command::syncer("replay --snapshot FILE --primary-cluster-id ID")
         ]
     }
@@ -51,31 +51,32 @@ impl ToMessage for ResolveError {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveProblem {
-    #[error("entry {expected} comes next; start the stream again from its checkpoint")]
+    #[error("expected entry {expected}; hint: restart etcd-syncer to resume from the checkpoint")]
     OutOfOrder { expected: RaftIndex },
     /// The primary's own members crash when they apply the entry.
     #[error(
-        "{0}: the primary's members crash on this entry; \
-         repair the primary first, then install a snapshot of it"
+        "{0}: the primary's members crash on this entry; hint: repair the primary first, then \
+         install a snapshot of it"
     )]
     Poison(&'static str),
     /// Members apply the entry differently, and the majority's result is unknown.
     #[error(
-        "{0}, so members of the primary apply this entry differently, and which way most of them \
-         take is not known; compare the members, then install a snapshot of the one that is right"
+        "{0}, so members of the primary apply this entry differently, and the majority's result \
+         is unknown; hint: compare the members, then install a snapshot of a correct member"
     )]
     MembersDisagree(&'static str),
     /// Two candidate versions apply the entry differently.
     #[error("{}", versions_differ(*.one, *.other))]
     VersionsDiffer { one: Version, other: Version },
     /// The effect depends on something that is not in the log.
-    #[error("{0}; install a snapshot taken after the entry")]
+    #[error("{0}; hint: install a snapshot taken after the entry")]
     Undecided(&'static str),
     /// The compaction destroys live keys on the primary's disks.
     #[error(
-        "the compaction at revision {revision} loses live keys in the primary, since that revision \
-         deleted them and put them again ({keys} keys, the first is {first}; etcd issue 22376); \
-         restart the primary's members one by one, check these keys, then install a snapshot"
+        "the compaction at revision {revision} loses live keys in the primary, because that \
+         revision deleted and recreated them ({keys} keys, the first is {first}; etcd issue \
+         22376); hint: restart the primary's members one at a time, check these keys, then \
+         install a snapshot"
     )]
     CompactionLosesKeys {
         revision: Revision,
@@ -84,11 +85,11 @@ pub enum ResolveProblem {
     },
     /// A value fetched from the standby does not match the digest of the primary's value.
     #[error(
-        "the standby's value of {key} is not the primary's: something else writes to the standby; \
-         stop it, run a check, then install a snapshot"
+        "the standby's value of {key} differs from the primary's: another client writes to the \
+         standby; hint: stop that client, run a check, then install a snapshot"
     )]
     StandbyDiffers { key: DisplayKey },
-    #[error("{0} cannot grow any more; install a snapshot of the primary")]
+    #[error("{0} would overflow; hint: install a snapshot of the primary")]
     Overflow(&'static str),
 }
 
@@ -113,13 +114,13 @@ impl From<ResolveProblem> for NoEffect {
 fn versions_differ(one: Version, other: Version) -> String {
     if one.is_beyond_known() {
         return format!(
-            "etcd {one} is newer than this version of etcd-syncer, which cannot tell what it did with \
-             the entry: upgrade etcd-syncer"
+            "etcd {one} is newer than this version of etcd-syncer, which cannot determine how it \
+             applied the entry; hint: upgrade etcd-syncer"
         );
     }
     format!(
-        "etcd {one} and {other} apply it differently, and which of them the primary's members ran at \
-         this entry is not known"
+        "etcd {one} and {other} apply it differently, and the version that the primary's members \
+         ran at this entry is unknown"
     )
 }
 

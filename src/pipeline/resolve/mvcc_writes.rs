@@ -133,7 +133,7 @@ impl<'a> EntryWriter<'a> {
 }
 
 const KEY_GONE: ResolveProblem = ResolveProblem::Poison(
-    "a put keeps the value or lease of a key that the same txn deleted before",
+    "a put keeps the value or lease of a key that the same transaction has deleted",
 );
 const LEASE_GONE: ResolveProblem =
-    ResolveProblem::Poison("a put keeps the lease of a key whose lease is gone");
+    ResolveProblem::Poison("a put keeps the lease of a key whose lease no longer exists");

@@ -196,6 +196,6 @@ fn is_unsortable(range: &RangeRequest) -> bool {
 
 const SORT_TARGET_LAST: i32 = 4;
 
-const UNSET: ResolveProblem = ResolveProblem::Poison("a txn holds a request that is not set");
+const UNSET: ResolveProblem = ResolveProblem::Poison("a transaction contains an empty request");
 const UNSORTABLE: ResolveProblem =
-    ResolveProblem::Poison("a nested txn holds a range with an undefined sort target");
+    ResolveProblem::Poison("a nested transaction contains a range with an undefined sort target");

@@ -43,13 +43,13 @@ pub(in crate::pipeline) fn known_versions() -> impl Iterator<Item = Version> {
 pub enum UnknownVersion {
     /// Older or newer than the supported minor versions.
     #[error(
-        "how etcd {0} applies entries is not known, only 3.4 to 3.7 are; \
-         use a version of etcd-syncer that supports it"
+        "etcd {0} is not supported, only 3.4 to 3.7 are; hint: use a version of etcd-syncer that \
+         supports it"
     )]
     Unsupported(Version),
     #[error(
-        "a member runs a preview of etcd {0}, and how previews apply entries is not known; \
-         run a release there"
+        "a member runs a pre-release of etcd {0}, which is not supported; hint: run a stable \
+         version on that member"
     )]
     PreRelease(Version),
 }
@@ -278,8 +278,8 @@ mod tests {
         assert_eq!(refused, UnknownVersion::PreRelease(preview));
         assert_eq!(
             refused.to_string(),
-            "a member runs a preview of etcd 3.7.0, and how previews apply entries is not known; \
-             run a release there"
+            "a member runs a pre-release of etcd 3.7.0, which is not supported; hint: run a \
+             stable version on that member"
         );
     }
 

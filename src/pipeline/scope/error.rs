@@ -27,13 +27,14 @@ impl From<ScopeProblem> for ScopeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeProblem {
     #[error(
-        "--{option}: an empty prefix is every key; leave the option out, or unset its variable"
+        "--{option}: an empty prefix matches every key; hint: omit the option, or unset its \
+         environment variable"
     )]
     Empty { option: &'static str },
     /// The prefixes are too long to be stored in every checkpoint.
     #[error(
-        "--include-prefix, --exclude-prefix and --rewrite-prefix: they have {bytes} bytes together, \
-         and {most} is the most; use fewer or shorter ones"
+        "--include-prefix, --exclude-prefix and --rewrite-prefix total {bytes} bytes, but the \
+         limit is {most}; hint: use fewer or shorter prefixes"
     )]
     TooLong {
         /// The total length of all prefixes.
@@ -41,37 +42,37 @@ pub enum ScopeProblem {
         most: usize,
     },
     #[error(
-        "--include-prefix {}: these are keys of etcd-syncer itself, which are never replicated; \
-         leave it out", show(.0)
+        "--include-prefix {}: these keys are reserved for etcd-syncer and are never replicated; \
+         hint: omit this prefix", show(.0)
     )]
     IncludesReserved(Bytes),
     #[error(
-        "--exclude-prefix {}: no key that is included begins so; correct it, or leave it out",
+        "--exclude-prefix {}: no included key has this prefix; hint: correct or omit it",
         show(.0)
     )]
     NothingToExclude(Bytes),
     #[error(
-        "--include-prefix {}: --exclude-prefix takes all of it out again, and counts more; leave \
-         one of them out", show(.0)
+        "--include-prefix {}: --exclude-prefix excludes all of these keys and takes precedence; \
+         hint: omit one of the two", show(.0)
     )]
     Excluded(Bytes),
     #[error("--exclude-prefix: every key is excluded, so there is nothing to replicate")]
     Nothing,
     #[error(
-        "--rewrite-prefix {rewrite}: no key in scope begins with {:?}, or longer rewrites take them \
-         all; correct it, or leave it out", show(&.rewrite.from)
+        "--rewrite-prefix {rewrite}: no key in scope starts with {:?}, or longer rewrites match \
+         all such keys; hint: correct or omit it", show(&.rewrite.from)
     )]
     NothingToRewrite { rewrite: Rewrite },
     #[error(
-        "--rewrite-prefix {rewrite}: the key {:?} itself would have no name on the standby; write a \
-         prefix of at least one byte after the =", show(&.rewrite.from)
+        "--rewrite-prefix {rewrite}: the key {:?} itself would have an empty name on the standby; \
+         hint: specify a prefix of at least one byte after the =", show(&.rewrite.from)
     )]
     NoName { rewrite: Rewrite },
-    #[error("--rewrite-prefix {0} and {1}: only one of them can be done; leave the other out")]
+    #[error("--rewrite-prefix {0} and {1} conflict; hint: omit one of the two")]
     Ambiguous(Rewrite, Rewrite),
     #[error(
-        "--rewrite-prefix {rewrite}: the primary's key {} would be {} on the standby, and keys of \
-         etcd-syncer itself have such names; write another prefix after the =",
+        "--rewrite-prefix {rewrite}: the primary's key {} would be {} on the standby, which is \
+         reserved for etcd-syncer; hint: specify a different prefix after the =",
         show(.key), show(.name)
     )]
     Reserved {
@@ -82,8 +83,8 @@ pub enum ScopeProblem {
         name: Bytes,
     },
     #[error(
-        "--rewrite-prefix: the primary's keys {} and {} would both be {} on the standby; exclude \
-         the one or the other by --exclude-prefix, or rewrite to a prefix that nothing has",
+        "--rewrite-prefix: the primary's keys {} and {} would both be {} on the standby; hint: \
+         exclude one of them with --exclude-prefix, or rewrite to an unused prefix",
         show(.one), show(.other), show(.name)
     )]
     Collision {

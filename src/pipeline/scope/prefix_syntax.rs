@@ -8,7 +8,10 @@ use bytes::Bytes;
 
 pub(super) fn prefix(text: &str) -> Result<Bytes, &'static str> {
     if text.trim() != text {
-        return Err("blanks at its ends are most likely not meant; write one that is as \\x20");
+        return Err(
+            "leading or trailing whitespace is probably a mistake (write an intended space as \
+             \\x20)",
+        );
     }
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -29,7 +32,7 @@ pub(super) fn prefix(text: &str) -> Result<Bytes, &'static str> {
     Ok(bytes.into())
 }
 
-const ESCAPES: &str = "a backslash begins \\xHH, which is a byte in hexadecimal, or \\\\";
+const ESCAPES: &str = "a backslash must start \\xHH (a byte in hexadecimal) or \\\\";
 
 fn hex(digit: u8) -> Result<u8, &'static str> {
     let value = char::from(digit).to_digit(16).ok_or(ESCAPES)?;

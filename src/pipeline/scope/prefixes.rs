@@ -136,7 +136,7 @@ pub fn parse(
         let wrong = |why| (REWRITE, text.clone(), why);
         let (from, to) = text
             .split_once('=')
-            .ok_or_else(|| wrong("write it as FROM=TO, such as app/=copy/app/"))?;
+            .ok_or_else(|| wrong("expected FROM=TO, such as app/=copy/app/"))?;
         Ok(Rewrite {
             from: prefix_syntax::prefix(from).map_err(wrong)?,
             to: prefix_syntax::prefix(to).map_err(wrong)?,

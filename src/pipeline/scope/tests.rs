@@ -150,36 +150,36 @@ fn invalid_prefixes_are_rejected_with_the_option_name() {
     let cases: &[Case<'_>] = &[
         (&[""], &[], &[], "--include-prefix: an empty prefix"),
         (&[], &[""], &[], "--exclude-prefix: an empty prefix"),
-        (&[&long], &[], &[], "4097 bytes together, and 4096"),
+        (&[&long], &[], &[], "4097 bytes, but the limit is 4096"),
         (
             &["-etcd-syncer-meta-/s"],
             &[],
             &[],
-            "--include-prefix -etcd-syncer-meta-/s: these are keys of etcd-syncer itself",
+            "--include-prefix -etcd-syncer-meta-/s: these keys are reserved for etcd-syncer",
         ),
         (
             &["a/"],
             &["b/"],
             &[],
-            "--exclude-prefix b/: no key that is included begins so",
+            "--exclude-prefix b/: no included key has this prefix",
         ),
         (
             &[],
             &["-etcd-syncer-meta-/"],
             &[],
-            "no key that is included begins so",
+            "no included key has this prefix",
         ),
         (
             &["a/", "b/"],
             &["a"],
             &[],
-            "--include-prefix a/: --exclude-prefix takes all of it out",
+            "--include-prefix a/: --exclude-prefix excludes all of these keys",
         ),
         (
             &["a/"],
             &[],
             &["b/=c/"],
-            "--rewrite-prefix b/=c/: no key in scope begins with \"b/\"",
+            "--rewrite-prefix b/=c/: no key in scope starts with \"b/\"",
         ),
         (&["a/"], &["a/b/"], &["a/b/=c/"], "no key in scope"),
         (
@@ -194,12 +194,12 @@ fn invalid_prefixes_are_rejected_with_the_option_name() {
             &["a="],
             "--rewrite-prefix a=: the key \"a\" itself",
         ),
-        (&[], &[], &["="], "would have no name"),
+        (&[], &[], &["="], "would have an empty name"),
         (
             &["a/"],
             &[],
             &["a/=b/", "a/=c/"],
-            "--rewrite-prefix a/=b/ and a/=c/: only one",
+            "--rewrite-prefix a/=b/ and a/=c/ conflict",
         ),
         (
             &["a/"],
@@ -217,7 +217,7 @@ fn invalid_prefixes_are_rejected_with_the_option_name() {
             &[],
             &[],
             &["a/=b/"],
-            "the primary's keys a/ and b/ would both be b/ on the standby; exclude",
+            "the primary's keys a/ and b/ would both be b/ on the standby; hint: exclude",
         ),
         (
             &["a/", "b/"],

@@ -20,11 +20,12 @@ impl Prefixes {
         let all = include.chain(exclude).chain(rewrites);
         all.filter_map(|(option, prefix)| {
             let meant = match suggested_prefix(prefix)? {
-                b"" => "leave the option out if every key is meant".to_owned(),
+                b"" => "omit the option to match every key".to_owned(),
                 likely => format!("did you mean {}?", show(likely)),
             };
             Some(format!(
-                "--{option} {}: a * or a quote at the end is taken as part of the keys' names; {meant}",
+                "--{option} {}: a trailing * or quote is matched literally, as part of the key; \
+                 hint: {meant}",
                 show(prefix)
             ))
         })

@@ -6,57 +6,58 @@ use super::limits::{DEPTH_MAX, PAGE_BYTES_MAX};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BboltError {
-    #[error("read {bytes} bytes at byte {offset} of the database")]
+    #[error("cannot read {bytes} bytes at offset {offset} of the database")]
     Read {
         offset: u64,
         bytes: usize,
         #[source]
         source: io::Error,
     },
-    #[error("the file has {0} bytes and is no bbolt database")]
+    #[error("the file has only {0} bytes and is not a bbolt database")]
     TooShort(u64),
     #[error(
-        "the database was written by an etcd on a big-endian machine, whose files are not \
-         supported; take the snapshot from a member on another kind of machine"
+        "the database was written on a big-endian machine, which is not supported; hint: take the \
+         snapshot from a member on a little-endian machine"
     )]
     BigEndian,
-    #[error("no valid meta page: the file is no bbolt database, or its first pages are damaged")]
+    #[error("no valid meta page: the file is not a bbolt database, or its first pages are damaged")]
     NoMeta,
-    #[error("the meta page names {0}; the file is damaged")]
+    #[error("the file is damaged: its meta page specifies {0}")]
     Meta(&'static str),
-    #[error("the file is cut short: it has {have} bytes and the database {need}; fetch it again")]
-    Truncated { need: u64, have: u64 },
     #[error(
-        "page {page}: {flaw}; the file is damaged, or was copied while an etcd was writing to it"
+        "the file is truncated: it has {have} bytes, but the database needs {need}; hint: \
+         download it again"
     )]
+    Truncated { need: u64, have: u64 },
+    #[error("page {page}: {flaw}; the file is damaged, or was copied while etcd was writing to it")]
     Page { page: u64, flaw: PageCorruption },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PageCorruption {
-    #[error("there is no such page")]
+    #[error("the page does not exist")]
     NoSuchPage,
-    #[error("it says that it is page {0}")]
+    #[error("its header has page id {0}")]
     WrongId(u64),
     #[error("its flags are {0:#x}, neither branch nor leaf")]
     WrongKind(u16),
-    #[error("it goes on over {0} more pages, past the end of the database")]
+    #[error("its {0} overflow pages extend past the end of the database")]
     OverflowOutOfFile(u32),
-    #[error("it has {0} bytes, more than the {PAGE_BYTES_MAX} that are read")]
+    #[error("it has {0} bytes, more than the limit of {PAGE_BYTES_MAX}")]
     TooLong(u64),
-    #[error("it is reached twice")]
+    #[error("it is referenced twice")]
     ReachedTwice,
-    #[error("its {0} elements do not fit in")]
+    #[error("its {0} elements do not fit in the page")]
     TooManyElements(u16),
     #[error("it is a branch without children")]
     NoChildren,
-    #[error("it is a leaf beside branches or a branch beside leaves")]
+    #[error("its level mixes leaf and branch pages")]
     Uneven,
-    #[error("it lies more than {DEPTH_MAX} levels deep")]
+    #[error("it is more than {DEPTH_MAX} levels deep")]
     TooDeep,
     #[error("its level has more than four billion pages")]
     TooWide,
-    #[error("element {0} does not begin where the one before it ends")]
+    #[error("element {0} does not start where the previous element ends")]
     ElementMisplaced(u16),
     #[error("element {0} ends past the page")]
     ElementOutOfPage(u16),
@@ -65,17 +66,17 @@ pub enum PageCorruption {
     KeyLength(u16, u32),
     #[error("the flags of element {0} are {1:#x}")]
     ElementFlags(u16, u32),
-    #[error("the key of element {0} is not above the one before it")]
+    #[error("the key of element {0} is not greater than the previous key")]
     KeyOrder(u16),
-    #[error("the key of element {0} lies outside the range that the parent page names")]
+    #[error("the key of element {0} is outside the parent page's range")]
     KeyOutOfRange(u16),
     #[error("the bucket in element {0} has {1} bytes")]
     BucketLength(u16, usize),
-    #[error("element {0} is a bucket inside a bucket, which etcd never makes")]
+    #[error("element {0} is a nested bucket, which etcd never creates")]
     NestedBucket(u16),
-    #[error("element {0} lies outside all buckets, which etcd never does")]
+    #[error("element {0} is outside any bucket, which etcd never writes")]
     NotInBucket(u16),
-    #[error("the page inside an inline bucket is not one leaf")]
+    #[error("the page of an inline bucket is not a single leaf")]
     InlinePage,
     #[error("an inline bucket has {0} bytes after its last element")]
     InlineRest(usize),

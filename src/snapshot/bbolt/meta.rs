@@ -94,13 +94,13 @@ impl Meta {
 
     fn checked(self, size: u64) -> Result<Self, BboltError> {
         if self.high_water < PAGES_MIN {
-            return Err(BboltError::Meta("fewer pages than any database has"));
+            return Err(BboltError::Meta("fewer pages than the minimum"));
         }
         if !(2..self.high_water).contains(&self.root) {
-            return Err(BboltError::Meta("a root page that there is not"));
+            return Err(BboltError::Meta("a root page that does not exist"));
         }
         let need = self.page_bytes.checked_mul(self.high_water);
-        let need = need.ok_or(BboltError::Meta("more pages than any file has"))?;
+        let need = need.ok_or(BboltError::Meta("more pages than a file can have"))?;
         if need > size {
             return Err(BboltError::Truncated { need, have: size });
         }
@@ -203,7 +203,7 @@ mod tests {
     fn invalid_meta_pages_are_rejected() {
         let whole = file(&vector(), &vector());
         let cut = chosen(&whole[..172_031]).unwrap_err();
-        assert!(cut.contains("cut short: it has 172031 bytes and the database 172032"));
+        assert!(cut.contains("truncated: it has 172031 bytes, but the database needs 172032"));
         assert!(chosen(&whole[..79]).unwrap_err().contains("79 bytes"));
         assert!(chosen(&[]).unwrap_err().contains("0 bytes"));
         let none = chosen(&file(&[0; 80], &[0; 80])).unwrap_err();
@@ -220,7 +220,7 @@ mod tests {
         }
         assert!(with(56, 3).contains("fewer pages"));
         assert!(with(56, u64::MAX).contains("more pages"));
-        assert!(with(56, 43).contains("cut short"));
+        assert!(with(56, 43).contains("truncated"));
 
         let mut big = vector();
         big[16..20].reverse();

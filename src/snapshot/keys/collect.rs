@@ -109,7 +109,7 @@ impl Collector {
         let slot = Slot {
             hash: u32::from_le_bytes([a, b, c, d]),
             row: u32::try_from(self.rows.len())
-                .map_err(|_| RecordDecodeError::Range("how many keys"))?,
+                .map_err(|_| RecordDecodeError::Range("the number of keys"))?,
         };
         let is_of_name =
             |known: &Slot| known.hash == slot.hash && self.rows.name(known.row) == name;
@@ -130,7 +130,7 @@ impl Collector {
                 }
                 std::cmp::Ordering::Equal => {
                     return Err(RecordDecodeError::Unknown(
-                        "a key has two records of one revision",
+                        "a key has two records with the same revision",
                     ));
                 }
             }

@@ -20,7 +20,7 @@ pub(in crate::snapshot) fn member(key: &[u8], value: &[u8]) -> Result<Member, Re
 
 pub(in crate::snapshot) fn member_id(key: &[u8]) -> Result<MemberId, RecordDecodeError> {
     let digits = text("the id of a member", key)?;
-    MemberId::parse_hex(&digits).ok_or(RecordDecodeError::Unknown("its key is no member id"))
+    MemberId::parse_hex(&digits).ok_or(RecordDecodeError::Unknown("its key is not a member id"))
 }
 
 /// raft's last configuration. After `snapshot restore` it still lists the members of the source

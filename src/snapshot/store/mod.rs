@@ -30,15 +30,15 @@ pub enum RecordDecodeError {
     Length { what: &'static str, bytes: usize },
     #[error("its value cannot be read: {0}")]
     Wire(#[from] wire::WireError),
-    #[error("field {0} of its value has another form than it should")]
+    #[error("field {0} of its value has the wrong wire type")]
     Form(u64),
     #[error("{0} is out of range")]
     Range(&'static str),
-    #[error("{0} is not UTF-8 text")]
+    #[error("{0} is not valid UTF-8")]
     Text(&'static str),
     #[error("its value cannot be read: {0}")]
     Json(#[source] serde_json::Error),
-    #[error("its key and its value name different {0}")]
+    #[error("its key and its value refer to different {0}")]
     Mismatch(&'static str),
     #[error("{0}")]
     Unknown(&'static str),

@@ -351,7 +351,7 @@ impl EtcdStandby {
             NewPassword::Hash(hash) => (String::new(), base64::encode(hash.expose())),
         };
         if password.is_empty() && hashed_password.is_empty() {
-            return Err(Failure::Refused("an empty password".into()));
+            return Err(Failure::Refused("the password is empty".into()));
         }
         Ok(etcdpb::AuthUserChangePasswordRequest {
             name: name.to_owned(),
@@ -362,8 +362,9 @@ impl EtcdStandby {
 
     fn our_password(&self) -> Result<String, Failure> {
         let credentials = self.cluster.session().credentials();
-        let credentials =
-            credentials.ok_or_else(|| Failure::Refused("no password of our own".into()))?;
+        let credentials = credentials.ok_or_else(|| {
+            Failure::Refused("no password is configured for etcd-syncer's user".into())
+        })?;
         text(credentials.password.expose())
     }
 
@@ -380,9 +381,10 @@ impl EtcdStandby {
         };
         match proof {
             Err(Failure::Refused(what)) => Err(Failure::Refused(message![
-                "auth was enabled there, as on the primary, and now ",
+                "auth was enabled on the standby to match the primary, and etcd-syncer's login \
+                 now fails: ",
                 what,
-                "; log in as root with the primary's password and correct that, or ",
+                "; hint: log in as root with the primary's password and correct the user, or run ",
                 Command::etcdctl(Side::Standby, "auth disable")
             ])),
             other => other,
@@ -403,14 +405,15 @@ fn grant(role: &str, permission: &Permission) -> etcdpb::AuthRoleGrantPermission
 
 fn text(password: &Bytes) -> Result<String, Failure> {
     String::from_utf8(password.to_vec())
-        .map_err(|_| Failure::Refused("a password that is no text".into()))
+        .map_err(|_| Failure::Refused("the password is not valid UTF-8".into()))
 }
 
 /// 256 random bits. In base64 they stay below bcrypt's limit of 72 bytes, which etcd enforces.
 fn random_password() -> Result<String, Failure> {
     let mut random = [0; 32];
-    getrandom::fill(&mut random)
-        .map_err(|error| Failure::NotApplied(format!("draw a random password: {error}")))?;
+    getrandom::fill(&mut random).map_err(|error| {
+        Failure::NotApplied(format!("cannot generate a random password: {error}"))
+    })?;
     Ok(base64::encode(&random))
 }
 

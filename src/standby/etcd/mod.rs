@@ -92,7 +92,9 @@ impl EtcdStandby {
             return Ok(request::txn(transaction, self.scope.standby_ranges()));
         };
         if !transaction.links.is_empty() {
-            return Err(Failure::TooManyOps("a chain on shared keys".to_owned()));
+            return Err(Failure::TooManyOps(
+                "chained transactions are not supported on shared keys".to_owned(),
+            ));
         }
         let limit = match self.txn_ops_max {
             Some(limit) => limit,
@@ -108,7 +110,7 @@ impl EtcdStandby {
         let ops = nest(ops, list_max(limit)).ok_or_else(|| {
             let enough = enough_txn_ops(count);
             Failure::TooManyOps(format!(
-                "{count}; --max-txn-ops={enough} on the standby is enough"
+                "{count}; hint: set --max-txn-ops={enough} on the standby"
             ))
         })?;
         Ok(request::conditional_txn(transaction, &ops))

@@ -56,7 +56,7 @@ pub(super) enum LeaderError {
         itertools::join(.0, "; ")
     )]
     NotFound(Vec<LeaderError>),
-    #[error("{url} refused a proposal (HTTP {status})")]
+    #[error("{url} rejected a proposal (HTTP {status})")]
     Refused { url: String, status: StatusCode },
     #[error("the standby's leader accepted proposals but did not apply them")]
     NotApplied,

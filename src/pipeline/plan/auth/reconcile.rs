@@ -345,8 +345,8 @@ impl Draft<'_> {
             shortfall.enable = Some("user root of the primary does not have role root");
         } else if self.terms.access == StandbyLogin::NoPassword && !was_enabled {
             shortfall.enable = Some(
-                "this program has no login of its own there: set --standby-password-file or \
-                 --standby-cert, and start it again",
+                "etcd-syncer has no credentials for the standby; hint: set \
+                 --standby-password-file or --standby-cert, then restart etcd-syncer",
             );
         } else {
             if self.terms.access == StandbyLogin::Password && !self.is_own_password_set {
@@ -367,12 +367,13 @@ enum Goal {
     NotReplicable(&'static str),
 }
 
-const ONLY_THE_HASH: &str = "the primary's log holds only the hash of the password, and etcd 3.4 \
-                             takes no hash: upgrade the standby, or set the password there once \
-                             clients have moved, with `etcdctl user passwd`";
-const HASH_FORGOTTEN: &str = "etcd 3.4 takes no hash of a password, and this process no longer \
-                              knows it: upgrade the standby, and then change the password on the \
-                              primary, or resync";
+const ONLY_THE_HASH: &str = "the primary's log contains only the password's hash, and etcd 3.4 \
+                             does not accept hashes; hint: upgrade the standby, or set the \
+                             password there with `etcdctl user passwd` after clients have moved";
+const HASH_FORGOTTEN: &str = "etcd 3.4 does not accept password hashes, and this instance no \
+                              longer has the hash; hint: upgrade the standby, then change the \
+                              password on the primary or resync";
 const EMPTY: &str = "the password is empty on the primary";
-const LOST: &str = "the standby does not have the password, and this process, which began after it \
-                    was set, does not know its hash: change the password on the primary, or resync";
+const LOST: &str = "the standby does not have the password, and this instance does not have its \
+                    hash because it started after the password was set; hint: change the \
+                    password on the primary, or resync";

@@ -26,7 +26,7 @@ pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), ResolveProbl
     let of_key = role.permissions.get(first..after).unwrap_or_default();
     if role.unordered.contains(&new.key) && of_key.iter().any(same_range) {
         return Err(ResolveProblem::Undecided(
-            "the role holds several permissions of this key in an unknown order",
+            "the role has several permissions for this key in an unknown order",
         ));
     }
     if of_key.first().is_some_and(same_range) {

@@ -150,7 +150,7 @@ fn change_password(
     let user = auth.users.get(name).ok_or(NO_USER)?;
     if user.login == Login::Unspecified && rules.optionless_change_crashes {
         return Err(Problem(ResolveProblem::Poison(
-            "the password of a user stored by etcd 3.3 is changed",
+            "the entry changes the password of a user created by etcd 3.3",
         )));
     }
     let password = if rules.passwords_come_hashed && user.login == Login::NoPassword {
@@ -174,7 +174,7 @@ fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Password, NoEffe
     }
     if clear.len() > HASHED_BYTES_MAX {
         return Err(Problem(ResolveProblem::Undecided(
-            "whether a password of more than 72 bytes is refused depends on the build of etcd",
+            "whether etcd rejects a password of more than 72 bytes depends on its build",
         )));
     }
     let clear = Bytes::copy_from_slice(clear.as_bytes());
@@ -260,7 +260,7 @@ fn grant_permission(
     let Some(perm) = &request.perm else {
         return match role {
             Some(_) if !rules.missing_permission_refused => Err(Problem(ResolveProblem::Poison(
-                "a permission is granted that is not given",
+                "the entry grants a permission but does not specify one",
             ))),
             Some(_) | None => Err(Because("permission is not given")),
         };

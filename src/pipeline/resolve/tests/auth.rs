@@ -803,7 +803,7 @@ fn former_root(version: &str) -> Fixture {
     f
 }
 
-const SEEN: &str = "the requester lost role root, which etcd 3.5 may not notice at once";
+const SEEN: &str = "the requesting user lost role root, which etcd 3.5 may not notice immediately";
 
 #[test]
 fn deleted_admin_may_still_be_read_from_a_stale_record() {
