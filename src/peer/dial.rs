@@ -139,20 +139,20 @@ impl Dialer {
 
     async fn stream(&mut self, mut exchange: Exchange, identity: Identity) -> DialOutcome {
         self.reported = None;
-        tracing::debug!(member = %self.link.id, kind = self.kind.name(), "stream opened");
+        tracing::debug!(member = %self.link.id, kind = self.kind.name(), "raft stream opened");
         let up = Streaming::begin(self);
         let read = self.read(exchange.response.body_mut(), identity).await;
         drop(up);
         let (member, kind) = (self.link.id, self.kind.name());
         match read {
-            Ok(why) => tracing::debug!(%member, kind, why, "stream closed"),
+            Ok(why) => tracing::debug!(%member, kind, why, "raft stream closed"),
             Err(error) if self.shared.report_unknown(member, &error).await => {
                 return DialOutcome::Unknown;
             }
             Err(error) => {
                 self.shared.stats.stream_errors.increment();
                 let error = with_causes(&error);
-                tracing::warn!(%member, kind, error, "stream closed");
+                tracing::warn!(%member, kind, error, "raft stream closed");
             }
         }
         DialOutcome::Streamed
@@ -179,13 +179,13 @@ impl Dialer {
         loop {
             let asked = Instant::now();
             let frame = match timeout(self.shared.config.stream_idle_timeout, body.frame()).await {
-                Err(_) => return Ok("it was silent for too long"),
-                Ok(None) => return Ok("the member closed it"),
-                Ok(Some(Err(_))) => return Ok("the connection broke"),
+                Err(_) => return Ok("idle timeout"),
+                Ok(None) => return Ok("closed by the member"),
+                Ok(Some(Err(_))) => return Ok("connection lost"),
                 Ok(Some(Ok(frame))) => frame,
             };
             if asked.elapsed() >= CLOSED_AFTER {
-                return Ok("the member closed it long ago");
+                return Ok("closed by the member while this instance was stalled");
             }
             let Ok(chunk) = frame.into_data() else {
                 continue;
@@ -206,7 +206,7 @@ impl Dialer {
         let (member, kind) = (self.link.id, self.kind.name());
         let is_news = self.reported.replace(answer) != Some(answer);
         if is_news && answer != DialResponse::NotKnownYet {
-            tracing::warn!(%member, kind, ?answer, "member refuses a stream");
+            tracing::warn!(%member, kind, ?answer, "a member rejected a raft stream");
         }
         match answer {
             DialResponse::Removed => {
@@ -242,7 +242,7 @@ impl Dialer {
         if self.failures == 0 && self.kind == StreamKind::Message {
             tracing::warn!(%member, error, "cannot reach a member of the primary");
         } else {
-            tracing::debug!(%member, kind, error, "cannot dial a stream");
+            tracing::debug!(%member, kind, error, "cannot dial a raft stream");
         }
     }
 }

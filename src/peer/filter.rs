@@ -67,32 +67,32 @@ const REJECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Why a message was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("messages of kind {number} never leave")]
+    #[error("messages of kind {number} are never sent")]
     Kind { number: u32 },
-    #[error("the message names other members than those it goes between")]
+    #[error("the message's sender or recipient does not match the connection")]
     Address,
     #[error("the message has fields that its kind must not have")]
     Shape,
     #[error("term {term} exceeds the highest received from a leader, {highest}")]
     Term { term: Term, highest: Term },
-    #[error("index {index} exceeds the durable one, {durable}")]
+    #[error("index {index} exceeds the durable index, {durable}")]
     NotDurable {
         index: RaftIndex,
         durable: RaftIndex,
     },
-    #[error("index {index} exceeds the last one that the receiver has shown, {shown}")]
+    #[error("index {index} exceeds the recipient's last known index, {shown}")]
     BeyondLeaderLog { index: RaftIndex, shown: RaftIndex },
-    #[error("the heartbeat context is not one of the receiver's")]
+    #[error("the heartbeat context did not come from the recipient")]
     Context,
     #[error("the same rejection of index {index} was sent a moment ago")]
     RepeatedReject { index: RaftIndex },
-    #[error("answers are muted")]
+    #[error("responses are suspended")]
     Muted,
-    #[error("member {to} gets no answers until it may send its snapshot again")]
+    #[error("responses to member {to} are paused until it may resend its snapshot")]
     Paused { to: MemberId },
-    #[error("not joined yet")]
+    #[error("the learner has not joined yet")]
     NotJoined,
-    #[error("member {to} is not known")]
+    #[error("member {to} is unknown")]
     UnknownMember { to: MemberId },
     #[error("the queue to member {to} is full")]
     QueueFull { to: MemberId },

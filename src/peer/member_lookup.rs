@@ -19,7 +19,7 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::exit::with_causes;
 use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
-use crate::tls::Tls;
+use crate::tls::{Tls, join_failures};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
@@ -41,12 +41,13 @@ pub struct Enrollment {
 
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    #[error("no peer URL of the primary is given")]
+    #[error("no peer URL of the primary is set")]
     NoUrls,
-    #[error("no member of the primary answers: {0}")]
+    #[error("no member of the primary responds: {0}")]
     NoAnswer(Causes),
     #[error(
-        "{one_url} belongs to cluster {one}, but {other_url} to {other}: name one cluster only"
+        "{one_url} belongs to cluster {one}, but {other_url} belongs to cluster {other}; hint: \
+         specify the peer URLs of one cluster only"
     )]
     DifferentClusters {
         one_url: String,
@@ -55,14 +56,14 @@ pub enum JoinError {
         other: ClusterId,
     },
     #[error(
-        "{url} is the URL of {name}, a running member of the primary: give this program a URL of its \
-         own"
+        "{url} is the URL of {name}, a running member of the primary; hint: use a separate peer \
+         URL for etcd-syncer"
     )]
     RunningMember { name: String, url: String },
     /// The member with the learner's URL was added without `--learner`, or was promoted later.
     #[error("{}", self.to_message())]
     Voter { url: String, found: Box<Enrollment> },
-    #[error("members {one} and {other} both have the URL {url}: remove the wrong one")]
+    #[error("members {one} and {other} both have the URL {url}; hint: remove the wrong member")]
     Ambiguous {
         one: MemberId,
         other: MemberId,
@@ -77,7 +78,7 @@ impl ToMessage for JoinError {
         };
         let us = found.identity.us;
         message![
-            "member {us} with URL {url} is a voter: remove it with ",
+            "member {us} with URL {url} is a voter; hint: remove it with ",
             Command::etcdctl(Side::Primary, "member remove").arg(us),
             ", and add it again with --learner"
         ]
@@ -90,11 +91,9 @@ pub struct Causes(pub Vec<(String, member_queries::FetchError)>);
 
 impl fmt::Display for Causes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (position, (url, error)) in self.0.iter().enumerate() {
-            let separator = if position == 0 { "" } else { "; " };
-            write!(f, "{separator}{url}: {}", with_causes(error))?;
-        }
-        Ok(())
+        let failures = self.0.iter();
+        let failures = failures.map(|(url, error)| format!("{url}: {}", with_causes(error)));
+        f.write_str(&join_failures(failures))
     }
 }
 
@@ -289,26 +288,26 @@ mod tests {
         let cases = [
             (
                 vec![answer("y", 5, &[running])],
-                "http://us is the URL of m2, a running member of the primary: give this program a \
-                 URL of its own",
+                "http://us is the URL of m2, a running member of the primary; hint: use a \
+                 separate peer URL for etcd-syncer",
             ),
             (
                 voter,
-                "member 2 with URL http://us is a voter: remove it with `etcdctl --endpoints=PRIMARY \
-                 member remove 2`, \
-                 and add it again with --learner",
+                "member 2 with URL http://us is a voter; hint: remove it with `etcdctl \
+                 --endpoints=PRIMARY member remove 2`, and add it again with --learner",
             ),
             (
                 twice,
-                "members 2 and 3 both have the URL http://us: remove the wrong one",
+                "members 2 and 3 both have the URL http://us; hint: remove the wrong member",
             ),
             (
                 two_clusters,
-                "y belongs to cluster 5, but z to 6: name one cluster only",
+                "y belongs to cluster 5, but z belongs to cluster 6; hint: specify the peer URLs \
+                 of one cluster only",
             ),
             (
                 vec![silent("y"), silent("z")],
-                "no member of the primary answers: y: not an etcd member's response: it has no \
+                "no member of the primary responds: y: not an etcd member's response: it has no \
                  cluster id; z: not an etcd member's response: it has no cluster id",
             ),
         ];

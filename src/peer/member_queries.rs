@@ -29,7 +29,7 @@ pub enum FetchError {
     #[error(transparent)]
     Http(#[from] HttpError),
     /// Status 404, which a client port returns for these paths.
-    #[error("this looks like a client port; peer URLs usually end in 2380")]
+    #[error("this looks like a client port; hint: use a peer URL, which usually ends in 2380")]
     NoPeerPort,
     #[error("status {status}: {text}")]
     Status {
@@ -43,11 +43,11 @@ pub enum FetchError {
     NoCluster,
     #[error("not an etcd member's response: {text:?} is not a version")]
     NoVersion { text: String },
-    #[error("not an etcd member's response: {text:?} is no time")]
+    #[error("not an etcd member's response: {text:?} is not a time")]
     NoTime { text: String },
     #[error("the response lists member {id} twice")]
     Twice { id: MemberId },
-    #[error("this member has just started, and has not caught up with its cluster yet")]
+    #[error("the member has just started and has not caught up with its cluster yet")]
     Starting,
 }
 

@@ -38,11 +38,19 @@ async fn post(shared: &TransportState, link: &MemberLink, message: Bytes) -> boo
     match call.send(tls, &url, limit, REFUSAL_BYTES_MAX).await {
         Ok(reply) if reply.status == StatusCode::NO_CONTENT => true,
         Ok(reply) => {
-            tracing::debug!(member = %link.id, status = %reply.status, "member refuses a message");
+            tracing::debug!(
+                member = %link.id,
+                status = %reply.status,
+                "a member rejected a message"
+            );
             false
         }
         Err(error) => {
-            tracing::debug!(member = %link.id, error = with_causes(&error), "cannot POST a message");
+            tracing::debug!(
+                member = %link.id,
+                error = with_causes(&error),
+                "cannot POST a message"
+            );
             false
         }
     }

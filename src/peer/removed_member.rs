@@ -37,7 +37,7 @@ pub async fn query_member_history(
             match query_one_member(tls, joined, (member.id, url), former, limit).await {
                 Ok(Some(known)) => return Some(known),
                 Ok(None) => {}
-                Err(error) => tracing::debug!(%url, %error, "cannot ask about a former member"),
+                Err(error) => tracing::debug!(%url, %error, "cannot look up a former member"),
             }
         }
     }

@@ -242,7 +242,7 @@ impl TransportState {
             return;
         };
         if let Err(refused) = self.send_by(&link, &answer) {
-            tracing::debug!(member = %link.id, %refused, "cannot acknowledge");
+            tracing::debug!(member = %link.id, %refused, "cannot send an acknowledgement");
         }
     }
 

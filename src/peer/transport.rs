@@ -85,9 +85,11 @@ impl Transport {
         };
         match tokio::task::spawn_blocking(move || spool::clear(&folder)).await {
             Ok(Ok(0)) | Err(_) => {}
-            Ok(Ok(count)) => tracing::debug!(count, "removed an earlier process's snapshots"),
+            Ok(Ok(count)) => {
+                tracing::debug!(count, "removed snapshot files left by an earlier run");
+            }
             // Not fatal: if the problem persists, the next snapshot reports it.
-            Ok(Err(error)) => tracing::warn!(%error, "cannot prepare the spool"),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot prepare the snapshot directory"),
         }
     }
 

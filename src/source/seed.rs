@@ -39,7 +39,8 @@ async fn copy(
     };
     if let Some(why) = primary.copy(file, attempt).await?.no_snapshot {
         tracing::warn!(
-            "the keys were read in pages, so the file has no users and no history: {why}"
+            "the keys were copied with range reads, so the file has no users and no history: \
+             {why}"
         );
     }
     Ok(DatabaseOrigin::of(primary.id))

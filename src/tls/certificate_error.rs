@@ -11,33 +11,40 @@ use crate::text::Escape as _;
 /// certificate /x/tls.crt expired at ..".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateFault {
-    #[error("expired at {}: renew it", shown(*at))]
+    #[error("expired at {}; hint: renew the certificate", shown(*at))]
     Expired { at: SystemTime },
-    #[error("is not valid before {}, and here it is {}: compare the clocks", shown(*from), shown(*now))]
+    #[error(
+        "is not valid before {}, but the local time is {}; hint: check the clocks",
+        shown(*from), shown(*now)
+    )]
     NotYetValid { from: SystemTime, now: SystemTime },
     /// `trusted` is the CA file's option and path.
     #[error(
-        "is signed by {}, which is not among the CAs in {trusted}: add that CA to the \
-         file, or have the certificate signed by one of them",
+        "is signed by {}, which is not among the CAs in {trusted}; hint: add that CA to the \
+         file, or use a certificate signed by one of those CAs",
         issuer.in_quotes()
     )]
     UnknownCa { issuer: String, trusted: String },
     #[error(
-        "is for {}, not for {wanted}: issue one that names {wanted} too",
+        "is for {}, not for {wanted}; hint: issue a certificate that also lists {wanted}",
         list(named)
     )]
     WrongHost { wanted: String, named: Vec<Host> },
     /// A member accepts a peer only from an address that the peer's certificate lists.
     #[error(
-        "is for {}, but we are seen at {seen}: issue one that names {seen} too",
+        "is for {}, but this host connects from {seen}; hint: issue a certificate that also \
+         lists {seen}",
         list(named)
     )]
     WrongAddress { seen: IpAddr, named: Vec<Host> },
-    #[error("is not for a {role}: issue one with {role}Auth in its extended key usage")]
+    #[error(
+        "is not valid for a {role}; hint: issue a certificate with {role}Auth in its extended \
+         key usage"
+    )]
     WrongUsage { role: TlsRole },
     #[error("is revoked: its serial number {} is in {list}", hex(serial))]
     Revoked { serial: Vec<u8>, list: String },
-    #[error("is for {found}, and {option} lets in only {}", allowed.join(", "))]
+    #[error("is for {found}, but {option} allows only {}", allowed.join(", "))]
     NotAllowed {
         option: &'static str,
         allowed: Vec<String>,

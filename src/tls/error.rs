@@ -13,16 +13,18 @@ use crate::text::{Escape as _, without_hints};
 pub enum ConnectionError {
     #[error("cannot resolve {host}: {why}")]
     Unresolved { host: String, why: io::Error },
-    #[error("{who}: this looks like a peer port; client URLs usually end in 2379")]
+    #[error(
+        "{who}: this looks like a peer port; hint: use a client URL, which usually ends in 2379"
+    )]
     PeerPort { who: String },
-    #[error("connect to {who}: {why}")]
+    #[error("cannot connect to {who}: {why}")]
     Unreachable { who: String, why: io::Error },
     #[error("the certificate of {who} {fault}")]
     RemoteCertificate {
         who: String,
         fault: CertificateFault,
     },
-    #[error("{who} refuses us: {name} {fault}")]
+    #[error("{who} rejected the connection: {name} {fault}")]
     LocalCertificate {
         who: String,
         name: String,
@@ -31,7 +33,8 @@ pub enum ConnectionError {
     /// The remote end rejected the local certificate, although local checks find no problem with
     /// it.
     #[error(
-        "{who} refuses {name} ({alert:?}): it must trust {}, the CA that signed it",
+        "{who} rejected {name} ({alert:?}); hint: make that host trust {}, the CA that signed \
+         the certificate",
         issuer.in_quotes()
     )]
     LocalCertificateUntrusted {
@@ -40,37 +43,45 @@ pub enum ConnectionError {
         alert: AlertDescription,
         issuer: String,
     },
-    #[error("{who} wants to see a certificate: set {option}")]
+    #[error("{who} requires a client certificate; hint: set {option}")]
     LocalCertificateMissing { who: String, option: &'static str },
-    #[error("{who} presents no certificate, as members of a cluster with TLS do")]
+    #[error("{who} presented no certificate, although members of a cluster with TLS always do")]
     RemoteCertificateMissing { who: String },
-    #[error("{who} speaks plain HTTP: use http:// in its URL")]
+    #[error("{who} uses plain HTTP; hint: use http:// in its URL")]
     PlainServer { who: String },
-    #[error("{who} speaks plain HTTP, and this port TLS: use https:// in the URL of this port")]
+    #[error(
+        "{who} uses plain HTTP, but this port uses TLS; hint: use https:// in the URL of this \
+         port"
+    )]
     PlainClient { who: String },
-    #[error("{who} speaks TLS: use https:// in its URL")]
+    #[error("{who} uses TLS; hint: use https:// in its URL")]
     TlsServer { who: String },
-    #[error("{who} speaks TLS, and this port plain HTTP: use http:// in the URL of this port")]
+    #[error(
+        "{who} uses TLS, but this port uses plain HTTP; hint: use http:// in the URL of this port"
+    )]
     TlsClient { who: String },
     /// Members send no alert for a revoked certificate.
     #[error(
-        "{who} hung up when it had seen {name}: look for its serial number, {serial}, in the \
-         revocation list there"
+        "{who} closed the connection after receiving {name}; hint: check whether its serial \
+         number, {serial}, is in that host's revocation list"
     )]
     HungUpAfterCertificate {
         who: String,
         name: String,
         serial: String,
     },
-    #[error("{who} hung up without an answer")]
+    #[error("{who} closed the connection without a response")]
     HungUp { who: String },
-    #[error("{0} does not let us connect within {1:?}")]
+    #[error("cannot connect to {0}: timed out after {1:?}")]
     ConnectTimeout(String, Duration),
-    #[error("{0} speaks TLS: set the options for that too, see --help")]
+    #[error(
+        "{0} uses TLS, but TLS is not configured for this connection; hint: set the TLS options \
+         (see --help)"
+    )]
     TlsNotConfigured(String),
-    #[error("no certificate can be for {0:?}")]
+    #[error("{0:?} is not a valid host name for a certificate")]
     NoHost(String),
-    #[error("speak TLS with {who}: {why}")]
+    #[error("TLS connection with {who} failed: {why}")]
     Other { who: String, why: io::Error },
 }
 

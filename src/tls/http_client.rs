@@ -33,9 +33,9 @@ pub enum HttpError {
     Exchange(#[from] hyper::Error),
     #[error("cannot write a request header")]
     Header(#[from] hyper::http::Error),
-    #[error("no answer within {} ms", waited.as_millis())]
+    #[error("no response within {} ms", waited.as_millis())]
     Timeout { waited: Duration },
-    #[error("the answer exceeds {limit_bytes} bytes")]
+    #[error("the response exceeds {limit_bytes} bytes")]
     TooLong { limit_bytes: usize },
 }
 

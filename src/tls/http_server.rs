@@ -127,7 +127,7 @@ impl HttpServer {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "accept a connection");
+                    tracing::warn!(%error, "cannot accept a connection");
                     tokio::select! {
                         () = ended.cancelled() => return,
                         () = sleep(ACCEPT_PAUSE) => {}
@@ -156,7 +156,7 @@ impl HttpServer {
             match certificate.matches_address(address).await {
                 true => Ok(()),
                 false => Err(format!(
-                    "a peer connects from {address}, and its certificate is for {}",
+                    "a peer connected from {address}, but its certificate is for {}",
                     list(&certificate.hosts)
                 )),
             }
@@ -165,13 +165,13 @@ impl HttpServer {
             let compared = timeout(HEAD_TIMEOUT, comparing).await;
             let compared =
                 compared.unwrap_or_else(|_| Err(format!("no DNS response for {address}")));
-            return compared.map_err(|why| format!("{why}: refused (--peer-verify-client-san)"));
+            return compared.map_err(|why| format!("{why}: rejected (--peer-verify-client-san)"));
         }
         let mut compared = lock(&self.compared);
         if compared.len() < REFUSALS_MAX && compared.insert(seen) {
             tokio::spawn(async move {
                 if let Err(why) = comparing.await {
-                    tracing::warn!("{why}: accepted, as --peer-verify-client-san is not set");
+                    tracing::warn!("{why}: accepted because --peer-verify-client-san is not set");
                 }
             });
         }

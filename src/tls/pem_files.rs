@@ -19,7 +19,7 @@ use super::x509::Parsed;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    #[error("read {option} {}: {source}", shown(path))]
+    #[error("cannot read {option} {}: {source}", shown(path))]
     Read {
         option: &'static str,
         path: PathBuf,
@@ -31,7 +31,7 @@ pub enum FilesError {
         path: PathBuf,
         why: String,
     },
-    #[error("create a certificate for {}: {why}", link.name())]
+    #[error("cannot create a certificate for {}: {why}", link.name())]
     Generate { link: Link, why: String },
 }
 
@@ -62,7 +62,7 @@ impl Material {
         let own = match (&settings.pair, &files.cert, &files.key) {
             (Some(pair), Some(cert), Some(key)) => {
                 let chain = certificates(settings.link.options().cert, &pair.cert, cert)?;
-                let name = format!("our certificate {}", pair.cert.display());
+                let name = format!("etcd-syncer's certificate {}", pair.cert.display());
                 dated.extend(named(&name, &chain));
                 Some(LocalIdentity::new(settings.link, pair, name, chain, key)?)
             }
@@ -143,7 +143,7 @@ pub fn shown(path: &Path) -> String {
     if path.exists() || text.starts_with(['/', '.']) && !text.contains('\n') {
         return text;
     }
-    "(a path is expected; what is given is not shown, as it may be secret)".to_owned()
+    "(not a path; the value is hidden because it may be a secret)".to_owned()
 }
 
 /// `why` must not quote the file, which may contain a key.
@@ -158,11 +158,11 @@ fn content(option: &'static str, path: &Path, why: impl Into<String>) -> FilesEr
 /// Describes a PEM error. The library's own messages quote the file, which may contain a key.
 fn malformed(error: &pem::Error) -> &'static str {
     match error {
-        pem::Error::MissingSectionEnd { .. } => "a line that begins with -----END is missing",
-        pem::Error::IllegalSectionStart { .. } => "a line that begins with -----BEGIN is malformed",
-        pem::Error::Base64Decode(_) => "what stands after a line with -----BEGIN is no base64",
-        pem::Error::SectionTooLarge => "it is too large",
-        pem::Error::Io(_) | pem::Error::NoItemsFound | _ => "it is no PEM",
+        pem::Error::MissingSectionEnd { .. } => "an -----END line is missing",
+        pem::Error::IllegalSectionStart { .. } => "a -----BEGIN line is malformed",
+        pem::Error::Base64Decode(_) => "the text after a -----BEGIN line is not valid base64",
+        pem::Error::SectionTooLarge => "a PEM section is too large",
+        pem::Error::Io(_) | pem::Error::NoItemsFound | _ => "the file is not in PEM format",
     }
 }
 
@@ -188,7 +188,11 @@ fn certificates(
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&separated(bytes)).collect();
     let found = found.map_err(|error| content(option, path, malformed(&error)))?;
     if found.is_empty() {
-        return Err(content(option, path, "it holds no certificate in PEM"));
+        return Err(content(
+            option,
+            path,
+            "the file contains no PEM certificate",
+        ));
     }
     Ok(found)
 }
@@ -208,12 +212,12 @@ impl LocalIdentity {
         let made = rcgen::generate_simple_self_signed([env!("CARGO_PKG_NAME").to_owned()]);
         let made = made.map_err(|error| failed(error.to_string()))?;
         let der = made.cert.der().clone();
-        let certificate =
-            Certificate::read(&der).ok_or_else(|| failed("it cannot be read back".to_owned()))?;
+        let certificate = Certificate::read(&der)
+            .ok_or_else(|| failed("the generated certificate cannot be parsed".to_owned()))?;
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
         let key = private_key::certified(vec![der], key);
         Ok(Self {
-            name: "our certificate, which was generated at the start,".to_owned(),
+            name: "etcd-syncer's auto-generated certificate".to_owned(),
             certificate,
             key: Arc::new(key.map_err(|error| failed(error.to_string()))?),
         })
@@ -228,17 +232,22 @@ impl LocalIdentity {
     ) -> Result<Self, FilesError> {
         let options = link.options();
         let certificate = chain.first().and_then(Certificate::read);
-        let certificate = certificate
-            .ok_or_else(|| content(options.cert, &pair.cert, "it is no X.509 certificate"))?;
+        let certificate = certificate.ok_or_else(|| {
+            content(
+                options.cert,
+                &pair.cert,
+                "the file is not an X.509 certificate",
+            )
+        })?;
         let key = PrivateKeyDer::from_pem_slice(&separated(key)).map_err(|_| {
-            let why = "it holds no private key in PEM, or one that is encrypted";
+            let why = "the file contains no PEM private key, or the key is encrypted";
             content(options.key, &pair.key, why)
         })?;
         let key = private_key::certified(chain, key).map_err(|error| {
             let why = match error {
                 private_key::KeyError::Mismatch => {
                     let (option, path) = (options.cert, pair.cert.display());
-                    format!("it is not the key of {option} {path}")
+                    format!("the key does not match {option} {path}")
                 }
                 private_key::KeyError::Unsupported => error.to_string(),
             };
@@ -268,7 +277,7 @@ fn trust(
         return Err(content(
             option,
             path,
-            "none of its certificates can be a CA",
+            "the file contains no usable CA certificate",
         ));
     }
     if malformed > 0 {
@@ -305,8 +314,13 @@ fn serials(
     }
     let mut serials = BTreeSet::new();
     for list in lists {
-        let (_, list) = CertificateRevocationList::from_der(&list)
-            .map_err(|_| content(option, path, "it holds no certificate revocation list"))?;
+        let (_, list) = CertificateRevocationList::from_der(&list).map_err(|_| {
+            content(
+                option,
+                path,
+                "the file contains no certificate revocation list",
+            )
+        })?;
         let revoked = list.iter_revoked_certificates();
         serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
     }

@@ -16,9 +16,9 @@ use super::provider;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KeyError {
-    #[error("it is not an RSA (2048 to 4096 bits), P-256, P-384, P-521 or Ed25519 key")]
+    #[error("the key is not an RSA (2048 to 4096 bits), P-256, P-384, P-521 or Ed25519 key")]
     Unsupported,
-    #[error("it is not the key of the certificate")]
+    #[error("the key does not match the certificate")]
     Mismatch,
 }
 

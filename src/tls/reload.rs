@@ -118,7 +118,7 @@ impl Tls {
         }
         let expires = material.expires().map(shown).unwrap_or_default();
         let link = self.settings.link.name();
-        tracing::info!(link, expires, "certificates were replaced");
+        tracing::info!(link, expires, "reloaded the certificates");
         state.digest = files.digest();
         state.material = Arc::new(material);
         Ok(())
@@ -143,7 +143,7 @@ impl Tls {
                 match &alarm {
                     Some(alarm) if alarm.is_expired => tracing::error!(link, "{}", alarm.text),
                     Some(alarm) => tracing::warn!(link, "{}", alarm.text),
-                    None => tracing::info!(link, "certificates are in order again"),
+                    None => tracing::info!(link, "certificates are valid again"),
                 }
                 told = alarm;
             }
@@ -158,7 +158,7 @@ impl Tls {
         let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACEMENT_GRACE);
         let unusable = unusable.map(|(why, _)| CertificateAlarm {
             is_expired: false,
-            text: format!("the new certificates are not used: {why}"),
+            text: format!("cannot use the new certificates: {why}"),
         });
         CertificateStatus {
             link: self.settings.link,
@@ -202,7 +202,10 @@ impl Material {
         }
         (now >= certificate.warn_from()).then(|| CertificateAlarm {
             is_expired: false,
-            text: format!("{name} expires at {}: renew it", shown(at)),
+            text: format!(
+                "{name} expires at {}; hint: renew the certificate",
+                shown(at)
+            ),
         })
     }
 }

@@ -13,16 +13,16 @@ pub struct Target {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    #[error("this is no URL with a host, such as https://10.0.0.1:2380")]
+    #[error("expected a URL with a host, such as https://10.0.0.1:2380")]
     Malformed,
-    #[error("the port must be a number up to 65535, such as in https://10.0.0.1:2380")]
+    #[error("the port must be a number up to 65535, as in https://10.0.0.1:2380")]
     Port,
-    #[error("URLs that begin with {0}:// are not supported: use https or http")]
+    #[error("the URL scheme {0}:// is not supported; hint: use https or http")]
     Scheme(String),
     /// Does not quote the URL, which may contain a password.
     #[error(
-        "there is a user or a password in this URL, which etcd ignores: leave it out; a name and a \
-         password are given by --standby-user and --standby-password-file, or by --primary-user and \
+        "the URL contains a user or password, which etcd ignores; hint: remove it, and set \
+         --standby-user and --standby-password-file, or --primary-user and \
          --primary-password-file"
     )]
     Login,

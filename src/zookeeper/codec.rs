@@ -39,18 +39,18 @@ pub const NO_AUTH: i32 = -102;
 /// A response that cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadResponse {
-    #[error("not a ZooKeeper response; name the client port, usually 2181")]
+    #[error("not a ZooKeeper response; hint: specify the client port, usually 2181")]
     Malformed,
     #[error(
-        "the server requires a login: set --zookeeper-user and --zookeeper-password-file if it \
-         accepts the digest scheme; SASL is not supported"
+        "the server requires a login; hint: set --zookeeper-user and --zookeeper-password-file \
+         if it accepts the digest scheme (SASL is not supported)"
     )]
     NeedsLogin,
-    #[error("the server denies access; check --zookeeper-user and its password")]
+    #[error("the server denied access; hint: check --zookeeper-user and its password")]
     Denied,
-    #[error("a response has {0} bytes, more than --receive-bytes-max")]
+    #[error("a response of {0} bytes exceeds --receive-bytes-max")]
     TooLarge(usize),
-    #[error("the server responds with error {0}")]
+    #[error("the server responded with error {0}")]
     Code(i32),
 }
 

@@ -33,7 +33,10 @@ const EVENT_BYTES: usize = 64;
 pub enum Disconnect {
     #[error("{}", describe_error(.0))]
     Connect(#[from] ConnectionError),
-    #[error("{}", .0.get_ref().and_then(|it| it.downcast_ref()).map_or(.0.to_string(), describe_error))]
+    #[error(
+        "{}",
+        .0.get_ref().and_then(|it| it.downcast_ref()).map_or(.0.to_string(), describe_error)
+    )]
     Io(#[from] io::Error),
     #[error(transparent)]
     Response(#[from] BadResponse),
@@ -41,19 +44,19 @@ pub enum Disconnect {
     Silent(Duration),
     #[error("the server closed the connection")]
     Closed,
-    #[error("more nodes changed than can be remembered while etcd is not written")]
+    #[error("too many nodes changed while the standby was not accepting writes")]
     Overflow,
 }
 
 /// Rewords the errors of the `tls` module, whose messages refer to URLs and etcd.
 fn describe_error(error: &ConnectionError) -> String {
     if let ConnectionError::TlsServer { .. } = error {
-        "the port speaks TLS: set --zookeeper-cacert".to_owned()
+        "the port uses TLS; hint: set --zookeeper-cacert".to_owned()
     } else if let ConnectionError::HungUp { .. } | ConnectionError::HungUpAfterCertificate { .. } =
         error
     {
-        "the server hung up: it is starting, has no quorum, is behind the last zxid seen, or does \
-         not admit this client"
+        "the server closed the connection: it is starting, has no quorum, is behind the last \
+         zxid seen, or does not accept this client"
             .to_owned()
     } else if let ConnectionError::Unreachable { why, .. } = error {
         why.to_string()

@@ -18,7 +18,7 @@ pub use connection::{Connection, Disconnect};
 
 use crate::etcd::ids::ClusterId;
 use crate::etcd::secret::Credentials;
-use crate::tls::{Target, Tls};
+use crate::tls::{Target, Tls, join_failures};
 use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
 /// The cluster id used in checkpoints, as ZooKeeper has none: "zk" in ASCII.
@@ -78,7 +78,7 @@ impl Ensemble {
         reasons.sort();
         Err(format!(
             "cannot connect to ZooKeeper: {}",
-            reasons.join("; ")
+            join_failures(reasons)
         ))
     }
 

@@ -5,18 +5,18 @@ use bytes::Bytes;
 /// Validates a path as ZooKeeper's `PathUtils.validatePath` does, but drops a trailing slash.
 pub fn parse(text: &str) -> Result<Bytes, &'static str> {
     let Some(rest) = text.strip_prefix('/') else {
-        return Err("a path begins with a slash, such as /dubbo");
+        return Err("a path must start with a slash, such as /dubbo");
     };
     if rest.is_empty() {
         return Ok(Bytes::from_static(b"/"));
     }
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if rest.split('/').any(|name| matches!(name, "" | "." | "..")) {
-        return Err("a path has a name after each slash, and neither . nor ..");
+        return Err("a path must not have an empty, . or .. component");
     }
     let is_reserved = |c| matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
     if rest.chars().any(|c| c.is_control() || is_reserved(c)) {
-        return Err("it has a character that ZooKeeper does not allow in a path");
+        return Err("the path contains a character that ZooKeeper does not allow");
     }
     Ok(format!("/{rest}").into())
 }

@@ -46,7 +46,7 @@ pub enum Frame {
 pub enum CodecError {
     /// Well-formed, but with an unknown field. Ignoring the field could lose data, so replication
     /// halts instead of redialling.
-    #[error("{0}: the primary runs a release this version was not made for")]
+    #[error("{0}: the primary runs an etcd version that this etcd-syncer does not support")]
     Unknown(SchemaError),
     /// A frame exceeds the limit, on the wire or once decoded.
     #[error("a frame of {claimed_bytes} bytes exceeds the limit of {limit_bytes}")]
@@ -54,13 +54,13 @@ pub enum CodecError {
         claimed_bytes: u64,
         limit_bytes: u64,
     },
-    #[error("unknown kind {kind} of a msgapp frame")]
+    #[error("unknown msgapp frame kind {kind}")]
     FrameKind { kind: u8 },
     #[error("corrupt frame: {what}")]
     Corrupt { what: &'static str },
     #[error("corrupt frame: {0}")]
     Malformed(SchemaError),
-    #[error("decode a raft message")]
+    #[error("cannot decode a raft message")]
     Decode(#[from] prost::DecodeError),
 }
 

@@ -115,7 +115,7 @@ impl StreamDecoder {
                     kind => return Err(CodecError::FrameKind { kind }),
                 },
                 Expect::EntryCount if self.append.term == 0 => {
-                    let what = "entries before any whole message";
+                    let what = "entries before the first full message";
                     return Err(CodecError::Corrupt { what });
                 }
                 Expect::EntryCount => {
@@ -156,7 +156,7 @@ impl StreamDecoder {
             ..self.append.clone()
         };
         let last = message.index.checked_add(message.entries.len() as u64);
-        let what = "an index runs over";
+        let what = "index overflow";
         self.append.index = last.ok_or(CodecError::Corrupt { what })?;
         self.next = Expect::FrameKind;
         Ok(Frame::Message(message))

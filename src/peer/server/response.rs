@@ -16,7 +16,7 @@ use crate::peer::handshake::HeaderRefusal;
 
 /// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
-#[error("cut the connection")]
+#[error("connection aborted")]
 pub(crate) struct AbortConnection;
 
 /// A status that cannot harm a member. For a POST, members treat anything but 204 as a failure.

@@ -108,7 +108,7 @@ fn accept_stream(
         let text = "a voter that never votes";
         return Err(PeerResponse::text(SafeStatus::UNAVAILABLE, text));
     }
-    tracing::debug!(member = %from, kind = kind.name(), "serving a stream");
+    tracing::debug!(member = %from, kind = kind.name(), "serving a raft stream");
     Ok(ServedStream::new(Arc::clone(shared), &link, kind))
 }
 

@@ -39,9 +39,9 @@ pub(super) struct Envelope {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EnvelopeError {
-    #[error("the message before the database broke off, or came too slowly")]
+    #[error("the snapshot header was truncated or arrived too slowly")]
     Unreadable,
-    #[error("what comes before the database is no snapshot message from that member for us")]
+    #[error("the snapshot header is not a snapshot message from that member to this learner")]
     NoSnapshot,
     #[error(transparent)]
     Codec(codec::CodecError),

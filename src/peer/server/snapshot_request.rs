@@ -74,7 +74,7 @@ pub(super) async fn handle(
             return hold_until_muted(shared, link).await;
         }
         Err(error) => {
-            tracing::warn!(member = %link.id, %error, "not a snapshot");
+            tracing::warn!(member = %link.id, %error, "rejected an invalid snapshot request");
             start_backoff(&shared.config, link);
             until_ended(link, sleep(shared.config.hold_after_mute)).await?;
             return Ok(PeerResponse::text(SafeStatus::BAD_REQUEST, error.text()));
@@ -89,7 +89,7 @@ pub(super) async fn handle(
     }
     let (from, index) = (link.id, envelope.offer.index);
     if shared.send_deferred_ack(from) {
-        tracing::debug!(%from, %index, "refused a snapshot: an earlier one is installed");
+        tracing::debug!(%from, %index, "rejected a snapshot: an earlier one is already installed");
         return Err(AbortConnection);
     }
     match shared
@@ -101,11 +101,11 @@ pub(super) async fn handle(
             run_transfer(shared, body, envelope, transfer, link).await
         }
         Err(refused @ OfferRefused::Stale { .. }) => {
-            tracing::debug!(%from, %index, %refused, "refused a snapshot");
+            tracing::debug!(%from, %index, %refused, "rejected a snapshot");
             Err(AbortConnection)
         }
         Err(refused @ OfferRefused::SecondLeader { .. }) => {
-            tracing::warn!(member = %from, %index, reason = %refused, "refused a snapshot");
+            tracing::warn!(member = %from, %index, reason = %refused, "rejected a snapshot");
             start_backoff(&shared.config, link);
             hold_then_abort(shared, link).await
         }
@@ -182,16 +182,19 @@ async fn hold_until_muted(
 
 #[derive(Debug, thiserror::Error)]
 enum TransferError {
-    #[error("it broke off after {bytes} bytes")]
+    #[error("the transfer was interrupted after {bytes} bytes")]
     Truncated { bytes: u64 },
-    #[error("less than {PROGRESS_BYTES_MIN} bytes came within {within:?}, {bytes} in all")]
+    #[error(
+        "the transfer is too slow: less than {PROGRESS_BYTES_MIN} bytes arrived within \
+         {within:?} ({bytes} in total)"
+    )]
     Slow { bytes: u64, within: Duration },
     #[error(
-        "the database is larger than {limit_bytes} bytes: if the primary's really is, raise \
-         --snapshot-bytes-max"
+        "the database is larger than {limit_bytes} bytes; hint: if the primary's database is \
+         really that large, raise --snapshot-bytes-max"
     )]
     TooLarge { limit_bytes: u64 },
-    #[error("it has no database")]
+    #[error("the snapshot contains no database")]
     Empty,
     #[error(transparent)]
     Spool(#[from] spool::SpoolError),

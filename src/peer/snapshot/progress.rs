@@ -42,10 +42,10 @@ pub enum TransferPhase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cancelled {
     /// The new leader's log may still contain the entries that the learner needs.
-    #[error("term {0} has begun")]
+    #[error("term {0} has started")]
     NewerTerm(Term),
     /// A leader sends a second snapshot only after abandoning the first.
-    #[error("the leader sent another one")]
+    #[error("the leader sent another snapshot")]
     Replaced,
     /// The leader may still be running.
     #[error("the leader's connection was closed")]
@@ -54,9 +54,11 @@ pub enum Cancelled {
     #[error("the leader is no longer a member")]
     Gone,
     /// The standby accepts no writes, so the leader would retain its log in vain.
-    #[error("the standby takes nothing")]
+    #[error("the standby is not accepting writes")]
     StandbyStuck,
-    #[error("it takes long, and the leader keeps its whole log in memory meanwhile")]
+    #[error(
+        "the snapshot is taking too long, and the leader keeps its whole log in memory meanwhile"
+    )]
     TooLong,
     /// The primary's writes would have to wait for the installation.
     #[error("the primary counts this member as a voter")]

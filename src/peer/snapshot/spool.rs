@@ -32,11 +32,12 @@ const WHOLE: &str = "db";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SpoolError {
-    #[error("no spool folder is configured")]
+    #[error("no snapshot directory is configured")]
     NoDirectory,
     #[error(
         "the disk of {} is full: {free_bytes} bytes are free after {written_bytes} were written, \
-         and {free_bytes_min} must stay free; make room there for the primary's whole database",
+         and {free_bytes_min} must remain free; hint: free enough space there for the primary's \
+         whole database",
         folder.display()
     )]
     NoSpace {
@@ -45,7 +46,7 @@ pub(crate) enum SpoolError {
         free_bytes_min: u64,
         written_bytes: u64,
     },
-    #[error("{what} {}: {source}", path.display())]
+    #[error("cannot {what} {}: {source}", path.display())]
     Io {
         what: &'static str,
         path: PathBuf,
@@ -148,7 +149,7 @@ fn remove(path: &Path) {
         && error.kind() != io::ErrorKind::NotFound
     {
         let path = path.display();
-        tracing::warn!(%path, %error, "cannot remove a snapshot from the spool");
+        tracing::warn!(%path, %error, "cannot remove a snapshot file");
     }
 }
 
@@ -265,7 +266,7 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolErr
 fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
     let folder = &spool.dir;
     let disk = rustix::fs::statvfs(folder)
-        .map_err(|error| io_error("ask for the free space of", folder)(error.into()))?;
+        .map_err(|error| io_error("check the free space of", folder)(error.into()))?;
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     if free_bytes >= spool.free_bytes_min {
         return Ok(());
@@ -362,7 +363,7 @@ mod tests {
             .await
             .unwrap_err();
         assert!(matches!(error, SpoolError::NoSpace { .. }), "{error}");
-        assert!(error.to_string().contains("make room there"), "{error}");
+        assert!(error.to_string().contains("free enough space"), "{error}");
         assert!(names(&spool).is_empty());
     }
 

@@ -20,9 +20,9 @@ use crate::peer::stats::Stats;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OfferRefused {
-    #[error("its term {term} has passed, {newest} has begun")]
+    #[error("the snapshot's term {term} is older than the current term {newest}")]
     Stale { term: Term, newest: Term },
-    #[error("member {other} sends one in the same term")]
+    #[error("member {other} is sending a snapshot in the same term")]
     SecondLeader { other: MemberId },
 }
 
@@ -208,7 +208,13 @@ impl Transfer {
         }
         let retry_seconds =
             (start_backoff(&self.config, &self.link) - Instant::now()).as_secs_f64();
-        tracing::warn!(member = %from, %index, reason = %why, retry_seconds, "snapshot transfer failed");
+        tracing::warn!(
+            member = %from,
+            %index,
+            reason = %why,
+            retry_seconds,
+            "snapshot transfer failed"
+        );
         let why = why.to_string();
         self.enter(TransferPhase::Failed { why });
         self.stats.snapshots_failed.increment();

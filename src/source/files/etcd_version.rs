@@ -14,11 +14,11 @@ pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
     if version.is_beyond_known() {
         tracing::warn!(
             %version,
-            "this patch release is newer than the rules known here; those of the last known one of \
-             its minor release are used"
+            "this etcd patch version is newer than etcd-syncer knows; using the rules of the \
+             latest known patch of the same minor version"
         );
     }
-    tracing::info!(%version, "entries are read by the rules of this release");
+    tracing::info!(%version, "evaluating entries by the rules of this etcd version");
     Rules::of(version).map_err(|error| Fatal::new(Exit::Usage, error))
 }
 
@@ -29,17 +29,17 @@ fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
         .and_then(Version::last_known);
     let Some(version) = known else {
         let message = format!(
-            "which release of etcd the primary ran is not known from its files (they say {}): give \
-             it with --primary-version, such as 3.5.33",
-            cluster.unwrap_or("nothing")
+            "cannot determine the primary's etcd version from its files (recorded cluster \
+             version: {}); hint: set --primary-version, for example to 3.5.33",
+            cluster.unwrap_or("none")
         );
         return Err(Fatal::new(Exit::Usage, message));
     };
     let (major, minor) = (version.major, version.minor);
     tracing::warn!(
-        "the primary was of etcd {major}.{minor}, and its files do not tell the patch release: taking \
-         {version}. If its members ran another one, give that with --primary-version: some patch \
-         releases change what an entry does"
+        "the primary ran etcd {major}.{minor}, but its files do not record the patch version: \
+         assuming {version}; hint: if the members ran another version, set --primary-version, \
+         because some patch versions change the effect of an entry"
     );
     Ok(version)
 }

@@ -67,14 +67,14 @@ impl ReplayFiles {
         match (self.recovery.as_ref().map(Recovery::cluster), given) {
             (Some(found), Some(given)) if found != given => Err(Fatal::new(
                 Exit::ClusterMismatch,
-                format!("the files are of cluster {found}, and --primary-cluster-id is {given}"),
+                format!("the files belong to cluster {found}, but --primary-cluster-id is {given}"),
             )),
             (Some(cluster), _) | (None, Some(cluster)) => Ok(cluster),
             (None, None) => Err(Fatal::new(
                 Exit::Usage,
-                "a saved snapshot does not say of which cluster it is: give the log of a member with \
-                 --wal, or --primary-cluster-id, the cluster_id in the header of `etcdctl endpoint \
-                 status -w json` in hexadecimal",
+                "a saved snapshot does not record its cluster id; hint: pass a member's WAL with \
+                 --wal, or set --primary-cluster-id to the cluster_id in the header of `etcdctl \
+                 endpoint status -w json`, in hexadecimal",
             )),
         }
     }
@@ -91,7 +91,7 @@ impl ReplayFiles {
         let entries = match after.transpose() {
             Ok(entries) => entries,
             Err(RecoveryError::NothingNew { checkpoint, bound }) => {
-                tracing::info!(%checkpoint, %bound, "the standby holds more than these files");
+                tracing::info!(%checkpoint, %bound, "the standby is already ahead of these files");
                 None
             }
             Err(error) => return Err(error.into()),
@@ -150,8 +150,9 @@ impl ReplayFiles {
         }
         let path = saved.path.display();
         let message = format!(
-            "{path}: the snapshot knows no member {member}, whose log --wal is: they are of different \
-             clusters, or the member was added later; use the log of another member"
+            "{path}: the snapshot does not list member {member}, which wrote the --wal files: \
+             they belong to different clusters, or the member was added later; hint: use the WAL \
+             of another member"
         );
         Err(Fatal::new(Exit::ClusterMismatch, message))
     }
@@ -191,7 +192,7 @@ impl SavedSnapshot {
         snapshot::check_hash(&file).map_err(|error| unreadable(path, &error))?;
         if contents.raft.index == RaftIndex(0) {
             let message = format!(
-                "{}: it does not say up to which entry it holds the primary's effects",
+                "{}: the database does not record its last applied index",
                 path.display()
             );
             return Err(Fatal::new(Exit::Failed, message));

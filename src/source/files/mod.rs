@@ -66,8 +66,9 @@ pub struct ReplayOptions {
     pub dump_state: Option<PathBuf>,
 }
 
-const NAMESPACE: &str = ". If the watch went through grpc-proxy --namespace, DO NOT DO THAT: these \
-                         files have the keys of all tenants. Continue without them";
+const NAMESPACE: &str = "; hint: if the watch went through grpc-proxy --namespace, DO NOT \
+                         RESYNC: these files contain the keys of all tenants, so continue \
+                         without them";
 
 /// Runs a replay. After an error the standby is at its checkpoint, and the same command resumes
 /// from there.
@@ -129,7 +130,7 @@ pub async fn run(
 }
 
 fn stopped() -> Fatal {
-    let message = "stopped before the end; the same command goes on where this one was";
+    let message = "replay was interrupted; hint: run the same command again to resume";
     Fatal::new(Exit::Failed, message)
 }
 
@@ -157,12 +158,13 @@ async fn apply_entries(
     };
     let end = Box::pin(replica.follow(input, stop)).await;
     let fed = feeding.await;
-    let fed = fed.map_err(|_| Fatal::new(Exit::Failed, "reading ended in a panic"))?;
+    let fed =
+        fed.map_err(|_| Fatal::new(Exit::Failed, "the task that reads the files panicked"))?;
     let at = replica.checkpoint();
     let failed = |exit, reason: &dyn std::fmt::Display| {
         let (index, revision) = (at.index, at.revision);
         let place = format!("the standby is at index {index}, revision {revision}");
-        Fatal::new(exit, format!("{reason}; {place}"))
+        Fatal::new(exit, format!("replay stopped ({place}): {reason}"))
     };
     match &end {
         replica::FollowEnd::Closed => match fed {

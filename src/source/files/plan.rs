@@ -121,8 +121,9 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
     }
     let path = database.path.display();
     let message = message![
-        "the primary was restored from a backup, and {path} may be of that history. The standby may \
-         hold the only copy of later writes: go without the files, or give those writes up with ",
+        "the primary was restored from a backup, and {path} may come from the restored history; \
+         the standby may have the only copy of later writes; hint: continue without these files, \
+         or discard those writes with ",
         Command::syncer("resync")
     ];
     Err(Fatal::new(Exit::CannotResume, message))
@@ -131,9 +132,9 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
 fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
     let revision = held.revision;
     let message = message![
-        "a watch wrote this standby, so it has no place in the raft log, and no database in these \
-         files is as new as its revision {revision}. Go without the files; or, if `etcd-syncer dump \
-         wal` shows later writes, run ",
+        "the standby was written by --source watch, so it has no raft log position, and no \
+         database in these files is as new as its revision {revision}; hint: continue without \
+         these files; hint: if `etcd-syncer dump wal` shows later writes, run ",
         Command::syncer("resync"),
         " and ",
         Command::syncer("replay --data-dir DIR")
@@ -144,8 +145,8 @@ fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
 fn interrupted_install_error(held: &Checkpoint) -> Fatal {
     let index = held.index;
     let message = format!(
-        "{}; it takes one of entry {index} or later, and none beyond --until-index and \
-         --until-revision, if those are given",
+        "{}; hint: the database must be at entry {index} or later, and not beyond --until-index \
+         or --until-revision, if set",
         RecoveryError::Installing
     );
     Fatal::new(Exit::CannotResume, message)
@@ -154,10 +155,11 @@ fn interrupted_install_error(held: &Checkpoint) -> Fatal {
 fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
     let (path, found, held) = (path.display(), then.revision, held.revision);
     let message = message![
-        "{path}: the database is at revision {found}, and the standby holds {held} of this primary \
-         already: the primary was restored from a backup, or lost entries; ",
+        "{path}: the database is at revision {found}, but the standby has already replicated \
+         revision {held} of this primary: the primary was restored from a backup, or lost \
+         entries; hint: run ",
         Command::syncer("resync"),
-        " lets the standby be made its copy again"
+        " to allow the standby to be overwritten with this database"
     ];
     Fatal::new(Exit::CannotResume, message)
 }
@@ -176,8 +178,8 @@ fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> 
         (None, None) => return Ok(()),
     };
     let message = format!(
-        "{named}: the standby is at index {}, revision {} already, and nothing is taken back; replay \
-         into an empty standby",
+        "{named}: the standby is already at index {}, revision {}, and replay cannot roll it \
+         back; hint: replay into an empty standby",
         held.index, held.revision
     );
     Err(Fatal::new(Exit::CannotResume, message))
@@ -194,8 +196,8 @@ impl ReplayFiles {
         if let Some(saved) = &self.saved {
             if is_beyond(&saved.contents) {
                 let message = format!(
-                    "{}: the snapshot is at index {}, revision {} already, beyond what is wanted; use \
-                     an earlier one",
+                    "{}: the snapshot is already at index {}, revision {}, beyond the requested \
+                     stopping point; hint: use an earlier snapshot",
                     saved.path.display(),
                     saved.contents.raft.index,
                     saved.contents.revision
@@ -255,8 +257,8 @@ impl ReplayFiles {
         let term = term.or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
         let term = term.ok_or_else(|| {
             let message = format!(
-                "{}: a database of 3.4 does not say of which term entry {index} is: give the log of a \
-                 member that holds the entry with --wal",
+                "{}: an etcd 3.4 database does not record the term of entry {index}; hint: use \
+                 --wal to pass the WAL of a member that has this entry",
                 path.display()
             );
             Fatal::new(Exit::CannotResume, message)

@@ -161,7 +161,7 @@ pub(super) async fn acknowledge_until_removed(
         });
     let why = why.map(|why| why.to_message()).unwrap_or_default();
     let reason = config.connections().complete(&why);
-    tracing::error!(%reason, "replication halted");
+    tracing::error!(%reason, "replication has halted");
     let halt = Halt::new(Exit::NotALearner, &reason);
     board.phase.send_replace(Phase::Halted(halt));
     let mut removed_by = transport.removed_by();

@@ -56,7 +56,7 @@ pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, 
         return Ok(None);
     }
     let message = format!(
-        "the standby has no stream {stream:?} from ZooKeeper: give --stream {}",
+        "the standby has no ZooKeeper stream {stream:?}; hint: pass --stream {}",
         others.join(" or ")
     );
     Err(Fatal::new(Exit::Failed, message))
@@ -87,7 +87,10 @@ impl Request {
     ) -> Result<String, Fatal> {
         let lock = standby.describe_leases(&[lock_lease_id(stream)]).await?;
         if lock.iter().all(Option::is_none) {
-            let message = format!("no process runs for stream {stream:?}: start it first");
+            let message = format!(
+                "no instance is running for stream {stream:?}; hint: start etcd-syncer for this \
+                 stream first"
+            );
             return Err(Fatal::new(Exit::Failed, message));
         }
         let (key, lease) = (self.key(stream), LeaseId(fastrand::i64(1..)));
@@ -101,16 +104,20 @@ impl Request {
         );
         standby.txn(&Txn::new().and_then([put])).await?;
         let mut wait = RetryTimer::new(RESPONSE_TIMEOUT);
-        let (mut answer, why) = (None, "it answers once it has read the whole tree");
+        let (mut answer, why) = (
+            None,
+            "the instance responds after it has read the whole tree",
+        );
         let mut goes_on = true;
         while answer.is_none() && goes_on {
-            let pause = stop.run_until_cancelled(wait.wait_for_retry("the running process", &why));
+            let pause = stop.run_until_cancelled(wait.wait_for_retry("the active instance", &why));
             goes_on = pause.await == Some(true);
             standby.renew(&[lease]).await?;
             answer = standby.read(&key).await?.filter(|it| !it.value.is_empty());
         }
         standby.revoke(&[lease]).await?;
-        let silent = "withdrew the request without an answer: see `etcd-syncer status`";
+        let silent = "the active instance did not respond, so the request was withdrawn; hint: \
+                      check `etcd-syncer status`";
         let answer = answer.ok_or_else(|| Fatal::new(Exit::Failed, silent))?;
         Ok(String::from_utf8_lossy(&answer.value).into_owned())
     }

@@ -84,7 +84,10 @@ pub(super) async fn follow(
             Ok(()) => {}
             Err(Interruption::Standby(error)) => return Err(error),
             Err(Interruption::ZooKeeper(reason)) => {
-                follower.failed(format!("lost ZooKeeper at {}: {reason}", session.server));
+                follower.failed(format!(
+                    "lost the connection to ZooKeeper at {}: {reason}",
+                    session.server
+                ));
             }
         }
     }
@@ -154,7 +157,11 @@ impl Follower<'_> {
     }
 
     async fn run(&mut self, session: &mut ZooKeeperSession) -> Result<(), Interruption> {
-        tracing::info!(server = %session.server, watches = ?session.watches, "connected to ZooKeeper");
+        tracing::info!(
+            server = %session.server,
+            watches = ?session.watches,
+            "connected to ZooKeeper"
+        );
         self.mirror
             .connected(session.watches, session.zxid, self.replica.state());
         (self.view.server, self.view.watches) = (session.server.clone(), session.watches);
@@ -248,7 +255,7 @@ impl Follower<'_> {
         }
         self.replica.check_fence().await?;
         if let Err(failure) = Box::pin(self.serve_request()).await? {
-            tracing::warn!(error = %failure, "cannot serve the requests of operators, retrying");
+            tracing::warn!(error = %failure, "cannot process operator requests, retrying");
         }
         Ok(())
     }
@@ -289,10 +296,10 @@ impl Follower<'_> {
                 self.replica.restore_shared_keys(survey.shadowed).await?;
                 self.replica.standby().adopt(Adoption::Never);
                 self.replica.request_survey();
-                "took over the unclaimed keys".to_owned()
+                "adopted the unclaimed keys".to_owned()
             }
         };
-        tracing::info!("at an operator's request: {answer}");
+        tracing::info!("operator request: {answer}");
         let cluster = self.replica.standby().cluster();
         Ok(request.respond(cluster, stream, revision, &answer).await)
     }
@@ -322,9 +329,18 @@ impl Follower<'_> {
 fn log_status_changes(previous: &ZooKeeperView, view: &ZooKeeperView) {
     if view.is_compared && !previous.is_compared {
         let (nodes, missing) = (view.nodes.nodes, view.missing);
-        tracing::info!(nodes, missing, zxid = %format_args!("{:#x}", view.zxid), "compared the tree");
+        tracing::info!(
+            nodes,
+            missing,
+            zxid = %format_args!("{:#x}",
+            view.zxid),
+            "compared the ZooKeeper tree with the standby"
+        );
         if view.absent_prefixes.count > 0 {
-            tracing::warn!(prefixes = %view.absent_prefixes, "cannot find or read a prefix");
+            tracing::warn!(
+                prefixes = %view.absent_prefixes,
+                "a ZooKeeper prefix does not exist or is not readable"
+            );
         }
     }
     match (&previous.held, &view.held) {
@@ -333,10 +349,14 @@ fn log_status_changes(previous: &ZooKeeperView, view: &ZooKeeperView) {
         (None, None) | (Some(_), Some(_)) => {}
     }
     if view.unreadable.count > 0 && previous.unreadable.count == 0 {
-        tracing::warn!(keys = %view.unreadable, "ZooKeeper denies reading nodes");
+        tracing::warn!(keys = %view.unreadable, "no permission to read some ZooKeeper nodes");
     }
     if view.too_large.count > previous.too_large.count {
-        tracing::error!(keys = %view.too_large, reason = view.refusal, "nodes are too large");
+        tracing::error!(
+            keys = %view.too_large,
+            reason = view.refusal,
+            "some ZooKeeper nodes are too large to replicate"
+        );
     }
 }
 

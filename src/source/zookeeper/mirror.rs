@@ -398,8 +398,8 @@ impl Mirror {
         Some(HeldDeletions {
             keys,
             reason: format!(
-                "too many nodes vanished within a minute: ZooKeeper has {} of {} nodes, {} of {} \
-                 ephemeral ones and {} of {} providers",
+                "too many nodes disappeared within a minute: ZooKeeper has {} of {} nodes, {} of \
+                 {} ephemeral nodes and {} of {} providers",
                 live.nodes,
                 before.nodes,
                 live.ephemeral,

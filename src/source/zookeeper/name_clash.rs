@@ -25,7 +25,9 @@ pub async fn name_clash(config: &Config) -> Option<Fatal> {
         [false, true] => "an etcd primary",
         _ => return None,
     };
-    let message =
-        format!("stream {stream:?} follows {source}: name this one differently with --stream");
+    let message = format!(
+        "stream {stream:?} already replicates from {source}; hint: choose another name with \
+             --stream"
+    );
     Some(Fatal::new(Exit::ForeignCheckpoint, message))
 }

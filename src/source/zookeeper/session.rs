@@ -82,10 +82,10 @@ async fn log_leftovers(cx: &Context, copied: &CancellationToken) -> Infallible {
     copied.cancelled().await;
     let (standby, options) = (cx.standby(), &cx.config.replica);
     let remarks = [
-        "leftovers without a node stay until they are deleted; `etcd-syncer check` with the same \
-         servers, endpoints and stream lists them",
-        "keys with another value than their nodes were not adopted; \
-         `etcd-syncer check --repair --take` with the same servers, endpoints and stream takes them",
+        "leftover keys that have no ZooKeeper node are kept until you delete them; hint: list \
+         them with `etcd-syncer check`, using the same servers, endpoints and stream",
+        "keys whose value differs from their ZooKeeper node were not adopted; hint: adopt them \
+         with `etcd-syncer check --repair --take`, using the same servers, endpoints and stream",
     ];
     match check::leftovers(standby.cluster(), &options.stream, &options.scope).await {
         Ok(lists) => {
@@ -97,7 +97,12 @@ async fn log_leftovers(cx: &Context, copied: &CancellationToken) -> Infallible {
                 tracing::warn!(keys = %KeySample::of(keys.iter()), "{remark}");
             }
         }
-        Err(error) => tracing::warn!(%error, "cannot list leftovers; `etcd-syncer check` does"),
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                "cannot list leftover keys; hint: list them with `etcd-syncer check`"
+            );
+        }
     }
     std::future::pending().await
 }

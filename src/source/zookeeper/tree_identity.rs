@@ -19,12 +19,14 @@ use crate::zookeeper::path;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TreeMismatch {
     #[error(
-        "ZooKeeper has no node {}: the ensemble was emptied, or --zookeeper-servers leads to another one",
+        "ZooKeeper has no node {}: the ensemble was emptied, or --zookeeper-servers points to \
+         another ensemble",
         String::from_utf8_lossy(.0)
     )]
     Emptied(Bytes),
     #[error(
-        "{} is not the node that was copied: it was recreated, or --zookeeper-servers leads to another ensemble",
+        "{} is not the node that was replicated: it was recreated, or --zookeeper-servers points \
+         to another ensemble",
         String::from_utf8_lossy(.0)
     )]
     Replaced(Bytes),

@@ -168,7 +168,7 @@ fn check_authority(
     }
     if path_max.is_some_and(|max| cas_below > max as usize) {
         return Err(CertificateFault::unusable(
-            "its pathlen allows fewer CAs below it",
+            "its pathlen constraint allows fewer intermediate CAs than the chain has",
         ));
     }
     Ok(())

@@ -21,9 +21,12 @@ use Hash::{Sha256, Sha384, Sha512};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::tls) enum SignatureError {
-    #[error("the signature was not made with its key")]
+    #[error("the signature does not match the key")]
     Mismatch,
-    #[error("its chain has an insecure or unknown signature, such as SHA-1: sign with SHA-256")]
+    #[error(
+        "its chain has an insecure or unknown signature algorithm, such as SHA-1; hint: sign \
+         with SHA-256"
+    )]
     Algorithm,
     #[error("its chain has a key other than RSA (2048 to 8192 bits), P-256, P-384, P-521, Ed25519")]
     Key,

@@ -8,7 +8,7 @@ use crate::text::{Command, Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    #[error("{what} {path}: {source}")]
+    #[error("cannot {what} {path}: {source}")]
     Io {
         what: &'static str,
         path: String,
@@ -17,9 +17,9 @@ pub enum RecoveryError {
     #[error("{dir}: {source}")]
     Wal { dir: String, source: wal::WalError },
     #[error(
-        "{dir}: WAL file {file}, offset {offset}: the log cannot be read beyond this point, and {what} \
-         after it; a server would throw that away. Copy the files again if the member was running; \
-         else use the data directory of another member"
+        "{dir}: WAL file {file}, offset {offset}: the log is unreadable beyond this point, but \
+         {what} after it, which etcd would discard; hint: if the member was running, copy the \
+         files again; otherwise use the data directory of another member"
     )]
     Suspect {
         dir: String,
@@ -35,8 +35,8 @@ pub enum RecoveryError {
         source: Box<snapshot::DatabaseError>,
     },
     #[error(
-        "{dir}: the database holds the effect of entry {applied}, and the log ends at {last}: WAL \
-         files are missing or were cut short; use the data directory of another member"
+        "{dir}: the database has applied entry {applied}, but the log ends at {last}: WAL files \
+         are missing or truncated; hint: use the data directory of another member"
     )]
     LogTooShort {
         dir: String,
@@ -44,8 +44,8 @@ pub enum RecoveryError {
         last: RaftIndex,
     },
     #[error(
-        "{dir}: the log says that entry {commit} is committed, and ends at {last}: WAL files are \
-         missing or were cut short; use the data directory of another member"
+        "{dir}: the log marks entry {commit} as committed, but ends at {last}: WAL files are \
+         missing or truncated; hint: use the data directory of another member"
     )]
     CommitBeyondLog {
         dir: String,
@@ -53,9 +53,9 @@ pub enum RecoveryError {
         last: RaftIndex,
     },
     #[error(
-        "{dir}: the database holds the effects up to entry {applied} only, and the log begins with \
-         a snapshot of entry {start}: the files do not belong together; use the data directory of \
-         another member"
+        "{dir}: the database has applied entries only up to {applied}, but the log starts with a \
+         snapshot at entry {start}: the files do not belong together; hint: use the data \
+         directory of another member"
     )]
     DatabaseTooOld {
         dir: String,
@@ -63,26 +63,28 @@ pub enum RecoveryError {
         start: RaftIndex,
     },
     #[error(
-        "{dir} belongs to cluster {found}, and {wanted} is meant: leave it out, or name the stream of \
-         its cluster with --stream"
+        "{dir} belongs to cluster {found}, but cluster {wanted} is expected; hint: omit this \
+         directory, or select its cluster's stream with --stream"
     )]
     OtherCluster {
         dir: String,
         found: ClusterId,
         wanted: ClusterId,
     },
-    #[error("{first} and {second} both belong to member {member}: name the newer one only")]
+    #[error("{first} and {second} both belong to member {member}; hint: pass only the newer one")]
     SameMember {
         first: String,
         second: String,
         member: MemberId,
     },
-    #[error("name at least one data directory of the primary")]
+    #[error(
+        "no data directory was specified; hint: pass at least one data directory of the primary"
+    )]
     NoDirectory,
     #[error(
-        "{first} and {second} disagree about the committed entry {index}: one of them was damaged, \
-         or taken from another history of the cluster; leave out the one that is not to be \
-         trusted"
+        "{first} and {second} disagree about committed entry {index}: one of them is damaged, or \
+         comes from another history of the cluster; hint: omit the directory that you do not \
+         trust"
     )]
     Contradiction {
         first: String,
@@ -97,31 +99,33 @@ pub enum RecoveryError {
         ours: Term,
     },
     #[error(
-        "the standby is between two states of the primary, as a snapshot was being installed in it, so \
-         entries cannot be applied to it: replay a --data-dir with its database, or a --snapshot"
+        "the standby is inconsistent because a snapshot installation did not finish, so entries \
+         cannot be applied to it; hint: replay a --data-dir that includes its database, or a \
+         --snapshot"
     )]
     Installing,
     #[error(
-        "{dir}: the member was restored from a snapshot, and its log says nothing of the keys before \
-         entry {restored}: install its database first"
+        "{dir}: the member was restored from a snapshot, so its log does not contain the keys \
+         written before entry {restored}; hint: install its database first"
     )]
     Restored { dir: String, restored: RaftIndex },
     #[error(
-        "the standby holds the primary's effects up to entry {checkpoint}, and the data directories \
-         only reach to {bound}: there is nothing to bring over from them"
+        "nothing to replay: the standby has replicated up to entry {checkpoint}, and the data \
+         directories end at {bound}"
     )]
     NothingNew {
         checkpoint: RaftIndex,
         bound: RaftIndex,
     },
     #[error(
-        "entry {wanted} is in none of the data directories, which hold {first} and what follows: \
-         install a snapshot or the database of a member first"
+        "entry {wanted} is in none of the data directories, whose logs start at {first}; hint: \
+         install a snapshot or a member's database first"
     )]
     NotHeld { wanted: RaftIndex, first: RaftIndex },
     #[error(
-        "{dir}: member {member} is not a member of the cluster as of entry {index}: it was removed, \
-         and its log may miss what came later; use the data directory of another member"
+        "{dir}: member {member} is not a member of the cluster as of entry {index}: it was \
+         removed, so its log may be missing later entries; hint: use the data directory of \
+         another member"
     )]
     NotAMember {
         dir: String,
@@ -129,8 +133,8 @@ pub enum RecoveryError {
         index: RaftIndex,
     },
     #[error(
-        "{dir}: the members of the cluster as of entry {index} are not known, since the WAL does not \
-         reach back far enough and no .snap file is readable; give the file that is missing, or the \
+        "{dir}: the cluster's membership as of entry {index} is unknown: the WAL does not go \
+         back far enough and no .snap file is readable; hint: add the missing file, or use the \
          data directory of another member"
     )]
     NoMembers { dir: String, index: RaftIndex },
@@ -150,11 +154,11 @@ impl ToMessage for RecoveryError {
             return Message::plain(self);
         };
         message![
-            "{dir} has term {theirs} at index {index}, where this stream applied term {ours}: the \
-             primary was restored or rebuilt, or the directory is of another history; if it is the \
-             right one, ",
+            "{dir} has term {theirs} at index {index}, but this stream applied term {ours}: the \
+             primary was restored or rebuilt, or the directory comes from another history; hint: \
+             to overwrite the standby with that history, run ",
             Command::syncer("resync"),
-            " and a replay with its database make the standby its copy"
+            ", then replay the directory with its database"
         ]
     }
 }

@@ -61,7 +61,7 @@ impl MemberDir {
                 what: if *records {
                     "there are records"
                 } else {
-                    "something was written"
+                    "there is data"
                 },
             });
         }

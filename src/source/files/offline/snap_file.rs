@@ -36,13 +36,13 @@ pub struct SnapFile {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapError {
-    #[error("{0} does not decode: {1}")]
+    #[error("cannot decode {0}: {1}")]
     Undecodable(&'static str, String),
-    #[error("it is empty")]
+    #[error("the file is empty")]
     Empty,
-    #[error("checksum {computed:08x} instead of {stated:08x}")]
+    #[error("checksum mismatch: computed {computed:08x}, expected {stated:08x}")]
     Checksum { stated: u32, computed: u32 },
-    #[error("it holds the snapshot of index {0}, term {1}")]
+    #[error("the file contains the snapshot of index {0}, term {1}, which does not match its name")]
     OtherThanNamed(RaftIndex, Term),
     /// The v2 store's tree of members is unreadable.
     #[error("{0}")]

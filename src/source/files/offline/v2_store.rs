@@ -31,7 +31,7 @@ pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
     // Report only the position: serde's message could quote a value.
     let failed = |error: serde_json::Error| {
         let (line, column) = (error.line(), error.column());
-        format!("no tree of members at line {line}, column {column}")
+        format!("invalid member tree at line {line}, column {column}")
     };
     let store: V2Store = serde_json::from_slice(json).map_err(failed)?;
     let Some(cluster) = store.root.children.and_then(|root| root.cluster) else {
@@ -40,12 +40,12 @@ pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
     let cluster = cluster.children.unwrap_or_default();
     let mut tree = V2Members::default();
     for (id, node) in children(cluster.members) {
-        let id = MemberId::parse_hex(&id).ok_or("a member's id is no hexadecimal number")?;
+        let id = MemberId::parse_hex(&id).ok_or("a member id is not a hexadecimal number")?;
         tree.members
             .push(member(id, node.children.unwrap_or_default())?);
     }
     for (id, _) in children(cluster.removed) {
-        let id = MemberId::parse_hex(&id).ok_or("a member's id is no hexadecimal number")?;
+        let id = MemberId::parse_hex(&id).ok_or("a member id is not a hexadecimal number")?;
         tree.removed.push(id);
     }
     Ok(tree)
@@ -60,7 +60,7 @@ fn member(id: MemberId, node: MemberChildren) -> Result<Member, String> {
     let of = |leaf: &Option<Leaf>, what: &str| {
         let text = leaf.as_ref().map_or("{}", |leaf| leaf.value.as_str());
         serde_json::from_str::<Attributes>(text)
-            .map_err(|_| format!("the {what} of member {id} are no JSON that etcd writes"))
+            .map_err(|_| format!("the {what} of member {id} are not in etcd's JSON format"))
     };
     let raft = of(&node.raft, "raft attributes")?;
     let other = of(&node.other, "attributes")?;
@@ -206,10 +206,13 @@ mod tests {
             ))
         };
         for (json, why) in [
-            ("", "no tree of members at line"),
+            ("", "invalid member tree at line"),
             (r#"{"Root":{"Children":null}}"#, "the tree has no members"),
-            (r#"{"Root":"secret"}"#, "no tree of members at line"),
-            (&node("xyz", "{}"), "a member's id is no hexadecimal number"),
+            (r#"{"Root":"secret"}"#, "invalid member tree at line"),
+            (
+                &node("xyz", "{}"),
+                "a member id is not a hexadecimal number",
+            ),
             (&node("a1", "secret"), "the attributes of member a1"),
         ] {
             let error = parse(json.as_bytes()).unwrap_err();
