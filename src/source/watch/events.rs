@@ -66,8 +66,8 @@ impl ToMessage for Interruption {
             return Message::plain(self);
         };
         message![
-            "the primary's history differs from the standby's, as after a restore from a backup: \
-             {evidence}; the standby is left unchanged; hint: run ",
+            "the primary has a different history than the standby, as after a restore from a \
+             backup: {evidence}; the standby is left unchanged; hint: run ",
             Command::syncer("resync"),
             " to overwrite the standby with the primary's new history"
         ]
