@@ -53,6 +53,16 @@ impl Screen {
         lines.collect::<Vec<_>>().join("\n")
     }
 
+    /// Shortens text that starts at column `indent` to a single line.
+    pub(super) fn clipped(self, text: &str, indent: usize) -> String {
+        let width = self.columns.unwrap_or(COLUMNS).saturating_sub(indent);
+        if text.chars().count() <= width {
+            return text.to_owned();
+        }
+        let kept: String = text.chars().take(width.saturating_sub(3)).collect();
+        kept + "..."
+    }
+
     /// Wraps text that starts at column `indent`, and indents the following lines to match.
     /// Commands between backticks are not broken, so that they can be pasted.
     pub(super) fn wrapped(self, text: &str, indent: usize) -> String {
@@ -63,6 +73,7 @@ impl Screen {
                 let _ = write!(out, "\n{:indent$}", "");
             }
             let mut column = indent;
+            let indent = indent + line.len() - line.trim_start_matches(' ').len();
             for (position, word) in words(line).enumerate() {
                 let length = word.chars().count();
                 if position > 0 && column + 1 + length > self.columns.unwrap_or(COLUMNS) {
@@ -99,6 +110,8 @@ mod tests {
         let text = format!("{word} a {word} b\nc");
         assert_eq!(wrapped(&text, 2), format!("{word} a\n  {word} b\n  c"));
         assert_eq!(wrapped("", 4), "");
+        let hint = format!("a\n  {word} {word}");
+        assert_eq!(wrapped(&hint, 2), format!("a\n    {word}\n    {word}"));
         let command = format!("`{word} {word} {word}`");
         assert_eq!(
             wrapped(&format!("a {command}"), 2),
@@ -110,6 +123,8 @@ mod tests {
             columns: Some(5),
         };
         assert_eq!(terminal.wrap_prose("abc def\n  ab cd"), "abc\ndef\n  ab cd");
+        assert_eq!(terminal.clipped("abcd", 1), "abcd");
+        assert_eq!(terminal.clipped("abcde", 1), "a...");
         assert_eq!(terminal.good("x"), "\x1b[1;32mx\x1b[0m");
     }
 }

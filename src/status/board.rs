@@ -98,6 +98,8 @@ pub struct Board {
     /// The comparison of the primary's revisions with the replicated ones. `None` if the primary's
     /// client URLs are unknown, or its status is denied.
     pub proof: watch::Sender<Option<RevisionVerifier>>,
+    /// The primary's error message, while it rejects the login of the revision check.
+    pub primary_login_error: watch::Sender<Option<String>>,
     /// Client URLs from the primary's member list, if the configured ones are outdated.
     pub discovered_endpoints: watch::Sender<Vec<String>>,
     /// The primary's member list as the watch source last read it. It outlives the lock.
@@ -131,6 +133,7 @@ impl Board {
             learner: watch::Sender::default(),
             replica: replica::ReplicaStatus::default(),
             proof: watch::Sender::new(None),
+            primary_login_error: watch::Sender::default(),
             discovered_endpoints: watch::Sender::default(),
             primary_members: watch::Sender::default(),
             promotion: watch::Sender::default(),
@@ -162,7 +165,7 @@ impl Board {
         learner.or(self.source.borrow().last_heard)
     }
 
-    /// The one definition of "busy": shutdown, a promotion and the handover of the lock all wait for
+    /// The one definition of "busy": shutdown, a promotion and a handover of the lock all wait for
     /// this data.
     #[must_use]
     pub fn unwritten(&self) -> Option<Unwritten> {

@@ -100,16 +100,13 @@ impl Page {
         let (name, waiting_for, halted) = phase_fields(phase);
         let last_heard_seconds = board.last_heard().map(|at| age(at, now));
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
-        let tallies = apply.tallies.iter();
+        let (tallies, scope_keys) = (apply.tallies.iter(), *board.scope_keys.borrow());
         let mut page = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             stream: board.stream.clone(),
             source: SourcePage::of(board.source_name, &board.source.borrow()),
             scope: board.scope.clone(),
-            scope_keys: board
-                .scope_keys
-                .borrow()
-                .without_stale_zero(apply.has_scope_keys),
+            scope_keys: scope_keys.without_stale_zero(apply.has_scope_keys),
             phase: name,
             waiting_for,
             halted,
@@ -117,6 +114,7 @@ impl Page {
             not_ready: board.takeover_blocker.borrow().clone(),
             not_in_sync: None,
             proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
+            primary_login_error: board.primary_login_error.borrow().clone(),
             certificates: board.tls_configs.iter().map(CertificatesPage::of).collect(),
             unix_time: since_1970(SystemTime::now()),
             uptime_seconds: age(board.started, now),

@@ -63,6 +63,11 @@ impl Point {
 impl ChartHistory {
     /// Adds a sample. Must be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
+        let is_starting = self.open.is_none() && page.uptime_seconds < EVERY.as_secs_f64();
+        if is_starting && page.not_in_sync.is_some() {
+            // A quick start is no outage, but would mark a whole point as out of sync.
+            return;
+        }
         let is_following = page.phase == PhaseName::Streaming;
         let revision = is_following.then_some(page.revision.primary);
         let before = std::mem::replace(&mut self.revision, revision);
@@ -121,6 +126,21 @@ mod tests {
     use super::*;
     use crate::etcd::ids::{RaftIndex, Revision};
     use crate::status::{Board, Phase};
+
+    #[test]
+    fn only_a_slow_start_counts_as_out_of_sync() {
+        for (ready_after, expected) in [(1, true), (15, false)] {
+            let board = Board::new("test", String::new(), Vec::new());
+            let at = |second| board.started + Duration::from_secs(second);
+            let mut history = ChartHistory::default();
+            for second in 0..30 {
+                let mut page = Page::of(&board, at(second));
+                page.not_in_sync.take_if(|_| second >= ready_after);
+                history.note(at(second), &page);
+            }
+            assert_eq!(history.page(at(30), 0.0).in_sync[0], Some(expected));
+        }
+    }
 
     #[test]
     fn history_keeps_an_hour_of_the_worst_values_per_ten_seconds() {

@@ -15,18 +15,22 @@ use super::scope_keys::KeysPage;
 use crate::client::Cluster;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::scope::Scope;
+use crate::text::without_hints;
 
 const COUNT_EVERY: Duration = Duration::from_secs(60);
 /// The interval while the standby has no keys in scope, or does not respond.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Page {
-    /// The sentence of `sync`, with a warning if the scope matches no key.
+    /// [`Self::sync_summary`], with a warning if the scope matches no key.
     #[must_use]
     pub fn sync_summary_with_warning(&self) -> String {
         let summary = self.sync_summary();
         match self.empty_scope_warning() {
-            Some(warning) => format!("{summary}. But {warning}"),
+            Some(warning) => {
+                let (verdict, hints) = summary.split_at(without_hints(&summary).len());
+                format!("{verdict}, but {warning}{hints}")
+            }
             None => summary,
         }
     }
@@ -36,7 +40,8 @@ impl Page {
         let is_empty = self.not_in_sync.is_none() && self.scope_keys.is_empty_scope();
         is_empty.then(|| {
             format!(
-                "no key is in scope ({}), so nothing is replicated: see how the primary's keys begin",
+                "no key is in scope ({}), so nothing is replicated; hint: compare the prefixes \
+                 with the primary's keys",
                 self.scope
             )
         })

@@ -43,6 +43,9 @@ pub struct Page {
     pub not_in_sync: Option<Message>,
     /// The last successful comparison of revisions, if the primary's client URLs are known.
     pub proof: Option<ProofPage>,
+    /// The primary's error message, while it rejects the login of that comparison.
+    #[serde(default)]
+    pub primary_login_error: Option<String>,
     /// The connections that use TLS.
     pub certificates: Vec<CertificatesPage>,
     /// When the page was built, in seconds since the Unix epoch by the instance's clock.
@@ -92,7 +95,7 @@ pub struct Page {
     /// Writes of other clients to the replicated keys in the standby.
     #[serde(default)]
     pub stray_writes: crate::replica::StrayStatus,
-    /// Live keys and leases of the primary.
+    /// Live keys and leases of the primary, without etcd-syncer's own keys.
     pub primary_state: StatePage,
     /// Legacy names for lease figures that also appear elsewhere on the page.
     #[serde(default)]

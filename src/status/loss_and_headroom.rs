@@ -56,21 +56,23 @@ impl Page {
         Some(match self.phase {
             // After `resync`, the standby is still consistent until the snapshot arrives.
             PhaseName::Installing if self.waiting_for.is_some() => message![
-                "unknown until the snapshot is there: ",
+                "unknown until the snapshot arrives; hint: run ",
                 Command::syncer("promote --dry-run --force"),
-                " says whether the standby can be promoted now"
+                " to see whether the standby can be promoted now"
             ],
             PhaseName::Installing if snapshot.is_some_and(super::SnapshotPage::is_replayed) => {
                 message![
-                    "the writes since its snapshot: the standby can be promoted, and gets the \
-                     rest of the snapshot first"
+                    "the writes after the snapshot: the standby can be promoted, which finishes \
+                     the installation first"
                 ]
             }
             PhaseName::Installing => message![
-                "everything: the standby is between two states of the primary, and cannot be \
-                 promoted until the snapshot is installed"
+                "everything: the standby is inconsistent and cannot be promoted until the \
+                 snapshot is installed"
             ],
-            PhaseName::Waiting => "unknown here: ask the replica that writes".into(),
+            PhaseName::Waiting => "unknown on a passive instance; hint: query the active \
+                instance"
+                .into(),
             PhaseName::Streaming | PhaseName::Halted if self.raft.durable > 0 => return None,
             PhaseName::Joining
             | PhaseName::Contacting
@@ -78,7 +80,7 @@ impl Page {
             | PhaseName::Halted
             | PhaseName::Promoting
             | PhaseName::Promoted
-            | PhaseName::Other(_) => "unknown until the stream goes on".into(),
+            | PhaseName::Other(_) => "unknown until replication resumes".into(),
         })
     }
 }

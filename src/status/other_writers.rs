@@ -14,24 +14,27 @@ impl Page {
         } = counts;
         if let Some(stream) = stopped_owner {
             let remedy = match self.source.traits().can_take_keys {
-                true => "take them with `etcd-syncer check --repair --take`",
-                false => "delete them, so that this stream puts its own",
+                true => "take them over with `etcd-syncer check --repair --take`",
+                false => "delete them, so that this stream writes its own",
             };
             let stream = stream.in_quotes();
             self.not_in_sync.get_or_insert(message![
-                "stream {stream} has no process, and its keys stand in the place of this stream's: \
-                 start it, or {remedy}"
+                "stream {stream} has no running instance, and its keys shadow keys of this \
+                 stream; hint: start that stream, or {remedy}"
             ]);
         }
         for (name, keys, place) in [
-            ("foreign", foreign, "beside"),
-            ("shadowed", shadowed, "in the place of"),
+            ("foreign", foreign, "besides"),
+            ("shadowed", shadowed, "in place of"),
         ] {
             self.source
                 .figures
                 .insert(format!("{name}_keys"), keys.count);
             if keys.count > 0 {
-                let text = format!("other writers have {keys} {place} this stream's");
+                let text = format!(
+                    "other clients or streams have {keys} {place} this stream's \
+                    keys"
+                );
                 self.source.rows.push(SourceRow::new(name, text, false));
             }
         }

@@ -75,15 +75,15 @@ impl PromotionPage {
 
     pub(super) fn summarize(&self) -> String {
         let mut text = self.old_primary.name().to_owned();
+        if self.keeps_frozen && self.old_primary == OldPrimaryState::Unreachable {
+            text += ", and will be frozen if it returns";
+        }
         match (self.old_primary, &self.detail) {
-            (OldPrimaryState::Unreachable, Some(why)) => text += &format!(" ({why})"),
+            (OldPrimaryState::Unreachable, Some(why)) => text += &format!(": {why}"),
             (OldPrimaryState::Frozen, _) if self.leases_left_behind == 0 => {
-                text += "; no client is seen to renew a lease there";
+                text += "; no lease renewals were seen there";
             }
             _ => {}
-        }
-        if self.keeps_frozen && self.old_primary == OldPrimaryState::Unreachable {
-            text += "; it will be frozen if it returns";
         }
         text
     }
@@ -91,9 +91,9 @@ impl PromotionPage {
     pub(super) fn warn(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.old_primary == OldPrimaryState::Writable {
-            let cause = self.detail.as_ref().map(|why| format!(" ({why})"));
+            let cause = self.detail.as_ref().map(|why| format!(": {why}"));
             warnings.push(format!(
-                "SPLIT BRAIN: the old primary accepts writes{}. Stop its members",
+                "SPLIT BRAIN: the old primary accepts writes{}; hint: stop its members",
                 cause.unwrap_or_default()
             ));
         }
@@ -105,13 +105,14 @@ impl PromotionPage {
         }
         if self.leases_left_behind > 0 {
             warnings.push(format!(
-                "clients still renew {} on the old primary: move them, or stop its members",
+                "clients still renew {} on the old primary; hint: move those clients, or stop the \
+                 old primary's members",
                 pluralize(self.leases_left_behind, "lease")
             ));
         }
         warnings.extend(self.leases.iter().map(|lease| {
             let keys = match (lease.has_expired, lease.keys.is_empty()) {
-                (true, _) => "EXPIRED in the new primary, so its locks can have two holders",
+                (true, _) => "EXPIRED in the new primary, so its locks can have two owners",
                 (false, true) => "no keys",
                 (false, false) => &lease.keys.join(", "),
             };

@@ -33,11 +33,11 @@ impl Page {
                 format!("yes: {}", self.source.evidence)
             }
             (None, Some(proof)) => format!(
-                "yes: at index {} member {} had the standby's revision {}, {:.1} s ago",
+                "yes: at index {} member {} had the standby's revision {} (verified {:.1} s ago)",
                 proof.index, proof.member, proof.revision, proof.seconds_ago
             ),
-            (None, None) => "yes, by the leader's word only: give --primary-endpoints, with a \
-                user who may read the status, and the revisions are compared all the time"
+            (None, None) => "yes, according to the leader (revisions are not verified); hint: set \
+                --primary-endpoints, with a user that may read the members' status"
                 .to_owned(),
         }
     }
@@ -62,10 +62,10 @@ impl Page {
     /// instance is ready, as restarting it would not help.
     pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) {
         let why = match self.phase == PhaseName::Promoted {
-            true => "the standby was promoted, and nothing is replicated",
+            true => "the standby was promoted, so replication has ended",
             false => {
-                "the standby is being promoted. If that was interrupted, run the same command \
-                 again, or with --abort"
+                "the standby is being promoted; hint: if the promotion was interrupted, run the \
+                 same command again, or abort it with --abort"
             }
         };
         self.not_ready = None;
@@ -116,7 +116,10 @@ impl Page {
         if let Some(snapshot) = self.needed_snapshot()
             && let Some(why) = &snapshot.error
         {
-            return Some(message!["a snapshot of the primary is needed: {why}"]);
+            return Some(message![
+                "the standby needs a snapshot of the primary, and the transfer \
+                failed: {why}"
+            ]);
         }
         // The standby is inconsistent during an installation.
         let installing = || {
@@ -137,14 +140,20 @@ impl Page {
     }
 
     fn why_no_leader_contact(&self) -> Option<Message> {
+        let is_login_rejected = self.primary_login_error.is_some();
         match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= LEADER_LOST_AFTER.as_secs_f64() => None,
+            // A primary that rejects a login is running, so a failover would cause a split brain.
+            Some(seconds) if is_login_rejected => Some(message![
+                "no contact with the primary's leader for {seconds:.0} s, although the primary \
+                 responds at --primary-endpoints; hint: check the connection to its peer URLs"
+            ]),
             Some(seconds) => Some(message![
-                "no leader of the primary was heard for {seconds:.0} s: if the primary is lost, make \
-                 the standby the cluster that clients use, with ",
+                "no contact with the primary's leader for {seconds:.0} s; hint: if the primary is \
+                 lost, fail over with ",
                 Command::syncer("promote")
             ]),
-            None => Some("no leader of the primary was heard yet".into()),
+            None => Some("no contact with the primary's leader yet".into()),
         }
     }
 
@@ -172,12 +181,13 @@ impl Page {
         let us = self.member_id.as_deref().unwrap_or("ID");
         self.is_voter.then(|| {
             message![
-                "the primary counts this learner as a voter, which it must not be: it has itself \
-                 removed if --primary-user may do that. If not, run ",
+                "the primary counts this learner as a voter, but etcd-syncer never votes; it \
+                 removes itself if --primary-user has permission; hint: if it is still a member, \
+                 run ",
                 Command::etcdctl(Side::Primary, "member remove").arg(us),
-                ". Then run ",
+                "; hint: then run ",
                 Command::add_learner(),
-                ", and start this process again"
+                " and restart etcd-syncer"
             ]
         })
     }
@@ -190,8 +200,8 @@ impl Page {
         left.filter(|left| *left > 0).map(|left| {
             let keys = pluralize(left, "key");
             message![
-                "somebody else changed {keys} of the standby, not mended yet: the primary's values \
-                 come from --primary-endpoints"
+                "another client changed {keys} in the standby, not repaired yet; hint: make sure \
+                 that --primary-endpoints is set and reachable, since the repair reads the primary"
             ]
         })
     }
@@ -213,7 +223,7 @@ impl Page {
             ]);
         }
         let nothing =
-            || (self.raft.durable == 0).then(|| "the primary has sent nothing yet".into());
+            || (self.raft.durable == 0).then(|| "the primary has sent no entries yet".into());
         self.why_not_streaming()
             .or_else(|| self.why_no_leader_contact())
             .or_else(nothing)
@@ -222,16 +232,16 @@ impl Page {
     pub(super) fn why_not_streaming(&self) -> Option<Message> {
         if self.phase != PhaseName::Streaming {
             let what = self.waiting_for.clone();
-            let what = what.unwrap_or_else(|| "nothing is replicated meanwhile".into());
+            let what = what.unwrap_or_else(|| "replication is paused".into());
             return Some(message![self.phase.as_str(), ": ", what]);
         }
         if self.is_frozen {
             return Some(message![
-                "the primary is frozen for a switch-over and takes no writes. If nobody is at it, ",
+                "the primary is frozen for a switchover and accepts no writes; hint: if the \
+                 switchover was interrupted, finish it with ",
                 Command::syncer("switch"),
-                " finishes it, and ",
-                Command::syncer("switch --abort"),
-                " takes it back"
+                " or abort it with ",
+                Command::syncer("switch --abort")
             ]);
         }
         None
@@ -250,24 +260,31 @@ impl Page {
         if last.is_some_and(|seconds| seconds <= PROVEN_FOR.as_secs_f64()) {
             return None;
         }
+        if let Some(why) = &self.primary_login_error {
+            // The error ends with its own hint.
+            return Some(message![
+                "the primary rejected the login, so its revision cannot be verified: {why}"
+            ]);
+        }
         let durable = self.raft.durable;
         Some(match proof.committed {
-            None if !proof.has_queried => "the primary's revision is not compared yet".into(),
+            None if !proof.has_queried => "the primary's revision has not been verified yet".into(),
             None => message![
-                "no member of the primary answers at --primary-endpoints, so its revision cannot be \
-                 compared: if the primary is lost, see ",
-                Command::syncer("promote"),
-                "; if not, check these URLs, and --primary-user if it has auth enabled"
+                "no member of the primary responds at --primary-endpoints, so its revision cannot \
+                 be verified; hint: check these URLs, and --primary-user if auth is enabled; \
+                 hint: if the primary is lost, fail over with ",
+                Command::syncer("promote")
             ],
             Some(committed) if committed.0 < durable => message![
-                "the members at --primary-endpoints have no entry after {committed}, and the standby \
-                 holds {durable}: if the primary was restored from a backup, run ",
+                "the members at --primary-endpoints have no entry after index {committed}, but \
+                 the standby is at index {durable}; hint: if the primary was restored from a \
+                 backup, run ",
                 Command::syncer("resync"),
-                " and start this process again"
+                " and restart etcd-syncer"
             ],
             Some(committed) => message![
-                "the standby holds index {durable} and the primary {committed}: its revision can be \
-                 compared when the standby has caught up"
+                "the standby is at index {durable} of {committed}; its revision is verified once \
+                 it has caught up"
             ],
         })
     }
@@ -277,12 +294,12 @@ fn why_stray(strays: &StrayStatus) -> Option<Message> {
     let keys = pluralize(strays.unrepaired_keys, "key");
     let what = match &strays.save_error {
         Some(error) => format!(
-            "{keys} not repaired, because the writes cannot be saved to {error}; move that file \
-             away or make it writable"
+            "{keys} not repaired, because the writes cannot be saved to {error}; hint: move that \
+             file away, or make it writable"
         ),
         None if strays.unrepaired_keys > 0 => format!(
-            "{keys} not repaired yet; a value that the standby's history lacks needs \
-             --primary-endpoints"
+            "{keys} not repaired yet; hint: set --primary-endpoints, which is needed for values \
+             that are no longer in the standby's history"
         ),
         None if strays.is_comparing => "comparing all keys to find them".to_owned(),
         None => return None,
@@ -294,7 +311,7 @@ fn why_stray(strays: &StrayStatus) -> Option<Message> {
 fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
     let known_after = COMMIT_INDEX_KNOWN_AFTER.as_secs_f64();
     if followed < known_after {
-        return Some("the leader has not said yet how far the primary is".into());
+        return Some("the leader has not reported its commit index yet".into());
     }
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were already missing at the start may be much older than `behind`.
@@ -304,7 +321,7 @@ fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Opt
 
 fn lag_message(missing: u64) -> Message {
     let missing = pluralize(missing, "entry");
-    message!["the standby lacks {missing} of the primary: wait until it has caught up"]
+    message!["the standby is {missing} behind the primary"]
 }
 
 #[cfg(test)]
@@ -359,7 +376,7 @@ mod tests {
             .learner
             .send_modify(|view| view.following_since = Some(now));
         let why = Page::of(&board, now).not_in_sync;
-        assert!(why.is_some_and(|why| why.contains("the leader has not said yet")));
+        assert!(why.is_some_and(|why| why.contains("has not reported its commit index")));
         let told = Page::of(&board, now + COMMIT_INDEX_KNOWN_AFTER);
         assert_eq!(told.not_in_sync, None);
     }
@@ -485,41 +502,56 @@ mod tests {
         };
         assert_eq!(
             say(None),
-            "yes, by the leader's word only: give --primary-endpoints, with a \
-                user who may read the status, and the revisions are compared all the time"
+            "yes, according to the leader (revisions are not verified); hint: set \
+             --primary-endpoints, with a user that may read the members' status"
         );
         assert_eq!(
             say(Some(proof_at(12, 7, now))),
-            "yes: at index 12 member abc had the standby's revision 7, 0.0 s ago"
+            "yes: at index 12 member abc had the standby's revision 7 (verified 0.0 s ago)"
         );
-        assert_eq!(
-            say(Some(proof_at(12, 8, now))),
-            "no: at index 12 member abc has revision 8, and the replicated entries made 7: the stream \
-             halts if that persists"
-        );
+        let different = proof_at(12, 8, now);
+        let reason = different.unverified_reason().unwrap();
+        assert!(reason.contains("member abc has revision 8"), "{reason}");
+        assert_eq!(say(Some(different)), format!("no: {reason}"));
         assert_eq!(
             say(Some(proof_at(9, 5, now))),
-            "no: the members at --primary-endpoints have no entry after 9, and the standby holds 12: \
-             if the primary was restored from a backup, run `etcd-syncer resync` and start this \
-             process again"
+            "no: the members at --primary-endpoints have no entry after index 9, but the standby \
+             is at index 12; hint: if the primary was restored from a backup, run `etcd-syncer \
+             resync` and restart etcd-syncer"
         );
         assert_eq!(
             say(Some(proof_at(13, 8, now))),
-            "no: the standby holds index 12 and the primary 13: its revision can be compared when the \
-             standby has caught up"
+            "no: the standby is at index 12 of 13; its revision is verified once it has caught up"
         );
         assert_eq!(
             say(Some(RevisionVerifier::default())),
-            "no: the primary's revision is not compared yet"
+            "no: the primary's revision has not been verified yet"
         );
         let mut unanswered = RevisionVerifier::default();
         unanswered.has_queried = true;
         assert_eq!(
             say(Some(unanswered)),
-            "no: no member of the primary answers at --primary-endpoints, so its revision cannot be \
-             compared: if the primary is lost, see `etcd-syncer promote`; if not, check these URLs, and \
-             --primary-user if it has auth enabled"
+            "no: no member of the primary responds at --primary-endpoints, so its revision cannot \
+             be verified; hint: check these URLs, and --primary-user if auth is enabled; hint: if \
+             the primary is lost, fail over with `etcd-syncer promote`"
         );
+    }
+
+    #[test]
+    fn a_rejected_login_is_reported_without_suggesting_a_failover() {
+        let now = Instant::now();
+        let board = board(now);
+        let mut unanswered = RevisionVerifier::default();
+        unanswered.has_queried = true;
+        board.proof.send_replace(Some(unanswered));
+        let error = "authentication failed".to_owned();
+        board.primary_login_error.send_replace(Some(error));
+        let why = Page::of(&board, now).sync_summary();
+        assert!(why.starts_with("no: the primary rejected the login"));
+        for at in [now, now + LEADER_LOST_AFTER * 2] {
+            let why = Page::of(&board, at).sync_summary();
+            assert!(why.starts_with("no: ") && !why.contains("promote"), "{why}");
+        }
     }
 
     #[test]
@@ -553,6 +585,9 @@ mod tests {
         follow.send_modify(|view| view.durable = RaftIndex(0));
         let page = Page::of(&board, now);
         assert!(page.known_lag().is_none());
-        assert_eq!(page.sync_summary(), "no: the primary has sent nothing yet");
+        assert_eq!(
+            page.sync_summary(),
+            "no: the primary has sent no entries yet"
+        );
     }
 }

@@ -82,7 +82,7 @@ pub fn serve(
             runtime.block_on(async {
                 let listener = match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => listener,
-                    Err(error) => return tracing::error!(%error, "the status page is gone"),
+                    Err(error) => return tracing::error!(%error, "the status server failed"),
                 };
                 let port = HttpServer::new("--listen-status", listener, tls, CONNECTIONS_MAX);
                 tokio::spawn(looking);
@@ -145,7 +145,7 @@ async fn metrics_text(State(shown): State<Arc<ServerState>>) -> Response {
         Ok(()) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (
             StatusCode::INTERNAL_SERVER_ERROR,
-            format!("encode metrics: {error}\n"),
+            format!("cannot encode the metrics: {error}\n"),
         )
             .into_response(),
     }

@@ -30,7 +30,7 @@ impl Page {
         let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
         let late = is_late.then(|| {
             let missing = pluralize(view.missing, "update");
-            message!["the standby lacks {missing} of the primary: wait until it has caught up"]
+            message!["the standby is {missing} behind the primary"]
         });
         let reasons = [
             self.not_ready.clone(),
@@ -48,7 +48,7 @@ impl Page {
                 ..LossPage::default()
             },
             false => LossPage {
-                unknown: Some("unknown until the stream goes on".into()),
+                unknown: Some("unknown until replication resumes".into()),
                 ..LossPage::default()
             },
         };
@@ -58,8 +58,8 @@ impl Page {
     fn why_not_following(&self, view: &SourceView) -> Option<Message> {
         let silent = match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= IN_SYNC_WITHIN.as_secs_f64() => None,
-            Some(seconds) => Some(message!["the primary was not heard for {seconds:.0} s"]),
-            None => Some("the primary was not heard yet".into()),
+            Some(seconds) => Some(message!["no contact with the primary for {seconds:.0} s"]),
+            None => Some("no contact with the primary yet".into()),
         };
         self.why_not_streaming()
             .or_else(|| view.error.as_deref().map(Message::from))
@@ -101,11 +101,11 @@ mod tests {
         );
         assert_eq!(
             summary(&|view| view.last_heard = Some(start)),
-            ("no: the primary was not heard for 6 s".into(), false)
+            ("no: no contact with the primary for 6 s".into(), false)
         );
         let (late, _) = summary(&|view| (view.missing, view.behind_since) = (2, Some(start)));
         assert!(
-            late.starts_with("no: the standby lacks 2 updates"),
+            late.starts_with("no: the standby is 2 updates behind"),
             "{late}"
         );
     }

@@ -1,7 +1,7 @@
 // Opens the page in a real browser, in six states, two themes and two widths: takes a picture of each, and ends with
 // code 1 if axe finds an error of accessibility, or the browser reports one.
 //
-//   node look.mjs FOLDER [URL]    pictures go to FOLDER; URL: a running process instead of the stored states
+//   node look.mjs DIR [URL]    pictures go to DIR; URL: a running instance instead of the stored states
 
 import { createHash } from "node:crypto";
 import { mkdir, readFile } from "node:fs/promises";
@@ -44,7 +44,7 @@ async function serve() {
   return server;
 }
 
-// A stream that flows goes on flowing.
+// Advances the counters of a stream that is replicating.
 function later(status, seconds) {
   const more = status.phase === "streaming" && !status.standby_trouble ? Math.round(seconds * 131) : 0;
   const { raft, revision, batches, transport, proof } = status;
@@ -63,13 +63,13 @@ function later(status, seconds) {
   };
 }
 
-// A process that has not joined knows no figure, and shows a command to copy.
+// An instance that has not joined has no figures, and shows a command to copy.
 async function checkJoining(page) {
   const errors = [];
   const figures = await page.$$eval("#facts, #way", (nodes) => nodes.map((node) => node.innerText).join());
   if (/\d/.test(figures)) errors.push(`joins: figures that are not known: ${figures}`);
   await page.browserContext().overridePermissions(new URL(page.url()).origin, ["clipboard-read"]);
-  await page.click("#why .copy");
+  await page.click("#why .hint .copy");
   const copied = await page.evaluate("navigator.clipboard.readText()");
   if (copied !== states.joins.waiting_for.split("`")[1]) errors.push(`joins: the button copies "${copied}"`);
   return errors;

@@ -1,4 +1,4 @@
-// What a process says in six states: the first as a whole, the others by what differs.
+// The status of an instance in six states: the first in full, the others as differences.
 
 const now = Date.now() / 1000;
 
@@ -25,7 +25,9 @@ const member = (number, more) => ({
 const streams = {
   version: "0.1.0",
   stream: "orders",
+  source: { name: "raft", evidence: "", rows: [], figures: {} },
   scope: "all keys",
+  scope_keys: { primary: 41877, standby: 41877 },
   phase: "streaming",
   waiting_for: null,
   commands: [],
@@ -110,13 +112,13 @@ const streams = {
     event(1260, "info", "checked all keys of the standby keys=41877 differed=0 left=0"),
     event(9400, "info", "following a leader leader=8e9e05c521646942 term=7"),
     event(9402, "warn", "cannot reach a member of the primary member=8e9e05c521646941 error=connection refused", 3),
-    event(273000, "info", "the lock is ours"),
+    event(273000, "info", "acquired the lock"),
     event(273001, "info", "started status=0.0.0.0:2391 peer=0.0.0.0:2390 stream=orders scope=all keys"),
   ],
 };
 
-const trouble = "the standby at https://10.1.0.1:2379 does not take the batch: etcdserver: mvcc: database space "
-  + "exceeded; compact and defragment it, and disarm the alarm, or raise its --quota-backend-bytes";
+const trouble = "the standby at https://10.1.0.1:2379 rejects the batch: etcdserver: mvcc: database space "
+  + "exceeded; hint: compact and defragment it, and disarm the alarm, or raise its --quota-backend-bytes";
 
 const lags = {
   ...streams,
@@ -129,7 +131,7 @@ const lags = {
   headroom: { entries: 0, seconds: 0, entries_per_second: 131 },
   primary_state: { ...streams.primary_state, queued_entries: 6692 },
   transport: { ...streams.transport, held_bytes: 4_311_220 },
-  events: [event(52, "warn", `the standby does not take the batch, retrying error=${trouble}`), ...streams.events],
+  events: [event(52, "warn", `the standby rejects the batch, retrying error=${trouble}`), ...streams.events],
 };
 
 const needed = "the standby needs a snapshot of the primary (writing, 734003200 bytes, 1210000 of 4187700 keys)";
@@ -146,8 +148,7 @@ const installs = {
     entries: null,
     bytes: null,
     seconds: null,
-    unknown: "everything: the standby is between two states of the primary, and cannot be promoted until the snapshot "
-      + "is installed",
+    unknown: "everything: the standby is inconsistent and cannot be promoted until the snapshot is installed",
   },
   headroom: null,
   primary_state: { ...streams.primary_state, keys: 4187700 },
@@ -170,7 +171,7 @@ const installs = {
 };
 
 const reason = "entry 812045 (txn) compares the value of \"registry/leases/a\" by order, and that key is not in the scope "
-  + "of the stream: include it with --include-prefix, and run `etcd-syncer resync`";
+  + "of the stream; hint: include it with --include-prefix, and run `etcd-syncer resync`";
 
 const halts = {
   ...streams,
@@ -180,10 +181,10 @@ const halts = {
   not_in_sync: `halted: ${reason}`,
   proof: { ...streams.proof, seconds_ago: 1833 },
   raft: { ...streams.raft, last_heard_seconds: 1833, primary_index: 1052117 },
-  lag: { entries: 240073, seconds: 1833, unknown: "halted: nothing is replicated meanwhile" },
+  lag: { entries: 240073, seconds: 1833, unknown: "halted: replication is paused" },
   loss: { entries: 240073, bytes: 150_000_000, seconds: 1833, unknown: null },
   headroom: { entries: 0, seconds: 0, entries_per_second: 131 },
-  events: [event(1833, "error", `the stream has halted reason=${reason}`), ...streams.events],
+  events: [event(1833, "error", `replication halted reason=${reason}`), ...streams.events],
 };
 
 const holder = "waiting: the lock is held by https://10.1.0.9:2390 since 2026-12-14T16:20:11Z";
@@ -212,7 +213,7 @@ const waits = {
     primary_index: null,
   },
   lag: { entries: 1, seconds: 273_000, unknown: holder },
-  loss: { entries: null, bytes: null, seconds: null, unknown: "unknown here: ask the replica that writes" },
+  loss: { entries: null, bytes: null, seconds: null, unknown: "unknown on a passive instance; hint: query the active instance" },
   headroom: null,
   revision: { primary: 0, primary_compact: 0, standby: 0, standby_compact: 0, is_aligned: false },
   check: null,
@@ -221,7 +222,7 @@ const waits = {
   events: streams.events.slice(-1),
 };
 
-const add = "no member of the primary cdf818194e3a8c32 has the peer URL https://10.1.0.8:2390: waiting for "
+const add = "no member of the primary cdf818194e3a8c32 has the peer URL https://10.1.0.8:2390; hint: run "
   + "`etcdctl --endpoints=https://10.0.0.1:2379 member add etcd-syncer-orders --learner --peer-urls=https://10.1.0.8:2390`";
 
 const joins = {
@@ -231,7 +232,7 @@ const joins = {
   commands: [add.split("`")[1]],
   not_ready: `joining: ${add}`,
   not_in_sync: `joining: ${add}`,
-  loss: { ...waits.loss, unknown: "unknown until the stream goes on" },
+  loss: { ...waits.loss, unknown: "unknown until replication resumes" },
   batches: { ...streams.batches, written: 0 },
 };
 

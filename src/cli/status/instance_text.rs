@@ -1,272 +1,284 @@
-//! Formats an instance's status page as the text of `etcd-syncer status`: about ten lines, plus one
-//! for each problem that needs an operator. Pure.
+//! Formats an instance's status page as the text of `etcd-syncer status`: at most ten lines, the
+//! verdict first. Only problems that need an operator make it longer. Pure.
 
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
+use itertools::Itertools as _;
 
 use crate::cli::terminal::Screen;
 use crate::etcd::plural::pluralize;
 use crate::etcd::url::canonical;
-use crate::status::{CheckPage, EventPage, KeysPage, Page, PhaseName, SnapshotPage};
-use crate::text::Escape as _;
+use crate::status::{CheckPage, EventPage, Page, PhaseName, SnapshotPage};
+use crate::text::{Escape as _, with_hint_lines, without_hints};
 
 const INDENT: usize = 12;
-const EVENTS: usize = 3;
+const LINES_MAX: usize = 10;
+const EVENTS_MAX: usize = 3;
 
 /// Formats a status page as text.
 pub(super) fn of(page: &Page, screen: Screen) -> String {
-    let line = |label, text: &str| line(screen, label, text);
-    let mut lines = match &page.promotion {
-        Some(promotion) => vec![
-            line("in sync", &in_sync(page, screen)),
-            line("stream", &phase(page)),
-            line("old primary", &promotion.summary),
-        ],
-        None => replication(page, screen),
-    };
-    lines.extend(alarms(page).iter().map(|alarm| {
-        let text = screen.wrapped(alarm, INDENT);
+    let verdict = verdict(page);
+    let mut lines = vec![line(screen, "in sync", &coloured(&verdict, screen))];
+    let rows = rows(page, &verdict).into_iter();
+    lines.extend(rows.filter_map(|(label, text)| Some(line(screen, label, &text?))));
+    if is_replicating(page) {
+        // The first rows of a source only describe its settings, so they give way first.
+        let rows = page.source.rows.iter().filter(|row| !row.is_warning);
+        let rows = rows.tail(free_lines(&lines));
+        lines.extend(rows.map(|row| line(screen, &row.label, &row.text)));
+    }
+    lines.extend(warnings(page).iter().map(|warning| {
+        let text = screen.wrapped(&with_hint_lines(warning), INDENT);
         format!("{}     {text}", screen.warning("WARNING"))
     }));
-    for (number, event) in page.events.iter().take(EVENTS).enumerate() {
+    let room = free_lines(&lines).min(EVENTS_MAX);
+    let events = page.events.iter().filter(|it| !repeats_verdict(it, page));
+    for (number, event) in events.take(room).enumerate() {
         let label = if number == 0 { "events" } else { "" };
-        lines.push(line(label, &event_line(event)));
+        let text = screen.clipped(&event_line(event), INDENT);
+        lines.push(format!("{label:INDENT$}{text}"));
     }
     lines.join("\n")
 }
 
-fn replication(page: &Page, screen: Screen) -> Vec<String> {
-    let line = |label, text: &str| line(screen, label, text);
-    let mut lines = vec![
-        line("in sync", &in_sync(page, screen)),
-        line("stream", &phase(page)),
-        line("at risk", &loss(page)),
-        match page.source.traits().has_learner {
-            true => line("log", &headroom(page)),
-            false => line("source", &page.source.name),
-        },
-        line("replicas", &replicas(page)),
-        line("standby", &standby(page)),
-        line("check", &checked(page.check.as_ref())),
-    ];
-    if page
-        .ordered_writes
-        .as_ref()
-        .is_some_and(|it| it.fallback.is_none())
-    {
-        lines.push(line("writes", "ordered, through the standby's peer port"));
+fn free_lines(rows: &[String]) -> usize {
+    LINES_MAX.saturating_sub(rows.iter().map(|row| row.lines().count()).sum())
+}
+
+/// The labelled rows after the verdict. A row without text is left out.
+fn rows(page: &Page, verdict: &str) -> Vec<(&'static str, Option<String>)> {
+    let stream = ("stream", Some(stream(page, verdict)));
+    if let Some(promotion) = &page.promotion {
+        return vec![stream, ("old primary", Some(promotion.summary.clone()))];
     }
-    let rows = page.source.rows.iter().filter(|row| !row.is_warning);
-    lines.extend(rows.map(|row| line(&row.label, &row.text)));
-    lines
+    if page.phase == PhaseName::Waiting {
+        // Only the active instance has current figures.
+        return vec![stream, ("instance", instance(page))];
+    }
+    vec![
+        stream,
+        ("at risk", Some(loss(page))),
+        ("headroom", headroom(page)),
+        ("instance", instance(page)),
+        ("standby", standby(page)),
+        ("revisions", revisions(page)),
+        ("check", check(page)),
+    ]
 }
 
+/// Formats a labelled row, with each hint on its own line.
 pub(super) fn line(screen: Screen, label: &str, text: &str) -> String {
-    format!("{label:INDENT$}{}", screen.wrapped(text, INDENT))
+    let text = screen.wrapped(&with_hint_lines(text), INDENT);
+    format!("{label:INDENT$}{text}")
 }
 
-fn in_sync(page: &Page, screen: Screen) -> String {
-    let text = page.sync_summary_with_warning();
-    match (text.strip_prefix("yes"), text.strip_prefix("no")) {
+/// False while the figures about the primary may be outdated.
+fn is_replicating(page: &Page) -> bool {
+    page.lag.as_ref().is_some_and(|lag| lag.unknown.is_none())
+}
+
+fn verdict(page: &Page) -> String {
+    if let (PhaseName::Waiting, Some(holder)) = (&page.phase, &page.waiting_for) {
+        return format!("unknown: {holder}; hint: query the active instance");
+    }
+    let summary = page.sync_summary_with_warning();
+    // The row "stream" shows the progress of a snapshot.
+    match (active_snapshot(page), summary.split_once(" (")) {
+        (Some(_), Some((cause, _))) if cause.ends_with("a snapshot of the primary") => cause.into(),
+        _ => summary,
+    }
+}
+
+fn coloured(verdict: &str, screen: Screen) -> String {
+    match (verdict.strip_prefix("yes"), verdict.strip_prefix("no")) {
         (Some(rest), _) => screen.good("yes") + rest,
         (None, Some(rest)) => screen.bad("no") + rest,
-        (None, None) => text,
+        (None, None) => verdict.to_owned(),
     }
 }
 
-fn phase(page: &Page) -> String {
-    let mut text = format!("{}, {}", page.stream, page.phase);
-    if let Some(halted) = &page.halted {
-        text += &format!(": {}", halted.reason);
+fn active_snapshot(page: &Page) -> Option<&SnapshotPage> {
+    page.snapshot.as_ref().filter(|it| it.is_under_way())
+}
+
+/// The stream's name, and whatever the verdict does not report about its phase.
+fn stream(page: &Page, verdict: &str) -> String {
+    let mut parts = vec![page.stream.clone()];
+    if !page.source.traits().has_learner {
+        parts.push(format!("{} source", page.source.name));
     }
-    if let Some(what) = &page.waiting_for {
-        text += &format!(": {what}");
+    let is_named = verdict.starts_with(&format!("no: {}:", page.phase));
+    if let Some(snapshot) = active_snapshot(page) {
+        parts.push(progress(snapshot));
+    } else if !is_named && page.promotion.is_none() && page.phase != PhaseName::Waiting {
+        parts.push(page.phase.to_string());
     }
-    match page.snapshot.as_ref().filter(|one| one.is_under_way()) {
-        Some(snapshot) => text + &progress(snapshot),
-        None => text,
+    let ordered = page.ordered_writes.as_ref();
+    if is_replicating(page) && ordered.is_some_and(|it| it.fallback.is_none()) {
+        parts.push("with ordered writes".to_owned());
+    }
+    let reason = page.halted.as_ref().map(|halted| &halted.reason);
+    match reason.or(page.waiting_for.as_ref()) {
+        Some(reason) if !verdict.contains(&**reason) => format!("{}: {reason}", parts.join(", ")),
+        Some(_) | None => parts.join(", "),
     }
 }
 
 fn progress(snapshot: &SnapshotPage) -> String {
+    let stage = &snapshot.stage;
     if snapshot.is_replayed() {
-        return format!(", snapshot {}", snapshot.stage);
+        return format!("snapshot: {stage}");
     }
     let done = if snapshot.keys == 0 {
-        let bytes = HumanBytes(snapshot.received_bytes);
-        format!(
-            "{bytes}, {}/s",
-            HumanBytes(snapshot.received_bytes_per_second)
-        )
+        let rate = HumanBytes(snapshot.received_bytes_per_second);
+        format!("{}, {rate}/s", HumanBytes(snapshot.received_bytes))
     } else {
-        format!(
-            "{} of {}",
-            count(snapshot.keys_compared),
-            pluralize(count(snapshot.keys), "key")
-        )
+        let keys = pluralize(count(snapshot.keys), "key");
+        format!("{} of {keys}", count(snapshot.keys_compared))
     };
-    let left = snapshot
-        .seconds_left
-        .map(|seconds| format!(", {} left", time(seconds)));
-    format!(
-        ", snapshot {}: {done}{}",
-        snapshot.stage,
-        left.unwrap_or_default()
-    )
+    let left = snapshot.seconds_left;
+    let left = left.map(|seconds| format!(", {} left", time(seconds)));
+    format!("snapshot: {stage} ({done}{})", left.unwrap_or_default())
 }
 
 /// Describes the data that would be lost if the primary failed now.
 fn loss(page: &Page) -> String {
     let loss = &page.loss;
     if let Some(why) = &loss.unknown {
-        return format!("if the primary were lost now, {why}");
+        return why.to_string();
     }
     match (loss.entries, loss.seconds) {
-        (Some(0), _) => "nothing would be lost with the primary".to_owned(),
+        (Some(0), _) => "nothing: no unreplicated writes".to_owned(),
         (Some(entries), seconds) => {
-            let bytes = loss.bytes.map(|bytes| format!(", {}", HumanBytes(bytes)));
+            let bytes = loss.bytes.map(|bytes| format!(" ({})", HumanBytes(bytes)));
             format!(
-                "{} would be lost with the primary{}, written in the last {}, unless this \
-                 process has received them and keeps running",
+                "up to {}{} not replicated yet, from the last {}",
                 pluralize(HumanCount(entries), "entry"),
                 bytes.unwrap_or_default(),
                 time(seconds.unwrap_or_default())
             )
         }
-        (None, Some(seconds)) => format!(
-            "everything that was written in the last {} would be lost with the primary",
-            time(seconds)
-        ),
-        (None, None) => "it is not known what would be lost with the primary".to_owned(),
+        (None, Some(seconds)) => format!("any writes of the last {}", time(seconds)),
+        (None, None) => "unknown".to_owned(),
     }
 }
 
 /// Describes how long this instance may be down before it needs a snapshot.
-fn headroom(page: &Page) -> String {
-    let Some(headroom) = &page.headroom else {
-        return "it is not known how long the primary's would wait for this process".to_owned();
-    };
+fn headroom(page: &Page) -> Option<String> {
+    let headroom = page.headroom.as_ref();
+    let headroom = headroom.filter(|_| active_snapshot(page).is_none())?;
     if headroom.entries == 0 {
-        return "the primary's may not reach back to the standby any more: a process that starts now \
-                may need a snapshot"
-            .to_owned();
+        return Some("none: resuming after a restart may need a snapshot".to_owned());
     }
-    let entries = pluralize(HumanCount(headroom.entries), "entry");
-    match headroom.seconds {
-        Some(seconds) => format!(
-            "the primary's would wait {} for this process, or {entries}",
-            time(seconds)
-        ),
-        None => format!("the primary's would wait {entries} for this process"),
-    }
+    let noun = if headroom.entries == 1 {
+        "entry"
+    } else {
+        "entries"
+    };
+    let duration = headroom.seconds.map(time);
+    let duration = duration.map(|time| format!(" ({time} at this write rate)"));
+    Some(format!(
+        "{} log {noun}{}; a longer outage needs a snapshot",
+        HumanCount(headroom.entries),
+        duration.unwrap_or_default()
+    ))
 }
 
-/// Describes which instance is active, and which could take over.
-fn replicas(page: &Page) -> String {
-    let us = page.members.iter().find(|member| member.is_us);
-    let others = us.map_or(&[][..], |us| us.peer_urls.as_slice());
-    let others = others
-        .iter()
-        .filter(|url| canonical(url) != canonical(&page.url));
-    let others: Vec<&str> = others.map(String::as_str).collect();
+/// Describes whether this instance is active, and which instances could take over.
+fn instance(page: &Page) -> Option<String> {
+    let url = &page.url;
     if page.phase == PhaseName::Waiting {
-        return match &page.not_ready {
-            None => format!("{} could take over", page.url),
-            Some(why) => format!("{} COULD NOT take over: {why}", page.url),
-        };
+        return Some(match &page.not_ready {
+            None => format!("{url} is passive, and ready to take over"),
+            Some(why) => format!("{url} is passive, and CANNOT take over: {why}"),
+        });
     }
-    if !page.source.traits().has_learner {
-        return format!("{} writes", page.url);
-    }
-    if us.is_none() {
-        return format!("{} has not joined the primary yet", page.url);
-    }
-    if others.is_empty() {
-        return format!("{} writes, and there is no other", page.url);
-    }
-    format!(
-        "{} writes, and {} takes over if it runs",
-        page.url,
-        others.join(" or ")
-    )
+    // Only a learner's peer URLs tell which other instances exist.
+    let learner = page.members.iter().find(|member| member.is_us)?;
+    let urls = learner.peer_urls.iter().map(String::as_str);
+    let others: Vec<&str> = urls.filter(|it| canonical(it) != canonical(url)).collect();
+    Some(match others.is_empty() {
+        true => format!("{url} is active; no passive instance is configured"),
+        false => format!(
+            "{url} is active; configured as passive: {}",
+            others.join(", ")
+        ),
+    })
 }
 
 /// Describes whether the standby is aligned, and what that means for clients after a promotion.
-fn revisions(page: &Page) -> String {
+fn revisions(page: &Page) -> Option<String> {
     let revision = &page.revision;
-    if revision.standby == 0 {
-        return "revisions not known yet".to_owned();
+    if revision.standby == 0 || !page.source.traits().has_revisions {
+        return None;
     }
     if !revision.is_aligned {
-        return "with revisions of its own: clients read anew when they are moved".to_owned();
+        return Some("not aligned: after a move, clients must re-list and watch again".to_owned());
     }
-    let mut text = "with the primary's revisions".to_owned();
-    let owed = revision.primary - revision.standby;
-    if owed > 0 {
-        text += &format!(", of which it owes {owed}");
+    let mut text = "aligned".to_owned();
+    if !is_replicating(page) {
+        text += &format!(" up to revision {}", revision.primary);
+    }
+    let behind = revision.primary - revision.standby;
+    if behind > 0 {
+        text += &format!(", {} still to write", pluralize(behind, "padding revision"));
     }
     match revision.merged {
         Some([first, last]) if last >= revision.primary_compact => {
             text += &format!(
-                ", merged between {first} and {last}: after a move, watches and reads at least up to there are \
-                 told \"compacted\""
+                ", merged from {first} to {last}: after a move, watches and reads up to at least \
+                 {last} fail as compacted"
             );
         }
-        Some(_) => text += ": watches go on after a move; keys of merged revisions get a new one",
+        Some(_) => text += ": watches survive a move; keys of merged revisions get a new revision",
         // Do not promise a seamless move while the standby is behind or the scope has no keys.
-        None if owed > 0 || page.scope_keys.is_empty_scope() => {}
-        None if owed < 0 && !page.is_frozen => {
-            text += &format!(", and {} ahead: the next ones will be merged", -owed)
+        None if behind > 0 || page.scope_keys.is_empty_scope() || !is_replicating(page) => {}
+        None if behind < 0 => {
+            text += &format!(", but {} ahead: the next revisions will be merged", -behind);
         }
-        None => text += ": clients can be moved without noticing",
+        None => text += ": clients keep their watches and locks when they move",
     }
     if revision.strayed_keys > 0 {
-        text += &format!(
-            "; locks or elections that would be lost: up to {}",
-            revision.strayed_keys
-        );
+        let keys = revision.strayed_keys;
+        text += &format!("; locks or elections that would be lost: up to {keys}");
     } else if revision.merged.is_some() && page.check.is_none() {
         text += "; locks are not checked yet";
     }
-    text
+    Some(text)
 }
 
-fn standby(page: &Page) -> String {
-    let state = &page.primary_state;
-    let Some(cluster) = &page.standby_cluster_id else {
-        return "not asked yet".to_owned();
-    };
-    let revisions = revisions(page);
-    let counts = page.scope_keys.primary.zip(page.scope_keys.standby);
-    let age = match counts.is_some_and(|(primary, standby)| primary != standby) {
-        true => " (counted once a minute)",
-        false => "",
-    };
-    let keys = match page.scope_keys {
-        KeysPage {
-            primary: Some(primary),
-            standby: Some(standby),
-        } => format!(
-            "{} in scope, {} on the primary",
-            pluralize(HumanCount(standby), "key"),
-            HumanCount(primary)
-        ),
-        KeysPage {
-            standby: Some(standby),
-            ..
-        } => format!("{} in scope", pluralize(HumanCount(standby), "key")),
-        KeysPage { standby: None, .. } => {
-            format!("{} of the primary", pluralize(count(state.keys), "key"))
-        }
-    };
-    if !page.source.traits().has_revisions {
-        return format!("{cluster}: {keys} (counted once a minute)");
+fn standby(page: &Page) -> Option<String> {
+    let cluster = page.standby_cluster_id.as_ref()?;
+    let mut parts = Vec::new();
+    if let Some(keys) = page.scope_keys.standby {
+        let on_primary = page.scope_keys.primary.map(HumanCount);
+        let on_primary = on_primary.map(|keys| format!(", {keys} on the primary"));
+        let age = match page.scope_keys.primary == Some(keys) {
+            true => "",
+            false => " (counted every minute)",
+        };
+        parts.push(format!(
+            "{} in scope{}{age}",
+            pluralize(HumanCount(keys), "key"),
+            on_primary.unwrap_or_default()
+        ));
     }
-    format!(
-        "{cluster}: {keys}{age}, {}, {revisions}",
-        pluralize(count(state.leases), "lease")
-    )
+    if page.source.traits().has_revisions && is_replicating(page) {
+        parts.push(pluralize(count(page.primary_state.leases), "lease"));
+    }
+    Some(match parts.is_empty() {
+        true => cluster.clone(),
+        false => format!("{cluster}: {}", parts.join(", ")),
+    })
+}
+
+fn check(page: &Page) -> Option<String> {
+    match (&page.check, page.check_every_seconds) {
+        (None, _) if !is_replicating(page) => None,
+        (None, None) => Some("disabled".to_owned()),
+        (check, _) => Some(checked(check.as_ref())),
+    }
 }
 
 /// Describes the last periodic check for changes that other clients made to the standby.
@@ -275,82 +287,85 @@ pub(super) fn checked(check: Option<&CheckPage>) -> String {
         return "not finished yet".to_owned();
     };
     let (ago, keys) = (time(check.seconds_ago), pluralize(count(check.keys), "key"));
-    match (check.differed, check.left) {
-        (0, _) => format!("{ago} ago: {keys}, no difference"),
-        (differed, 0) => {
-            format!("{ago} ago: {keys}, {differed} changed by others, and mended")
-        }
-        (differed, left) => {
-            format!("{ago} ago: {keys}, {differed} changed by others, and {left} not mended")
-        }
+    let result = match (check.differed, check.left) {
+        (0, _) => "no difference".to_owned(),
+        (differed, 0) => format!("{differed} changed by other clients, all repaired"),
+        (differed, left) => format!("{differed} changed by other clients, {left} not repaired"),
+    };
+    format!("{ago} ago: {keys}, {result}")
+}
+
+/// True for the log record of the state that the verdict reports.
+fn repeats_verdict(event: &EventPage, page: &Page) -> bool {
+    let reason = page.halted.as_ref().map(|halted| &halted.reason);
+    let reason = reason.or(page.waiting_for.as_ref());
+    match reason.or(page.not_in_sync.as_ref()) {
+        Some(reason) => event.text.contains(without_hints(reason)),
+        None => event.text.starts_with("the standby is in sync"),
     }
 }
 
 fn event_line(event: &EventPage) -> String {
-    let clock = event.time.split_once('T').map_or("", |(_, clock)| clock);
     let times = match event.times {
         1 => String::new(),
         times => format!(" ({times} times)"),
     };
-    format!("{clock} {}{times}", event.text)
+    let ago = time(event.seconds_ago);
+    format!("{ago} ago{times}: {}", without_hints(&event.text))
 }
 
-/// The problems that need an operator.
-fn alarms(page: &Page) -> Vec<String> {
-    let warnings = page.source.rows.iter().filter(|row| row.is_warning);
-    let mut alarms: Vec<String> = warnings
+/// The problems that need an operator, and that the verdict does not report.
+fn warnings(page: &Page) -> Vec<String> {
+    let rows = page.source.rows.iter().filter(|row| row.is_warning);
+    let mut warnings: Vec<String> = rows
         .map(|row| format!("{}: {}", row.label, row.text))
         .collect();
-    alarms.extend(page.promotion.iter().flat_map(|it| it.warnings.clone()));
-    let fallback = page
-        .ordered_writes
-        .as_ref()
-        .and_then(|it| it.fallback.as_ref());
-    if let Some(why) = fallback {
-        alarms.push(format!(
-            "ordered writes fell back to the client API, and are retried: {why}"
+    warnings.extend(page.promotion.iter().flat_map(|it| it.warnings.clone()));
+    let ordered = page.ordered_writes.as_ref();
+    if let Some(why) = ordered.and_then(|it| it.fallback.as_ref()) {
+        warnings.push(format!(
+            "ordered writes fell back to the client API, and will be retried: {why}"
         ));
     }
-    if page.is_voter {
-        alarms.push(
-            "this learner was promoted to a voter: remove it from the primary, and add it again"
+    if page.is_voter && !page.sync_summary().contains("voter") {
+        warnings.push(
+            "the learner was promoted to a voter; hint: remove it from the primary, and add it \
+             again as a learner"
                 .into(),
         );
     }
-    for link in &page.certificates {
-        let name = &link.link;
-        if !link.is_verified && name != "status" {
-            alarms.push(format!(
-                "anybody is believed at the other end of the {name} link"
+    for connection in &page.certificates {
+        let name = &connection.link;
+        if !connection.is_verified && name != "status" {
+            warnings.push(format!(
+                "certificate verification is disabled for {name} connections"
             ));
         }
-        alarms.extend(link.alarm.clone());
+        warnings.extend(connection.alarm.clone());
     }
     let Some(users) = &page.standby_users else {
-        return alarms;
+        return warnings;
     };
     if let Some(why) = &users.enable_pending {
-        alarms.push(format!("auth is not enabled on the standby: {why}"));
+        warnings.push(format!("auth is not enabled on the standby: {why}"));
     }
     for user in &users.not_carried {
-        alarms.push(format!(
-            "no login for {}: {}",
-            user.user.in_quotes(),
-            user.why
-        ));
+        let (name, why) = (user.user.in_quotes(), &user.why);
+        warnings.push(format!("user {name} cannot log in to the standby: {why}"));
     }
     for lost in &users.permissions_not_carried {
-        alarms.push(format!(
-            "role {} lacks the permission for \"{}\" to \"{}\"",
+        warnings.push(format!(
+            "the permission of role {} for \"{}\" to \"{}\" is not replicated",
             lost.role.in_quotes(),
             lost.key,
             lost.range_end
         ));
     }
     if users.our_name_is_taken {
-        alarms.push("the primary's user with the name of our own is left out".into());
+        let text = "a user of the primary has the name of etcd-syncer's own, and is not replicated";
+        warnings.push(text.into());
     }
-    alarms
+    warnings
 }
 
 fn count(number: usize) -> String {
@@ -370,35 +385,106 @@ pub(super) fn time(seconds: f64) -> String {
 mod tests {
     use std::time::Instant;
 
+    use serde_json::json;
+
     use super::*;
+    use crate::etcd::ids::{ClusterId, RaftIndex};
     use crate::exit::{Exit, Halt};
-    use crate::status::{Board, Phase};
+    use crate::source::zookeeper::ZooKeeperView;
+    use crate::status::{Board, HeadroomPage, Phase, SourceRow, SourceView};
+
+    /// The page of a busy stream, `silent` seconds after the last contact with the primary.
+    fn page(source: &'static str, phase: Phase, silent: u64) -> Page {
+        let now = Instant::now();
+        let mut board = Board::new("orders", String::new(), Vec::new());
+        (board.source_name, board.url) = (source, "https://10.1.0.8:2390".to_owned());
+        board.phase.send_replace(phase);
+        board.standby.send_replace(Some(ClusterId(u64::MAX)));
+        board.learner.send_modify(|it| it.last_heard = Some(now));
+        let follow = &board.replica.follow;
+        follow.send_modify(|view| view.durable = RaftIndex(7));
+        let mut view = SourceView::default();
+        match source {
+            "zookeeper" => view.rows = SourceView::from(&ZooKeeperView::default()).rows,
+            "watch" => view.rows = vec![SourceRow::new("keys", "watched".into(), false); 3],
+            _ => {}
+        }
+        view.last_heard = Some(now);
+        board.source.send_replace(view);
+        let mut page = Page::of(&board, now + Duration::from_secs(silent));
+        (page.scope_keys.primary, page.scope_keys.standby) = (Some(4_187_700), Some(4_187_698));
+        (page.revision.primary, page.revision.standby) = (604_311, 604_311);
+        (page.revision.is_aligned, page.primary_state.leases) = (true, 312);
+        if let Some(headroom) = &mut page.headroom {
+            (headroom.entries, headroom.seconds) = (100_000, Some(3_000.0));
+        }
+        let learner = json!([{
+            "id": "a", "name": "", "peer_urls": [page.url, "https://10.1.0.9:2390"],
+            "is_learner": true, "is_leader": false, "is_us": true,
+            "reaches_us": true, "is_reached": true,
+        }]);
+        if source == "raft" {
+            page.members = serde_json::from_value(learner).unwrap();
+        }
+        let event = |text: String| EventPage {
+            time: "2026-01-31T03:12:09Z".to_owned(),
+            seconds_ago: 1.0,
+            level: "info".to_owned(),
+            text,
+            times: 2,
+        };
+        page.events = vec![event("a long record ".repeat(20)); 5];
+        page.events[0] = event("halted reason=entry 7 is new".to_owned());
+        page
+    }
+
+    fn halted() -> Phase {
+        Phase::Halted(Halt::new(Exit::Halted, &"entry 7 is new; hint: upgrade"))
+    }
 
     #[test]
-    fn status_has_ten_lines_and_starts_with_the_sync_state() {
-        let board = Board::new("test", String::new(), Vec::new());
-        let page = |phase| {
-            board.phase.send_replace(phase);
-            let mut page = Page::of(&board, Instant::now());
-            let event = EventPage {
-                time: "2026-01-31T03:12:09Z".to_owned(),
-                seconds_ago: 1.0,
-                level: "info".to_owned(),
-                text: "following a leader".to_owned(),
-                times: 2,
-            };
-            page.events = vec![event; 5];
-            of(&page, Screen::default())
-        };
-        let text = page(Phase::Joining("x".into()));
-        assert_eq!(text.lines().count(), 10, "{text}");
-        assert!(text.starts_with("in sync     no: joining: x\nstream      test, joining: x\n"));
-        assert!(text.ends_with("\n            03:12:09Z following a leader (2 times)"));
-        let text = page(Phase::Halted(Halt::new(Exit::Halted, &"entry 7 is new")));
-        assert!(
-            text.starts_with("in sync     no: halted: entry 7 is new\n"),
-            "{text}"
-        );
+    fn every_ordinary_state_fits_ten_lines_and_starts_with_the_verdict() {
+        for source in ["raft", "watch", "zookeeper"] {
+            for (phase, silent, verdict) in [
+                (Phase::Streaming, 0, "yes"),
+                (Phase::Streaming, 60, "no: no contact"),
+                (Phase::Joining("starting".into()), 0, "no: joining"),
+                (Phase::Contacting("loading".into()), 0, "no: contacting"),
+                (Phase::Installing(None), 0, "no: installing"),
+                (Phase::Waiting("locked".into()), 0, "unknown: locked"),
+                (halted(), 60, "no: halted"),
+                (Phase::Promoting, 0, "no: the standby is being promoted"),
+                (Phase::Promoted, 0, "no: the standby was promoted"),
+            ] {
+                let text = of(&page(source, phase, silent), Screen::default());
+                assert!(
+                    text.starts_with(&format!("in sync     {verdict}")),
+                    "{text}"
+                );
+                assert!(text.lines().count() <= 10, "{text}");
+                assert!(text.lines().all(|line| line.len() <= 100), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_reason_appears_once_with_its_hint_on_the_next_line() {
+        let text = of(&page("raft", halted(), 60), Screen::default());
+        let start = "in sync     no: halted: entry 7 is new\n              hint: upgrade\n";
+        assert!(text.starts_with(start), "{text}");
+        assert_eq!(text.matches("halted").count(), 1, "{text}");
+    }
+
+    #[test]
+    fn outdated_figures_are_left_out() {
+        let text = |phase, silent| of(&page("raft", phase, silent), Screen::default());
+        let passive = Phase::Waiting("locked".into());
+        for figure in ["312 leases", "100,000 log entries", "keep their watches"] {
+            assert!(text(Phase::Streaming, 0).contains(figure), "{figure}");
+            for phase in [Phase::Streaming, halted(), passive.clone()] {
+                assert!(!text(phase, 60).contains(figure), "{figure}");
+            }
+        }
     }
 
     #[test]
@@ -406,17 +492,15 @@ mod tests {
         let web = concat!(
             include_str!("../../status/web/verdict.js"),
             include_str!("../../status/web/page.js"),
-            include_str!("../../status/web/page.html"),
         );
         let web = web.to_lowercase();
-        let mut page = Page::of(
-            &Board::new("test", String::new(), Vec::new()),
-            Instant::now(),
-        );
-        page.loss = crate::status::LossPage {
-            entries: Some(1),
-            ..Default::default()
-        };
+        let mut page = page("raft", Phase::Streaming, 0);
+        page.loss.entries = Some(1);
+        page.headroom = Some(HeadroomPage {
+            entries: 1,
+            seconds: None,
+            entries_per_second: None,
+        });
         page.check = Some(CheckPage {
             keys: 1,
             differed: 1,
@@ -424,19 +508,25 @@ mod tests {
             seconds_ago: 0.0,
         });
         let text = of(&page, Screen::default());
-        assert!(
-            text.contains("1 entry would") && text.contains("1 key,"),
-            "{text}"
-        );
-        for label in ["in sync", "at risk", "log", "replicas", "standby", "check"] {
+        for singular in ["1 entry ", "1 log entry;", "1 key,"] {
+            assert!(text.contains(singular), "{text}");
+        }
+        for label in [
+            "in sync",
+            "at risk",
+            "headroom",
+            "standby",
+            "revisions",
+            "check",
+        ] {
             assert!(text.lines().any(|line| line.starts_with(label)), "{label}");
             assert!(web.contains(&format!("\"{label}\"")), "{label}");
         }
         for words in [
-            "would be lost with the primary",
-            "the primary's would wait",
-            "changed by others",
-            "not mended",
+            "not replicated yet",
+            "a longer outage needs a snapshot",
+            "changed by other clients",
+            "not repaired",
         ] {
             assert!(text.contains(words) && web.contains(words), "{words}");
         }

@@ -19,9 +19,16 @@ impl WatchSession<'_> {
     pub(super) async fn publish_status(&self) -> Infallible {
         let (board, progress) = (&self.cx.board, &self.primary.progress);
         loop {
-            let durable = board.replica.follow.borrow().primary_revision;
+            let (durable, may_defer) = {
+                let replica = board.replica.follow.borrow();
+                (replica.primary_revision, replica.may_defer)
+            };
+            let durable = progress.borrow().covered(durable);
             let mut behind_since = None;
-            progress.send_modify(|progress| behind_since = progress.note_durable(durable));
+            progress.send_modify(|progress| {
+                progress.may_defer = may_defer;
+                behind_since = progress.note_durable(durable);
+            });
             let view = self.view(&progress.borrow(), durable, behind_since);
             if behind_since
                 .into_iter()
@@ -60,11 +67,18 @@ impl WatchSession<'_> {
             not_in_sync: why_not_in_sync(progress, durable)
                 .map(Message::from)
                 .or_else(|| {
-                    self.lacks_users(progress)
-                        .then(|| message!["changed users are being written"])
+                    self.lacks_users(progress).then(|| {
+                        message![
+                            "changes to users are still being written to the \
+                            standby"
+                        ]
+                    })
                 }),
             is_frozen: progress.is_frozen,
-            evidence: format!("the primary is at revision {head}, and the standby holds {durable}"),
+            evidence: format!(
+                "the primary is at revision {head}, and the standby has replicated \
+                {durable}"
+            ),
             held_bytes: progress.held_bytes,
             received_bytes: progress.received_bytes,
             rows,
@@ -88,19 +102,22 @@ impl WatchSession<'_> {
         vec![
             row(
                 "keys",
-                format!("exact; compared if more than {most} revisions behind, or compacted"),
+                format!(
+                    "watched; fully compared after a compaction or a lag of over {most} \
+                    revisions"
+                ),
                 self.primary.limitations(),
             ),
             row(
                 "leases",
-                format!("exact with keys; the others polled every {every}"),
+                format!("watched if they have keys, otherwise polled every {every}"),
                 warning(&progress.leases),
             ),
             match self.cx.config.replica.scope.is_shared() {
                 true => row("users", NOT_SHARED.to_owned(), None),
                 false => row(
                     "users",
-                    format!("polled every {every}; passwords from snapshots"),
+                    format!("polled every {every}; password hashes are read from snapshots"),
                     warning(&progress.users),
                 ),
             },
@@ -118,7 +135,7 @@ fn warning(poll: &Poll) -> Option<&str> {
 fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<String> {
     if progress.verified.is_none_or(|verified| durable < verified) {
         return Some(format!(
-            "catching up: the standby holds revision {durable} of {}",
+            "catching up: the standby has replicated revision {durable} of {}",
             progress.head
         ));
     }
@@ -128,8 +145,8 @@ fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<String> {
         ("users", &progress.users),
     ];
     polls.into_iter().find_map(|(name, poll)| match poll {
-        Poll::Pending => Some(format!("the primary's {name} were not polled yet")),
-        Poll::Failed(why) => Some(format!("cannot poll the {name}: {why}")),
+        Poll::Pending => Some(format!("the primary's {name} have not been polled yet")),
+        Poll::Failed(why) => Some(format!("cannot poll the primary's {name}: {why}")),
         Poll::Done(_) => None,
     })
 }

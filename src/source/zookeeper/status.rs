@@ -60,7 +60,7 @@ impl ToMessage for HeldDeletions {
         message![
             "holding back the deletion of {keys}",
             left.unwrap_or_default(),
-            ": {reason}. If that is intended, run ",
+            ": {reason}; hint: if the deletions are intended, run ",
             Command::syncer("allow-deletions")
         ]
     }
@@ -87,13 +87,14 @@ impl ZooKeeperView {
         }
         let why = if !self.is_compared {
             format!(
-                "comparing the tree with the keys, {} nodes so far",
+                "comparing the ZooKeeper tree with the standby, {} nodes so far",
                 self.nodes.nodes
             )
         } else if self.unreadable.count > 0 {
             format!(
-                "ZooKeeper denies reading the nodes of {}: set --zookeeper-user and \
-                 --zookeeper-password-file to a user that may (ZooKeeper does not report a wrong \
+                "ZooKeeper denies reading the nodes of {}; hint: set --zookeeper-user and \
+                 --zookeeper-password-file to a user with read permission (ZooKeeper does not \
+                 report a wrong \
                  password)",
                 self.unreadable
             )
@@ -101,12 +102,16 @@ impl ZooKeeperView {
             format!("cannot write {}: {}", self.too_large, self.refusal)
         } else if self.nodes.nodes == 0 {
             format!(
-                "ZooKeeper at {} has no node for any prefix: check --zookeeper-prefix and the chroot",
+                "ZooKeeper at {} has no node for any prefix; hint: check --zookeeper-prefix and \
+                 the chroot",
                 self.server
             )
         } else if self.missing > 0 && self.backlog == 0 {
             let keys = pluralize(self.missing, "key");
-            format!("many nodes are vanishing: the deletion of {keys} waits for a few seconds")
+            format!(
+                "many nodes are disappearing, so the deletion of {keys} is delayed for a few \
+                seconds"
+            )
         } else {
             return None;
         };

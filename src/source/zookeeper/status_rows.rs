@@ -30,14 +30,14 @@ fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
     }
     if view.outside > 0 {
         let text = format!(
-            "{} of earlier prefixes stay as they are",
+            "no longer updated: {} from earlier prefixes",
             pluralize(view.outside, "key")
         );
         rows.push(SourceRow::new("prefix", text, true));
     }
     if view.has_applications {
-        let text = "Dubbo consumers on etcd cannot read the instances below /services: have \
-                    providers register by interface, too";
+        let text = "Dubbo consumers on etcd cannot read the instances below /services; hint: \
+            configure providers to also register by interface";
         rows.push(SourceRow::new("dubbo", text.to_owned(), true));
     }
     rows
@@ -73,7 +73,7 @@ impl From<&ZooKeeperView> for SourceView {
             behind_since: view.handled,
             error: view.error.clone(),
             not_in_sync: view.not_in_sync(),
-            evidence: "ZooKeeper's leader answered a sync, and the changes before it are written"
+            evidence: "all changes up to the last sync with ZooKeeper's leader are replicated"
                 .to_owned(),
             rows: rows(view),
             figures: figures.map(|(name, count)| (name.to_owned(), count)).into(),

@@ -86,7 +86,7 @@ pub(in crate::status) const ALL: &[Family] = &[
     ),
     metric(
         "standby_leases",
-        "Older name of primary_leases, which the standby holds in its ledger.",
+        "Older name of primary_leases, which the standby stores in its ledger.",
         Paths(
             "state",
             &[

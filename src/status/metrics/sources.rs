@@ -7,19 +7,19 @@ use crate::status::json_schema::Page;
 pub(in crate::status) const SOURCE: &[Family] = &[
     metric(
         "source_info",
-        "The kind of source that the stream follows.",
+        "The kind of source that the stream replicates from.",
         Series(&["source"], |page| {
             vec![(vec![page.source.name.as_str()], 1.0)]
         }),
     ),
     metric(
         "source_warnings",
-        "Guarantees that the source cannot give now; the status page names them.",
+        "Guarantees that the source cannot provide now; `status` lists them.",
         Computed(|page| page.source.rows.iter().filter(|row| row.is_warning).count() as f64),
     ),
     metric(
         "watch_interruptions_total",
-        "Watches of the primary that have ended.",
+        "Times that the watch on the primary was interrupted.",
         Computed(|page| of_watch(page, "interruptions")),
     ),
     metric(
@@ -29,7 +29,7 @@ pub(in crate::status) const SOURCE: &[Family] = &[
     ),
     metric(
         "watch_comparisons_total",
-        "Times that a watch could not catch up, and a copy of the primary was compared.",
+        "Full comparisons with the primary because the watch could not catch up.",
         Computed(|page| of_watch(page, "comparisons")),
     ),
 ];

@@ -10,17 +10,17 @@ use crate::status::phase_name::PhaseName;
 pub(in crate::status) const SYNC: &[Family] = &[
     metric(
         "in_sync",
-        "1 while it is proven that the standby follows the primary.",
+        "1 while the standby is verified to be in sync with the primary.",
         Computed(|page| f64::from(page.not_in_sync.is_none())),
     ),
     metric(
         "ready",
-        "1 while this process follows the primary, waits and could take over, or is promoted.",
+        "1 while this instance is replicating, is passive and able to take over, or is promoted.",
         Computed(|page| f64::from(page.not_ready.is_none())),
     ),
     metric(
         "phase",
-        "1 for the phase that the process is in, 0 for the others.",
+        "1 for the current phase of this instance, 0 for the others.",
         Series(&["phase"], |page| {
             let phases = PhaseName::ALL.iter();
             phases
@@ -31,12 +31,12 @@ pub(in crate::status) const SYNC: &[Family] = &[
     // An unknown lag is infinite, so that alerts fire.
     metric(
         "lag_seconds",
-        "Age of the oldest committed entry that the standby lacks; +Inf while that is unknown.",
+        "Age of the oldest committed entry that is not replicated yet; +Inf if unknown.",
         Computed(|page| page.known_lag().map_or(f64::INFINITY, |lag| lag.seconds)),
     ),
     metric(
         "lag_entries",
-        "Committed entries that the standby lacks; +Inf while that is unknown.",
+        "Committed entries that are not replicated yet; +Inf if unknown.",
         Computed(|page| {
             let lag = page.known_lag();
             lag.map_or(f64::INFINITY, |lag| float(lag.entries))
@@ -44,13 +44,13 @@ pub(in crate::status) const SYNC: &[Family] = &[
     ),
     metric(
         "lag_bytes",
-        "About what these entries take; NaN while that is unknown.",
+        "Approximate size of the unreplicated entries; NaN if unknown.",
         Computed(|page| page.loss.bytes.map_or(f64::NAN, float)),
     ),
     // An unknown headroom is NaN, so that alerts on low headroom do not fire.
     metric(
         "log_headroom_entries",
-        "Entries that the primary may write until a process that stops now needs a snapshot.",
+        "Entries that the primary can write during an outage before a snapshot is required.",
         Computed(|page| {
             let headroom = page.headroom.as_ref();
             headroom.map_or(f64::NAN, |headroom| float(headroom.entries))
@@ -58,7 +58,7 @@ pub(in crate::status) const SYNC: &[Family] = &[
     ),
     metric(
         "log_headroom_seconds",
-        "The same as time, at the rate of the last minute; +Inf while nothing is written.",
+        "The headroom as time, at the last minute's write rate; +Inf without writes.",
         Computed(|page| {
             let headroom = page.headroom.as_ref();
             headroom.map_or(f64::NAN, |headroom| {
@@ -68,12 +68,12 @@ pub(in crate::status) const SYNC: &[Family] = &[
     ),
     metric(
         "proof_timestamp_seconds",
-        "When a member of the primary last had the standby's revision at the same index; 0 for never.",
+        "When the standby's revision was last verified against the primary; 0 for never.",
         Computed(|page| at(page, page.proof.as_ref().map(|proof| proof.seconds_ago))),
     ),
     metric(
         "leader_contact_timestamp_seconds",
-        "When a leader of the primary was last heard; 0 for never.",
+        "Time of the last contact with the primary's leader; 0 for never.",
         Computed(|page| at(page, page.raft.last_heard_seconds)),
     ),
 ];
@@ -94,12 +94,12 @@ pub(in crate::status) const LOG: &[Family] = &[
     ),
     metric(
         "applied_index",
-        "Last index whose effect was worked out.",
+        "Last index evaluated.",
         Path("/raft/applied"),
     ),
     metric(
         "durable_index",
-        "Last index whose effect the standby holds.",
+        "Last index replicated to the standby.",
         Path("/raft/durable"),
     ),
     metric(
@@ -114,7 +114,7 @@ pub(in crate::status) const LOG: &[Family] = &[
     ),
     metric(
         "entries_total",
-        "Entries whose effect was worked out, by kind and whether they changed something.",
+        "Entries evaluated, by kind and by whether they had an effect.",
         Series(&["kind", "effect"], |page| {
             let tallies = page.entries.iter();
             let both = tallies.flat_map(|(kind, tally)| {
@@ -128,22 +128,22 @@ pub(in crate::status) const LOG: &[Family] = &[
     ),
     metric(
         "batches_total",
-        "Batches that the standby has taken.",
+        "Batches written to the standby.",
         Path("/batches/written"),
     ),
     metric(
         "transactions_total",
-        "Transactions sent for these batches, repeated ones included.",
+        "Transactions sent to the standby for batches, including retries.",
         Path("/batches/attempts"),
     ),
     metric(
         "queued_entries",
-        "Entries that wait to be worked out.",
+        "Entries waiting to be evaluated.",
         Path("/primary_state/queued_entries"),
     ),
     metric(
         "buffered_bytes",
-        "Bytes received that the standby does not hold yet.",
+        "Bytes received and not yet written to the standby.",
         Path("/transport/held_bytes"),
     ),
     metric(
@@ -157,7 +157,7 @@ pub(in crate::status) const LOG: &[Family] = &[
     ),
     metric(
         "peer_streams",
-        "Open streams between the primary's members and this process, by direction of the data.",
+        "Open raft connections with the primary's members, by direction of the data.",
         Paths(
             "direction",
             &[
@@ -168,7 +168,7 @@ pub(in crate::status) const LOG: &[Family] = &[
     ),
     metric(
         "discarded_messages_total",
-        "Raft messages that were neither taken nor sent, by reason.",
+        "Incoming and outgoing raft messages that were dropped, by reason.",
         Paths(
             "reason",
             &[
@@ -181,7 +181,7 @@ pub(in crate::status) const LOG: &[Family] = &[
     ),
     metric(
         "rejections_total",
-        "Appends of a leader that were rejected, so that it sends earlier entries.",
+        "Appends that were rejected to make the leader send earlier entries.",
         Path("/transport/rejects_sent"),
     ),
 ];
@@ -204,12 +204,12 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
     ),
     metric(
         "standby_aligned",
-        "1 if the standby keeps the primary's revisions.",
+        "1 if the standby preserves the primary's revisions.",
         Path("/revision/is_aligned"),
     ),
     metric(
         "standby_merged_revision",
-        "Last revision that was merged, 0 for none: a promotion compacts the standby past it.",
+        "Last merged revision, 0 for none. A promotion compacts the standby past it.",
         Path("/revision/merged/1"),
     ),
     metric(
@@ -229,17 +229,17 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
     ),
     metric(
         "ordered_writes_transactions_total",
-        "Transactions that were applied through the standby's peer port.",
+        "Transactions applied through the standby's peer port.",
         Path("/ordered_writes/proposed"),
     ),
     metric(
         "primary_keys",
-        "Live keys of the primary.",
+        "Live keys of the primary, excluding etcd-syncer's own.",
         Path("/primary_state/keys"),
     ),
     metric(
         "scope_keys",
-        "Keys in scope, as each cluster counts them; none while it does not answer.",
+        "Keys in scope, counted in each cluster; absent while the cluster does not respond.",
         Series(&["cluster"], |page| {
             let keys = page.scope_keys;
             let sides = [("primary", keys.primary), ("standby", keys.standby)].into_iter();
@@ -254,17 +254,17 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
     ),
     metric(
         "primary_releases",
-        "How many releases of etcd the primary's voters run.",
+        "Number of different etcd versions that the primary's voters run.",
         Path("/primary_releases"),
     ),
     metric(
         "primary_frozen",
-        "1 while the primary takes no writes because of a planned switch-over.",
+        "1 while the primary is frozen for a switchover and accepts no writes.",
         Path("/is_frozen"),
     ),
     metric(
         "promoted_to_voter",
-        "1 if somebody made this learner a voter of the primary, which must be undone.",
+        "1 if the learner was promoted to a voter, which must be undone.",
         Path("/is_voter"),
     ),
     metric(
@@ -274,17 +274,17 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
     ),
     metric(
         "ledger_bytes",
-        "Size of the ledger in the standby.",
+        "Size of the ledger (replication metadata) in the standby.",
         Path("/primary_state/ledger_bytes"),
     ),
     metric(
         "standby_users",
-        "Users of the standby, that of this process included.",
+        "Users of the standby, including etcd-syncer's own.",
         Path("/standby_users/users"),
     ),
     metric(
         "standby_users_without_password",
-        "Users that cannot log in to the standby as they can to the primary.",
+        "Users whose password could not be replicated to the standby.",
         Path("/standby_users/not_carried"),
     ),
     metric(
@@ -294,7 +294,7 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
     ),
     metric(
         "standby_auth_pending",
-        "1 if the primary has auth enabled and the standby cannot yet.",
+        "1 if auth is enabled in the primary and cannot be enabled in the standby yet.",
         Path("/standby_users/enable_pending"),
     ),
 ];
@@ -308,28 +308,32 @@ pub(in crate::status) const SNAPSHOT: &[Family] = &[
     ),
     metric(
         "snapshot_received_bytes",
-        "Bytes of it that were received.",
+        "Bytes of the latest snapshot received.",
         Path("/snapshot/received_bytes"),
     ),
-    metric("snapshot_keys", "Keys in it.", Path("/snapshot/keys")),
+    metric(
+        "snapshot_keys",
+        "Keys in the latest snapshot.",
+        Path("/snapshot/keys"),
+    ),
     metric(
         "snapshot_compared_keys",
-        "Keys of it that were compared with the standby.",
+        "Keys of the latest snapshot compared with the standby.",
         Path("/snapshot/keys_compared"),
     ),
     metric(
         "snapshot_written_keys",
-        "Keys that were written because of it.",
+        "Keys written to install the latest snapshot.",
         Path("/snapshot/puts"),
     ),
     metric(
         "snapshot_deleted_keys",
-        "Keys that were deleted because of it.",
+        "Keys deleted to install the latest snapshot.",
         Path("/snapshot/deletes"),
     ),
     metric(
         "snapshot_duration_seconds",
-        "How long its transfer or installation has taken so far.",
+        "Duration so far of the latest snapshot's transfer or installation.",
         Path("/snapshot/seconds"),
     ),
 ];
@@ -337,12 +341,12 @@ pub(in crate::status) const SNAPSHOT: &[Family] = &[
 pub(in crate::status) const CHECKS: &[Family] = &[
     metric(
         "check_interval_seconds",
-        "How often all keys of the standby are to be checked; 0 for never.",
+        "Interval between checks of all keys in the standby; 0 if disabled.",
         Path("/check_every_seconds"),
     ),
     metric(
         "check_timestamp_seconds",
-        "When the last check of all keys ended; 0 if none has since the process began to write.",
+        "When the last check finished; 0 if none has since this instance became active.",
         Computed(|page| at(page, page.check.as_ref().map(|check| check.seconds_ago))),
     ),
     metric(
@@ -352,12 +356,12 @@ pub(in crate::status) const CHECKS: &[Family] = &[
     ),
     metric(
         "check_differing_keys",
-        "Keys that the last check found changed by others.",
+        "Keys that the last check found changed by other clients.",
         Path("/check/differed"),
     ),
     metric(
         "check_unmended_keys",
-        "Those of them that are still wrong in the standby.",
+        "Keys that the last check found changed and could not repair.",
         Path("/check/left"),
     ),
     metric(
@@ -367,7 +371,7 @@ pub(in crate::status) const CHECKS: &[Family] = &[
     ),
     metric(
         "certificate_expiry_timestamp_seconds",
-        "When the first certificate of a link expires.",
+        "Earliest expiry of the certificates of a TLS connection.",
         Series(&["link"], |page| {
             let links = page.certificates.iter();
             let links = links.filter_map(|it| Some((vec![it.link.as_str()], float(it.expires?))));
@@ -376,7 +380,7 @@ pub(in crate::status) const CHECKS: &[Family] = &[
     ),
     metric(
         "link_verified",
-        "1 if the certificates of the other end of a TLS link are verified.",
+        "1 if a TLS connection verifies the certificate of the other side.",
         Series(&["link"], |page| {
             let links = page.certificates.iter();
             let links = links.map(|it| (vec![it.link.as_str()], f64::from(it.is_verified)));
@@ -389,14 +393,14 @@ pub(in crate::status) const CHECKS: &[Family] = &[
 pub(in crate::status) const INFO: &[Family] = &[
     metric(
         "build_info",
-        "Version of the program.",
+        "Version of etcd-syncer.",
         Series(&["version"], |page| {
             vec![(vec![page.version.as_str()], 1.0)]
         }),
     ),
     metric(
         "stream_info",
-        "Name of the stream, and the clusters and the member id in hexadecimal, once known.",
+        "Stream name, and the cluster ids and member id in hexadecimal, once known.",
         Series(
             &[
                 "stream",
@@ -421,14 +425,14 @@ pub(in crate::status) const INFO: &[Family] = &[
 
 /// All metrics, under their headings in the guide.
 pub(in crate::status) const ALL: &[(&str, &[Family])] = &[
-    ("In sync or not", SYNC),
-    ("The way of the entries", LOG),
-    ("The two clusters", CLUSTERS),
+    ("Sync state and lag", SYNC),
+    ("Data flow", LOG),
+    ("Primary and standby", CLUSTERS),
     ("Snapshots of the primary", SNAPSHOT),
     ("Checks and certificates", CHECKS),
     ("After a promotion", super::promotion::FAMILIES),
-    ("The source", super::sources::SOURCE),
-    ("Names", INFO),
+    ("Source", super::sources::SOURCE),
+    ("Identity", INFO),
     ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),
 ];
 

@@ -6,12 +6,12 @@ use super::row::{Family, metric};
 pub(super) const FAMILIES: &[Family] = &[
     metric(
         "shared_foreign_keys",
-        "Keys in a shared scope that only other writers have.",
+        "Keys in a shared scope that only other clients or streams have.",
         Computed(|page| page.source.figure("foreign_keys")),
     ),
     metric(
         "shared_shadowed_keys",
-        "Keys of this stream in whose place another writer's key stands.",
+        "Keys of this stream that are shadowed by a key of another client or stream.",
         Computed(|page| page.source.figure("shadowed_keys")),
     ),
     metric(
@@ -21,12 +21,12 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     metric(
         "zookeeper_nodes",
-        "Nodes that exist and are copied.",
+        "Replicated nodes.",
         Computed(|page| page.source.figure("nodes")),
     ),
     metric(
         "zookeeper_ephemeral_nodes",
-        "The ephemeral ones among them.",
+        "Replicated ephemeral nodes.",
         Computed(|page| page.source.figure("ephemeral_nodes")),
     ),
     metric(
@@ -41,7 +41,7 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     metric(
         "zookeeper_other_tree",
-        "1 while ZooKeeper has an empty, another or an older tree than the one that was copied.",
+        "1 while ZooKeeper's tree is empty, different from the replicated one, or older.",
         Computed(|page| page.source.figure("other_tree")),
     ),
     metric(
@@ -66,7 +66,7 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     metric(
         "zookeeper_fixed_total",
-        "Changes that a comparison found before an event did.",
+        "Changes that a comparison found before a watch event reported them.",
         Computed(|page| page.source.figure("fixed")),
     ),
 ];

@@ -1,4 +1,4 @@
-// A figure over the last hour, as the process noted it.
+// A chart of one figure over the last hour.
 
 const SVG = "http://www.w3.org/2000/svg";
 const HEIGHT = 100;
@@ -24,13 +24,13 @@ function runs(values) {
 
 // `values`: one for each point, null where unknown. `inSync`: the same, or none to leave it out.
 function chart({ title, values, inSync, show, history }) {
-  // A process that has just started has the last minutes only.
+  // An instance that has just started has only a few minutes of history.
   const points = Math.min(Math.max(values.length, POINTS_MIN), history.points_max);
   const known = values.filter((value) => value !== null);
   const most = Math.max(...known, 0);
   const time = (at) => clock(history.until - (values.length - 1 - at) * history.interval_seconds);
-  const peak = most > 0 ? `at most ${show(most)}, at ${time(values.indexOf(most))}` : `at most ${show(0)}`;
-  const summary = known.length ? peak : "unknown";
+  const peak = most > 0 ? `peak ${show(most)} at ${time(values.indexOf(most))}` : `peak ${show(0)}`;
+  const summary = known.length ? peak : "no data";
   const svg = shape("svg", {
     viewBox: `0 0 ${points} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": `${title}: ${summary}`,
   });
@@ -66,13 +66,17 @@ function chart({ title, values, inSync, show, history }) {
   return element("div", { class: "chart" },
     element("p", {}, element("span", {}, title), readout),
     svg,
-    element("p", { class: "axis" }, element("span", {}, ago(points * history.interval_seconds)), ...share(inSync), element("span", {}, "now")));
+    element("p", { class: "axis" }, element("span", {}, ago(points * history.interval_seconds)), ...syncSummary(inSync ?? [], time, history), element("span", {}, "now")));
 }
 
-function share(inSync) {
-  const known = (inSync ?? []).filter((is) => is !== null);
+// A percentage is shown only for a full hour: over a few minutes, the start would dominate it.
+function syncSummary(inSync, time, history) {
+  const known = inSync.filter((is) => is !== null);
   if (!known.length) return [];
-  const part = known.filter(Boolean).length / known.length;
-  const percent = part === 1 ? "100" : Math.min(part * 100, 99.9).toFixed(1);
-  return [element("span", {}, `in sync ${percent}% of the time`)];
+  const [from, , isInSync] = runs(inSync).findLast(([, , is]) => is !== null);
+  const state = isInSync ? "in sync" : "not in sync";
+  if (known.every((is) => is === isInSync)) return [element("span", {}, `${state} throughout`)];
+  const percent = Math.min((known.filter(Boolean).length / known.length) * 100, 99.9).toFixed(1);
+  const share = known.length === history.points_max ? ` (in sync ${percent}% of the hour)` : "";
+  return [element("span", {}, `${state} since ${time(from - 1)}${share}`)];
 }

@@ -1,4 +1,4 @@
-// Commands in messages, each with a button that copies it.
+// Renders messages: hints on their own lines, and commands with a button that copies them.
 
 /**
  * The commands that etcd-syncer suggests now. Other text may come from a key or a name, and is never offered.
@@ -13,7 +13,17 @@ function suggest(commands) {
 }
 
 /**
- * @param {string} text A message, with code between backticks.
+ * @param {string} text A message. Each hint gets its own line.
+ * @returns {Node[]}
+ */
+function message(text) {
+  const [cause, ...hints] = text.split(HINT);
+  const line = (hint) => element("span", { class: "hint" }, element("b", {}, "Hint: "), ...withCommands(hint));
+  return [...withCommands(cause), ...hints.map(line)];
+}
+
+/**
+ * @param {string} text Text with code between backticks.
  * @returns {Node[]}
  */
 function withCommands(text) {

@@ -1,4 +1,4 @@
-// Asks the process again and again, and shows what it says.
+// Polls the instance and renders its status.
 
 const ASK_EVERY = 2000;
 const RATES_OVER = 10;
@@ -17,7 +17,7 @@ function element(name, attributes, ...children) {
   return node;
 }
 
-// Replaces what differs, and leaves alone what somebody may be reading or copying.
+// Replaces only the nodes that differ, so that a selection survives a refresh.
 function fill(parent, children) {
   children.forEach((child, place) => {
     const old = parent.childNodes[place];
@@ -31,7 +31,7 @@ function say(node, text) {
   if (node.textContent !== text) node.textContent = text;
 }
 
-// What flowed per second, by the looks of the last seconds.
+// Rates per second, from the samples of the last seconds.
 function flows(status) {
   const { raft, batches, revision, transport } = status;
   const received = Object.values(transport.received_bytes).reduce((sum, some) => sum + some, 0);
@@ -52,14 +52,14 @@ function flows(status) {
 }
 
 function showWay(status, rates) {
-  // The replica that writes has the figures.
-  const isWriter = status.phase !== "waiting" && !status.promotion;
-  for (const section of document.querySelectorAll(".of-the-writer")) section.hidden = !isWriter;
-  const shown = stations(status, rates).flatMap(({ name, flow, isStill, state, index, rows }) => {
+  // Only the active instance has figures.
+  const isActive = status.phase !== "waiting" && !status.promotion;
+  for (const section of document.querySelectorAll(".if-active")) section.hidden = !isActive;
+  const shown = stations(status, rates).flatMap(({ name, flow, isStill, state, index, indexLabel, rows }) => {
     const values = rows.flatMap(([what, value]) => [element("dt", {}, what), element("dd", {}, value)]);
     const station = element("li", { class: "station", "data-state": state },
       element("h3", {}, name),
-      element("span", { class: "at" }, known(index)),
+      element("span", { class: "at" }, element("small", {}, indexLabel), known(index)),
       element("dl", {}, ...values));
     if (flow === undefined) return [station];
     const arrow = element("li", { class: isStill ? "flow is-still" : "flow", "data-state": state }, flow ?? "");
@@ -88,7 +88,7 @@ function showEvents(events) {
     const isToday = Date.now() / 1000 - seconds < 86400;
     const word = { warn: "Warning: ", error: "Error: " }[level];
     const state = { warn: "busy", error: "bad" }[level];
-    const words = word ? [element("strong", {}, word), ...withCommands(text)] : withCommands(text);
+    const words = word ? [element("strong", {}, word), ...message(text)] : message(text);
     if (times > 1) words.push(` (${digits.format(times)} times)`);
     return element("li", {},
       element("time", { datetime: time, title: time }, isToday ? clock(seconds, true) : day(seconds)),
@@ -108,11 +108,11 @@ function details(status) {
   const rows = status.source.rows.map(({ label, text, is_warning: isWarning }) => (
     [capital(label), text, isWarning ? "busy" : null]));
   if (status.is_voter) {
-    rows.push(["This learner was made a voter", "Remove it from the primary, and add it again as a learner", "bad"]);
+    rows.push(["The learner was promoted to a voter", "Remove it from the primary, and add it again as a learner", "bad"]);
   }
   if (check) {
-    const found = check.differed ? `${digits.format(check.differed)} changed by others` : "no difference";
-    const left = check.left ? `, and ${digits.format(check.left)} not mended` : check.differed ? ", and mended" : "";
+    const found = check.differed ? `${digits.format(check.differed)} changed by other clients` : "no difference";
+    const left = check.left ? `, ${digits.format(check.left)} not repaired` : check.differed ? ", all repaired" : "";
     const text = `${ago(check.seconds_ago)}: ${count(check.keys, "key")}, ${found}${left}`;
     rows.push(["Check", text, check.left ? "bad" : check.differed ? "busy" : null]);
   }
@@ -120,14 +120,14 @@ function details(status) {
   const isOfNothing = standby === 0 && !primary;
   if (status.phase === "streaming" && !isOfNothing && !isZooKeeper(status)) {
     const owed = revision.primary - revision.standby;
-    const later = owed > 0 ? `, once ${count(owed, "revision")} are made up for` : "";
+    const later = owed > 0 ? ` (${count(owed, "padding revision")} still to write)` : "";
     const [first, last] = revision.merged ?? [];
     const merged = last >= revision.primary_compact
-      ? `are told "compacted" up to revision ${last}: revisions between ${first} and there were merged`
-      : "go on with their watches; keys of merged revisions get a new one";
-    const aligned = revision.merged ? merged : `notice nothing${later}`;
-    rows.push(["Clients after a switch-over", revision.is_aligned
-      ? aligned : "open their watches anew: the standby has revisions of its own"]);
+      ? `aligned, merged from ${first} to ${last}: after a move, watches and reads up to at least ${last} fail as compacted`
+      : "aligned: watches survive a move; keys of merged revisions get a new revision";
+    const aligned = revision.merged ? merged : `aligned${later}: clients keep their watches and locks when they move`;
+    rows.push(["Revisions", revision.is_aligned
+      ? aligned : "not aligned: after a move, clients must re-list and watch again"]);
   }
   if (status.ordered_writes) {
     const { fallback } = status.ordered_writes;
@@ -135,8 +135,8 @@ function details(status) {
     rows.push(["Ordered writes", text, fallback ? "busy" : null]);
   }
   for (const { link, expires, alarm, is_verified: isVerified } of status.certificates) {
-    const until = expires ? `certificates good until ${day(expires, "numeric")}` : "encrypted";
-    const doubt = isVerified || link === "status" ? null : "anybody is believed at the other end";
+    const until = expires ? `certificates valid until ${day(expires, "numeric")}` : "encrypted";
+    const doubt = isVerified || link === "status" ? null : "certificate verification is disabled";
     rows.push([`TLS, ${link}`, alarm ?? doubt ?? until, alarm || doubt ? "busy" : null]);
   }
   if (users) {
@@ -144,15 +144,17 @@ function details(status) {
     const text = `${count(users.users, "user")}, ${count(users.roles, "role")}, auth `
       + (users.auth_enabled ? "enabled" : users.enable_pending ?? "disabled");
     rows.push(["Users of the standby", text, users.enable_pending ? "busy" : null]);
-    if (missing.length) rows.push(["Users that cannot log in there", missing.join("; "), "busy"]);
+    rows.push(...missing.map((text) => ["User that cannot log in to the standby", text, "busy"]));
   }
   const us = members.find((member) => member.is_us);
-  if (us?.peer_urls.length > 1) rows.push(["Replicas", us.peer_urls.join(", ")]);
+  if (us?.peer_urls.length > 1) rows.push(["Instances", us.peer_urls.join(", ")]);
   const number = (keys) => (keys === null || keys === undefined ? "unknown" : digits.format(keys));
   const sides = `${number(primary)} on the primary, ${number(standby)} on the standby`;
-  rows.push(["Keys in scope", `${status.scope || "all"}: ${sides}`, isOfNothing ? "busy" : null]);
+  const isCounted = status.phase !== "waiting" && !status.promotion;
+  const counts = isCounted ? `: ${sides} (counted every minute)` : "";
+  rows.push(["Keys in scope", `${status.scope || "all"}${counts}`, isOfNothing ? "busy" : null]);
   rows.push(["Clusters", `primary ${isZooKeeper(status) ? "ZooKeeper" : status.primary_cluster_id ?? "unknown"}, standby `
-    + `${status.standby_cluster_id ?? "unknown"}${status.member_id ? `; we are member ${status.member_id}` : ""}`]);
+    + `${status.standby_cluster_id ?? "unknown"}${status.member_id ? `; learner ${status.member_id}` : ""}`]);
   return rows;
 }
 
@@ -166,14 +168,14 @@ function show(status) {
   say(at("stream"), `Stream ${status.stream}`);
   say(at("process"), `etcd-syncer ${status.version}, up ${duration(status.uptime_seconds)}`);
   say(at("word"), word);
-  fill(at("why"), withCommands(why));
+  fill(at("why"), [why].flat().map((text) => element("p", {}, ...message(text))));
   showProgress(status);
   fill(at("facts"), facts(status, rates && rates.writes).map(([label, value, remark]) => element("div", {},
-    element("dt", {}, label), element("dd", {}, value, element("small", {}, ...withCommands(remark))))));
+    element("dt", {}, label), element("dd", {}, value, element("small", {}, ...message(remark))))));
   showWay(status, rates);
   showEvents(status.events ?? []);
   fill(at("care"), details(status).map(([label, text, needs]) => element("div", {},
-    element("dt", {}, label), element("dd", { "data-state": needs }, ...withCommands(text)))));
+    element("dt", {}, label), element("dd", { "data-state": needs }, ...message(text)))));
 }
 
 function showHistory(history) {
@@ -187,19 +189,19 @@ function showHistory(history) {
 async function ask(path) {
   const answer = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(5000) })
     .catch(() => { throw new Error("no connection"); });
-  if (!answer.ok) throw new Error(`it answers ${answer.status}`);
+  if (!answer.ok) throw new Error(`HTTP status ${answer.status}`);
   return answer.json();
 }
 
-// Old figures must not pass for new ones.
+// Marks the figures as outdated while the instance does not respond.
 function showStale(why) {
   document.body.classList.toggle("is-stale", why !== null);
   at("stale").hidden = why === null;
   if (why === null) return;
-  document.title = "No answer \u2013 etcd-syncer";
+  document.title = "No response \u2013 etcd-syncer";
   say(at("stale"), answered
-    ? `The process has not answered since ${clock(answered / 1000, true)}: ${why}. What stands below was true then.`
-    : `The process does not answer: ${why}.`);
+    ? `etcd-syncer has not responded since ${clock(answered / 1000, true)}: ${why}. The figures below are from that time.`
+    : `etcd-syncer does not respond: ${why}.`);
 }
 
 async function follow() {

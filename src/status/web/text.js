@@ -1,4 +1,4 @@
-// Numbers, sizes and times as people write them.
+// Numbers, sizes and times in readable form.
 
 const digits = new Intl.NumberFormat("en");
 
@@ -42,9 +42,14 @@ function ago(seconds) {
   return `${duration(seconds)} ago`;
 }
 
+// Separates the cause in a message from each next step.
+const HINT = "; hint: ";
+
+// Formats the cause of a message as a sentence, and keeps its hints.
 function sentence(text) {
-  const end = /[.!?]$/.test(text) ? "" : ".";
-  return text.charAt(0).toUpperCase() + text.slice(1) + end;
+  const [cause, ...hints] = text.split(HINT);
+  const end = /[.!?]$/.test(cause) ? "" : ".";
+  return [cause.charAt(0).toUpperCase() + cause.slice(1) + end, ...hints].join(HINT);
 }
 
 function clock(unixSeconds, withSeconds) {

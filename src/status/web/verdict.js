@@ -1,4 +1,4 @@
-// What the status means: a state (good, busy, bad or calm), a word for it, and the reason.
+// What the status means: a state (good, busy, bad or calm), a headline, and one or more messages.
 
 const isLearner = (status) => status.source.name === "raft";
 const isZooKeeper = (status) => status.source.name === "zookeeper";
@@ -7,27 +7,27 @@ const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 function verdict(status) {
   const { phase, halted, proof, waiting_for: waitsFor, not_in_sync: why } = status;
   if (halted) {
-    const what = `${sentence(halted.reason)} Nothing is replicated until a person acts.`;
+    const what = ["Replication is stopped until an operator intervenes.", sentence(halted.reason)];
     return { state: "bad", word: "Halted", why: what };
   }
   if (phase === "promoting") return { state: "busy", word: "Promoting", why: sentence(why) };
   if (phase === "promoted") {
     const { summary, warnings, old_primary: oldPrimary } = status.promotion;
-    const what = [`the old primary is ${summary}`, ...warnings].map(sentence).join(" ");
+    const what = [`the old primary is ${summary}`, ...warnings].map(sentence);
     const word = oldPrimary === "writable" ? "Split brain" : "Promoted";
     return { state: warnings.length ? "bad" : "calm", word, why: what };
   }
   if (phase === "waiting" && status.not_ready) {
-    return { state: "bad", word: "Could not take over", why: sentence(status.not_ready) };
+    return { state: "bad", word: "Passive, cannot take over", why: sentence(status.not_ready) };
   }
   if (phase === "waiting") {
-    const what = `Another replica writes this stream, and this one takes over if that is lost: ${waitsFor}`;
-    return { state: "calm", word: "Ready to take over", why: sentence(what) };
+    const what = `This instance takes over if the active instance fails: ${waitsFor}`;
+    return { state: "calm", word: "Passive, ready to take over", why: sentence(what) };
   }
   if (!why) {
     const { primary, standby } = status.scope_keys ?? {};
     return standby === 0 && !primary
-      ? { state: "busy", word: "In sync, without a key", why: `No key of the primary is in scope: ${status.scope}.` }
+      ? { state: "busy", word: "In sync, but no keys", why: `No key of the primary is in scope: ${status.scope}.` }
       : { state: "good", word: "In sync", why: isLearner(status) ? evidence(proof) : sentence(status.source.evidence) };
   }
   if (phase === "installing" && !isLearner(status)) {
@@ -37,8 +37,8 @@ function verdict(status) {
     // Nothing else is wrong.
     const isUnderWay = status.snapshot && !waitsFor && why === status.lag.unknown;
     const what = status.snapshot?.stage.startsWith("replaying")
-      ? "Its history is replayed. The standby can be promoted."
-      : "The standby is between two states of the primary, and cannot be promoted until this is done.";
+      ? "The snapshot's history is being replayed. The standby can be promoted."
+      : "The standby is inconsistent and cannot be promoted until the installation finishes.";
     return { state: "busy", word: "Installing a snapshot", why: isUnderWay ? what : sentence(why) };
   }
   if (phase === "joining" || phase === "contacting") {
@@ -54,12 +54,12 @@ function verdict(status) {
 
 function evidence(proof) {
   if (!proof) {
-    return "By the leader's word only. With --primary-endpoints the primary's revision is compared with "
-      + "the standby's all the time.";
+    return `According to the leader; revisions are not verified.${HINT}set --primary-endpoints, with a user that `
+      + "may read the members' status";
   }
   const { index, revision, member, seconds_ago: seconds } = proof;
-  return `Proven ${ago(seconds)}: at index ${digits.format(index)} member ${member} of the primary had the `
-    + `revision that the standby holds, ${digits.format(revision)}.`;
+  return `Verified ${ago(seconds)}: at index ${digits.format(index)} member ${member} of the primary had the `
+    + `standby's revision ${digits.format(revision)}.`;
 }
 
 // Label, value and a remark each.
@@ -67,16 +67,18 @@ function facts(status, writes) {
   if (status.phase === "waiting" || status.promotion) return [];
   const { lag, loss, headroom } = status;
   const shown = [
-    lag.unknown ? ["Lag", "Unknown", ""] : ["Lag", lag.entries ? duration(lag.seconds) : "None", entries(lag.entries)],
+    lag.unknown ? ["Lag", "Unknown", ""] : ["Lag", lag.entries ? duration(lag.seconds) : "None", `${entries(lag.entries)} behind`],
   ];
   if (loss) shown.push(["At risk", ...lost(loss, status.phase)]);
   if (headroom) {
     const { entries: left, seconds } = headroom;
-    const value = seconds === null ? entries(left) : duration(seconds);
-    const remark = `the primary's would wait so long for this process${seconds === null ? "" : `, or ${entries(left)}`}`;
-    shown.push(left ? ["Log", value, remark] : ["Log", "Too short", "a process that starts now may need a snapshot"]);
+    const size = count(left, "log entry", "log entries");
+    const [value, basis] = seconds === null ? [size, ""] : [`About ${duration(seconds)}`, `${size} at this write rate; `];
+    shown.push(left
+      ? ["Headroom", value, `${basis}a longer outage needs a snapshot`]
+      : ["Headroom", "None", "resuming after a restart may need a snapshot"]);
   }
-  if (writes !== null) shown.push(["Writes", `${rate(writes)}/s`, isZooKeeper(status) ? "nodes" : "revisions of the primary"]);
+  if (writes !== null) shown.push(["Writes", `${rate(writes)}/s`, isZooKeeper(status) ? "node changes replicated" : "revisions replicated"]);
   return shown;
 }
 
@@ -85,18 +87,19 @@ function lost(loss, phase) {
     return ["Everything", "until the snapshot is installed"];
   }
   if (loss.unknown) {
-    const [head, ...rest] = loss.unknown.split(": ");
-    return [sentence(head).slice(0, -1), rest.join(": ")];
+    const [, head, rest] = loss.unknown.match(/^(unknown|[^:]*):? ?(.*)$/s);
+    return [capital(head), rest];
   }
-  if (loss.entries === null) return ["Unknown", ""];
-  const remark = "would be lost with the primary";
-  if (loss.entries === 0) return ["Nothing", remark];
+  if (loss.entries === null) {
+    return ["Unknown", loss.seconds === null ? "" : `any writes of the last ${duration(loss.seconds)}`];
+  }
+  if (loss.entries === 0) return ["Nothing", "no unreplicated writes"];
   const size = loss.bytes === null ? [] : [`about ${bytes(loss.bytes)}`];
-  const since = loss.seconds === null ? [] : [`written in the last ${duration(loss.seconds)}`];
-  return [entries(loss.entries), [remark, ...size, ...since].join(", ")];
+  const since = loss.seconds === null ? [] : [`from the last ${duration(loss.seconds)}`];
+  return [entries(loss.entries), ["not replicated yet", ...size, ...since].join(", ")];
 }
 
-// The four stations of the data; `flows` are per second.
+// The four stages of the data flow; `flows` are per second.
 function stations(status, flows) {
   const { raft, revision, transport, batches, primary_state: held } = status;
   const isIdle = status.phase === "waiting";
@@ -108,16 +111,19 @@ function stations(status, flows) {
   const received = isLearner(status) ? raft.received : raft.applied + held.queued_entries;
   const isJoined = status.phase === "streaming" || status.phase === "installing";
   const isLoaded = raft.applied > 0;
+  // Only a learner counts raft indexes; the other sources count their own updates.
+  const unit = isLearner(status) ? "index" : "update";
   const leader = status.members?.find((member) => member.is_leader)?.name || raft.leader;
   return [
     {
       name: isZooKeeper(status) ? "ZooKeeper" : "Primary",
       state: state(isSilent && isJoined, isSilent),
       index: committed,
+      indexLabel: `committed ${unit}${isSilent && committed && !raft.primary_index ? ", last known" : ""}`,
       rows: [
         ...ofLearner(["leader", leader ?? "unknown"]),
-        ["heard", heard === null ? "never" : ago(heard)],
-        ...ofLearner(["etcd", status.primary_releases.join(", ") || "unknown"]),
+        ["last contact", heard === null ? "never" : ago(heard)],
+        ...ofLearner(["etcd version", status.primary_releases.join(", ") || "unknown"]),
       ],
     },
     {
@@ -126,9 +132,10 @@ function stations(status, flows) {
       isStill: !flows?.bytes,
       state: state(status.is_voter, !isJoined),
       index: received,
+      indexLabel: `received ${unit}`,
       rows: [
         ...ofLearner(["acknowledged", known(raft.acknowledged)]),
-        ["in memory", received ? bytes(transport.held_bytes) : "nothing"],
+        ["buffered", received ? bytes(transport.held_bytes) : "nothing"],
       ],
     },
     {
@@ -137,6 +144,7 @@ function stations(status, flows) {
       isStill: !flows?.entries,
       state: state(status.halted, !isJoined),
       index: raft.applied,
+      indexLabel: `evaluated ${unit}`,
       rows: [
         ["queued", isLoaded ? entries(held.queued_entries) : "nothing"],
         ["keys", isLoaded ? digits.format(held.keys) : "unknown"],
@@ -149,6 +157,7 @@ function stations(status, flows) {
       isStill: !flows?.batches,
       state: state(status.standby_trouble, status.phase !== "streaming"),
       index: raft.durable,
+      indexLabel: `replicated ${unit}`,
       rows: [
         ["revision", known(revision.standby)],
         ["last write took", batches.written ? duration(batches.last.txn_seconds) : "none yet"],
