@@ -263,7 +263,7 @@ impl Page {
         if let Some(why) = &self.primary_login_error {
             // The error ends with its own hint.
             return Some(message![
-                "the primary rejected the login, so its revision cannot be verified: {why}"
+                "cannot log in to the primary to verify its revision: {why}"
             ]);
         }
         let durable = self.raft.durable;
@@ -547,7 +547,7 @@ mod tests {
         let error = "authentication failed".to_owned();
         board.primary_login_error.send_replace(Some(error));
         let why = Page::of(&board, now).sync_summary();
-        assert!(why.starts_with("no: the primary rejected the login"));
+        assert!(why.starts_with("no: cannot log in to the primary"));
         for at in [now, now + LEADER_LOST_AFTER * 2] {
             let why = Page::of(&board, at).sync_summary();
             assert!(why.starts_with("no: ") && !why.contains("promote"), "{why}");
