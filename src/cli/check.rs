@@ -13,7 +13,7 @@ use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::source::zookeeper::control::Request;
-use crate::text::{Command, Escape as _, Side, ToMessage as _, message};
+use crate::text::{Command, Escape as _, Side, ToMessage as _, message, with_hint_lines};
 
 /// Options of `check`.
 #[derive(Debug, clap::Args)]
@@ -26,23 +26,23 @@ pub(super) struct Args {
     stream: StreamName,
     #[command(flatten)]
     zookeeper: EnsembleArgs,
-    /// Read no values of the primary, only its keys with their revisions, and compare the standby's
-    /// values with digests. Needs as much memory as the syncer.
+    /// Read only the primary's keys and revisions, not its values, and verify the standby's values
+    /// against stored digests. Needs as much memory as `run`.
     #[arg(long)]
     quick: bool,
-    /// Have the standby mended where it differs, by the running syncer, or by this command if none
-    /// is running and the primary is etcd; then compare again.
+    /// Repair the differences in the standby, then compare again. The running instance makes the
+    /// repair; if none is running and the primary is etcd, this command does.
     #[arg(long, alias = "fix")]
     repair: bool,
-    /// For a stream from ZooKeeper: also overwrite the keys that stand in the place of nodes,
-    /// unless they have a lease or belong to another stream that runs.
+    /// For a ZooKeeper stream: also overwrite other clients' keys that conflict with nodes, unless
+    /// they have a lease or belong to another running stream.
     #[arg(long, requires = "repair")]
     take: bool,
-    /// Compare the members of the primary with each other instead, each by a digest of its own
-    /// database. One after the other they write nothing for some seconds for each GB.
+    /// Compare the primary's members with each other instead, by a digest of each member's
+    /// database. Each member in turn pauses its writes for a few seconds per GB.
     #[arg(long, conflicts_with_all = ["quick", "repair"])]
     members: bool,
-    /// Read at most so many bytes a second of each cluster.
+    /// Maximum bytes per second to read from each cluster.
     #[arg(long, value_name = "BYTES", value_parser = config::size(1_u64))]
     max_rate: Option<u64>,
     /// Print the report as JSON.
@@ -68,7 +68,7 @@ fn cannot_tell(mut fatal: Fatal) -> Fatal {
 fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
     if args.quick || args.members || args.max_rate.is_some() {
         return Err(usage(
-            "--quick, --members and --max-rate are for an etcd primary",
+            "--quick, --members and --max-rate apply only to an etcd primary",
         ));
     }
     let ensemble = args.zookeeper.check(args.standby.min_version())?;
@@ -98,10 +98,12 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     }
     if args.take {
         return Err(usage(
-            "--take needs --zookeeper-servers. A shared stream from etcd writes its own key once you delete the other writer's",
+            "--take needs --zookeeper-servers; hint: for a shared stream from etcd, delete the \
+             other client's key, and the stream then writes its own",
         ));
     }
-    let missing = "--primary-endpoints is missing, or --zookeeper-servers";
+    let missing = "--primary-endpoints is missing; hint: set it, or --zookeeper-servers for a \
+         ZooKeeper stream";
     let primary = args.primary.required(args.standby.min_version(), missing)?;
     let runtime = super::runtime()?;
     if args.members {
@@ -143,8 +145,11 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let checking = runtime.block_on(log_if_slow("comparing", options.check(show)));
     let mut report = checking.map_err(cannot_tell)?;
     if args.repair && report.is_repairable() {
-        bar.set_message("mending, and comparing again");
-        let repairing = log_if_slow("mending, and comparing again", options.repair(report, show));
+        bar.set_message("repairing and comparing again");
+        let repairing = log_if_slow(
+            "repairing and comparing again",
+            options.repair(report, show),
+        );
         let repairing = runtime.block_on(repairing);
         report = repairing.map_err(cannot_tell)?;
     }
@@ -171,7 +176,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
     if let Some(repaired) = &report.repaired {
         print_differences(&repaired.differences, out)?;
         print_all(&repaired.users, out)?;
-        writeln!(out, "mended by {}\n", repaired.by)?;
+        writeln!(out, "repaired by {}\n", repaired.by)?;
     }
     writeln!(
         out,
@@ -194,12 +199,16 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
     if report.shadowed > 0 {
         writeln!(
             out,
-            "other writers have {} in the place of this stream's",
+            "other clients own {} that this stream would otherwise write",
             pluralize(report.shadowed, "key")
         )?;
     }
     if let Some(why) = &report.not_compared {
-        writeln!(out, "LEASES AND USERS WERE NOT COMPARED: {why}")?;
+        writeln!(
+            out,
+            "LEASES AND USERS WERE NOT COMPARED: {}",
+            with_hint_lines(why)
+        )?;
     }
     if report.is_equal() {
         let what = match report.not_compared {
@@ -211,22 +220,24 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
     let resync = Command::syncer("resync");
     let remedy = if report.needs_snapshot() {
         message![
-            "run ",
+            "the differences cannot be repaired without a snapshot; hint: run ",
             resync,
-            ", and start the syncer again: it compares a snapshot of the primary with the standby, \
-             and writes what differs"
+            " and restart etcd-syncer, which then compares a snapshot of the primary with the \
+             standby and writes the differences"
         ]
     } else if report.repaired.is_some() {
         message![
-            "what is left needs the primary's values: start the syncer with --primary-endpoints. If \
-             it has them or none runs, the primary may have been restored from a backup: promote \
-             the standby, or give its later writes up with ",
+            "the remaining differences can only be repaired with the primary's values; hint: \
+             start etcd-syncer with --primary-endpoints; hint: if that option is already set or \
+             no instance is running, the primary may have been restored from a backup: promote \
+             the standby, or discard its later writes with ",
             resync
         ]
     } else {
-        "mend it with --repair".into()
+        "the standby does not match the primary; hint: repair it with --repair".into()
     };
-    writeln!(out, "DIFFERENT: {}", connections.complete(&remedy))
+    let remedy = with_hint_lines(&connections.complete(&remedy));
+    writeln!(out, "DIFFERENT: {remedy}")
 }
 
 fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Result<()> {
@@ -234,9 +245,9 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
         let kind = match kind {
             Kind::Missing => "missing in the standby",
             Kind::Extra => "only in the standby",
-            Kind::Value => "with another value",
+            Kind::Value => "with a different value",
             Kind::Leased => "attached to a lease of the standby",
-            Kind::Ledger => "of which the ledger has another revision, version or lease",
+            Kind::Ledger => "with a different revision, version or lease in the ledger",
         };
         writeln!(
             out,
@@ -249,7 +260,8 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
 }
 
 fn print_all(lines: &[impl std::fmt::Display], out: &mut impl Write) -> io::Result<()> {
-    lines.iter().try_for_each(|line| writeln!(out, "{line}"))
+    let mut lines = lines.iter().map(|line| with_hint_lines(&line.to_string()));
+    lines.try_for_each(|line| writeln!(out, "{line}"))
 }
 
 fn print_members(
@@ -278,19 +290,19 @@ fn print_members(
     let revision = report.revision;
     match &report.verdict {
         Verdict::Same if report.unreachable.is_empty() => {
-            writeln!(out, "all members hold the same at revision {revision}")
+            writeln!(out, "all members have the same data at revision {revision}")
         }
         Verdict::Same => writeln!(
             out,
-            "those that answer hold the same at revision {revision}"
+            "all reachable members have the same data at revision {revision}"
         ),
         Verdict::Off(ids) => {
             for id in ids {
                 let remove = Command::etcdctl(Side::Primary, "member remove").arg(id);
                 writeln!(
                     out,
-                    "MEMBER {id} IS OFF: most of the others hold the same, and it does not. Do not let \
-                     it become the leader: {}, delete its data directory, and add it again",
+                    "MEMBER {id} DIFFERS from the majority of the members\n  hint: do not let it \
+                     become the leader: run {}, delete its data directory, and add it again",
                     primary.connect(remove).to_message()
                 )?;
             }
@@ -298,8 +310,8 @@ fn print_members(
         }
         Verdict::Unclear => writeln!(
             out,
-            "THE MEMBERS DIFFER, and no majority holds the same. The standby may tell which one is \
-             right: run `etcd-syncer check` with the URL of one of them at a time"
+            "THE MEMBERS DIFFER, and no majority has the same data\n  hint: to find the member \
+             that matches the standby, run `etcd-syncer check` with one member's URL at a time"
         ),
     }
 }

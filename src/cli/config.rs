@@ -67,7 +67,7 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "{setting:<44} # {source}")?;
     }
     for variable in &report.ignored_variables {
-        writeln!(out, "# {variable} is no option, and is ignored")?;
+        writeln!(out, "# {variable} matches no option, and is ignored")?;
     }
     Ok(())
 }

@@ -40,7 +40,8 @@ fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
 
 /// All words in the operator documentation that start with `prefix`.
 fn named(prefix: &str) -> BTreeSet<String> {
-    let pages = files(&["README.md", "deploy"], "md");
+    let mut pages = files(&["README.md", "deploy", "docs"], "md");
+    pages.retain(|(path, _)| !path.ends_with("docs/architecture.md"));
     let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
     let words = pages.iter().flat_map(|(_, text)| text.split(is_gap));
     let words = words.filter(|word| word.starts_with(prefix) && !word.ends_with(['-', '_']));
@@ -55,10 +56,10 @@ fn options(command: &Command) -> Vec<&Arg> {
 }
 
 #[test]
-fn the_guide_and_the_help_list_every_exit_code() {
+fn the_manual_and_the_help_list_every_exit_code() {
     let rows = EXIT_CODES.map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
     let table = format!("| --- |\n{}\n", rows.concat());
-    assert!(read("docs/running.md").contains(&table), "{table}");
+    assert!(read("docs/exit-codes.md").contains(&table), "{table}");
     let source = read("src/exit.rs");
     let arms = source.lines().filter_map(|line| line.split_once(" => "));
     let codes: Vec<u8> = arms

@@ -10,6 +10,7 @@ mod confirm;
 mod documents_tests;
 mod dump;
 mod help;
+mod man_pages;
 #[cfg(test)]
 mod options_tests;
 mod output;
@@ -36,12 +37,12 @@ use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 use crate::config::{Retired, lenient};
 use crate::exit::{Exit, Fatal};
 
-/// Replicates an etcd cluster (the primary) into an independent one (the standby), as a raft
-/// learner of the primary.
+/// Replicates an etcd cluster (the primary) asynchronously into an independent cluster (the
+/// standby), for disaster recovery. Failover, switchover and failback are manual.
 #[derive(Debug, Parser)]
 #[command(name = "etcd-syncer", version, max_term_width = 80)]
 struct Cli {
-    /// YAML file with options, under the same names without the dashes in front.
+    /// YAML configuration file. Its keys are the option names without the leading dashes.
     #[arg(
         long,
         env = "ETCD_SYNCER_CONFIG",
@@ -56,45 +57,46 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Look whether everything is ready, and add this program to the primary as a learner.
+    /// Run preflight checks on both clusters, and add etcd-syncer to the primary as a learner.
     Attach(Box<attach::Attach>),
-    /// Follow a primary and keep a standby equal to it.
+    /// Replicate the primary to the standby, resuming from the checkpoint if there is one.
     #[command(alias = "sync")]
     Run(Box<crate::config::RunArgs>),
-    /// Show at a glance how a running process does, or with --standby-endpoints on the command
-    /// line all streams of a standby. The exit code is 0 if they are in sync.
+    /// Show the replication status of a running instance or, with --standby-endpoints on the
+    /// command line, of all streams of a standby. Exits with code 0 if they are in sync.
     Status(Box<status::Args>),
-    /// Take the options of `run`, and print each setting and its source, without connecting.
+    /// Print each setting of `run` and where it comes from, without connecting to a cluster.
     Config(Box<config::Args>),
-    /// Remove this program's learner from the primary.
+    /// Remove etcd-syncer's learner from the primary.
     Detach(attach::Detach),
-    /// Bring what is on the disks of a primary, in a saved snapshot or a captured log to a standby.
+    /// Restore a standby from the primary's data directories, a saved snapshot or a captured log.
     Replay(Box<replay::Args>),
-    /// Make the database of a standby that begins with the revisions of its primary.
+    /// Create the initial database of a standby, so that it preserves the primary's revisions.
     Seed(Box<seed::Args>),
-    /// Make the standby the cluster that clients write to, as the primary is lost.
+    /// Failover: promote the standby after the primary is lost. If the primary is still running,
+    /// both clusters can accept writes (split brain).
     Promote(switchover::Promote),
-    /// Move clients from a living primary to the standby, with nothing lost.
+    /// Switchover: freeze a healthy primary and move its clients to the standby without data loss.
+    /// For a failback, first reverse the replication with --back.
     Switch(switchover::Switch),
-    /// Rehearse a promotion on a copy of the standby, and change nothing.
+    /// Rehearse a failover on a copy of the standby, without changing either cluster.
     Drill(switchover::Drill),
-    /// Compare the standby with the primary, while clients write.
+    /// Verify that the standby matches the primary. Clients can keep writing meanwhile.
     #[command(alias = "diff")]
     Check(Box<check::Args>),
-    /// Let a stream from ZooKeeper delete the keys that it holds back, and accept the tree as
-    /// it is.
+    /// Allow the deletions that a ZooKeeper stream is holding back, accepting the current tree.
     AllowDeletions(zookeeper::AllowDeletions),
-    /// Make a stream begin with a snapshot of the primary again.
+    /// Restart a stream from a new snapshot of the primary.
     Resync(resync::Args),
-    /// Show what is in files of the primary, offline.
+    /// Inspect etcd snapshots, databases and raft logs offline.
     #[command(subcommand)]
     Dump(dump::Command),
-    /// Show the version, and which releases of etcd it knows.
+    /// Show the version of etcd-syncer, and the etcd versions that it supports.
     Version(version::Args),
-    /// Print what completes commands in a shell.
+    /// Print a shell completion script.
     Completions(version::Completions),
     /// Write manual pages.
-    ManPages(version::ManPages),
+    ManPages(man_pages::Args),
 }
 
 const PROCESS: &str = "Process";
@@ -137,7 +139,7 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
         Command::Dump(command) => dump::main(&command),
         Command::Version(args) => version::main(&args),
         Command::Completions(args) => version::completions(&args),
-        Command::ManPages(args) => version::man_pages(&args),
+        Command::ManPages(args) => man_pages::main(&args),
     }
 }
 
@@ -148,7 +150,12 @@ fn runtime() -> Result<runtime::Runtime, Fatal> {
         .enable_all()
         .build()
         .map(runtime::Runtime)
-        .map_err(|error| Fatal::new(Exit::Failed, format!("start the runtime: {error}")))
+        .map_err(|error| {
+            Fatal::new(
+                Exit::Failed,
+                format!("cannot start the async runtime: {error}"),
+            )
+        })
 }
 
 #[cfg(test)]

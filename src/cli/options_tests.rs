@@ -1,18 +1,86 @@
-//! Generates the guide's list of options from the definition of the command line, and tests that
+//! Generates the manual's list of options from the definition of the command line, and tests that
 //! the checked-in page is up to date.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use clap::{Arg, Command};
+use clap::{Arg, Args, Command};
 
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md");
+use crate::config::{
+    EnsembleArgs, HookArgs, PrimaryArgs, RunArgs, SourceName, StandbyArgs, StreamArgs, StreamName,
+    TlsArgs,
+};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md");
 const HEAD: &str = "\
 # Options
 
-Every option of `run` can be given on the command line, in the environment or in a YAML file
-(`--config`), see [running.md](running.md#options). This page is written by a test, from what
-`--help` says.
+This page lists each command with its own options, followed by the groups of options that several
+commands share. An option that has an environment variable can also be set in the configuration
+file: see [Configuration](configuration.md). The page is generated from `--help`.
 ";
+
+/// Options that several commands share, and that the page lists once.
+struct Group {
+    title: &'static str,
+    options: Vec<Arg>,
+}
+
+impl Group {
+    fn is_taken_by(&self, command: &Command) -> bool {
+        let is_taken = |option| command.get_arguments().any(|it| is_same(it, option));
+        self.options.iter().all(is_taken)
+    }
+
+    fn contains(&self, option: &Arg) -> bool {
+        self.options.iter().any(|it| is_same(it, option))
+    }
+
+    fn link(&self) -> String {
+        let anchor = self.title.to_lowercase().replace(' ', "-");
+        format!("[{}](#{anchor})", self.title)
+    }
+}
+
+fn is_same(one: &Arg, other: &Arg) -> bool {
+    one.get_long() == other.get_long() && one.get_env() == other.get_env()
+}
+
+fn options_of<A: Args>() -> Vec<Arg> {
+    let command = A::augment_args(Command::new("group"));
+    command.get_arguments().cloned().collect()
+}
+
+/// Each option belongs to the first group that contains it.
+fn groups() -> Vec<Group> {
+    let of_run = |headings: &[&str]| {
+        let mut options = options_of::<RunArgs>();
+        options.retain(|it| {
+            it.get_help_heading()
+                .is_some_and(|it| headings.contains(&it))
+        });
+        options
+    };
+    let mut groups: Vec<Group> = Vec::new();
+    for (title, mut options) in [
+        ("TLS version", options_of::<TlsArgs>()),
+        ("Primary connection", options_of::<PrimaryArgs>()),
+        ("Standby connection", options_of::<StandbyArgs>()),
+        ("Stream name", options_of::<StreamName>()),
+        ("Scope and batches", options_of::<StreamArgs>()),
+        ("Source", options_of::<SourceName>()),
+        ("Learner", of_run(&["Required", "Primary"])),
+        ("Limits", of_run(&["Limits"])),
+        ("Process", of_run(&[super::PROCESS])),
+        ("ZooKeeper connection", options_of::<EnsembleArgs>()),
+        ("ZooKeeper replication", of_run(&["ZooKeeper"])),
+        ("Moving clients", options_of::<HookArgs>()),
+    ] {
+        options.retain(|option| !groups.iter().any(|group| group.contains(option)));
+        groups.push(Group { title, options });
+    }
+    groups
+}
 
 /// Formats text as a single-line Markdown table cell.
 fn cell(text: &str) -> String {
@@ -21,8 +89,13 @@ fn cell(text: &str) -> String {
 }
 
 fn row(text: &mut String, option: &Arg) {
-    let Some(long) = option.get_long() else {
-        return;
+    let name = if let Some(long) = option.get_long() {
+        format!("--{long}")
+    } else {
+        let value_name = option.get_value_names().and_then(<[_]>::first);
+        value_name
+            .map_or(option.get_id().as_str(), |it| it.as_str())
+            .to_uppercase()
     };
     let help = option.get_help().or(option.get_long_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
@@ -33,54 +106,73 @@ fn row(text: &mut String, option: &Arg) {
     let defaults = defaults.filter(|value| !value.is_empty() && *value != "false");
     let defaults: Vec<String> = defaults.map(|value| format!("`{value}`")).collect();
     let (help, defaults) = (cell(&help), defaults.join(", "));
-    writeln!(text, "| `--{long}` | {help} | {defaults} | {variable} |").unwrap();
+    writeln!(text, "| `{name}` | {help} | {defaults} | {variable} |").unwrap();
 }
 
-fn section(text: &mut String, name: &str, command: &Command) {
-    let about = command.get_about().map(ToString::to_string);
-    writeln!(text, "\n## {name}\n\n{}\n", about.unwrap_or_default()).unwrap();
-    // `config` would repeat all options of `run`.
-    let is_listed = |option: &&Arg| name != "config" || option.get_env().is_none();
-    let options = command
-        .get_arguments()
-        .filter(is_listed)
-        .filter(|option| !option.is_hide_set());
-    let mut options = options
-        .filter(|option| option.get_long().is_some_and(|long| long != "help"))
-        .peekable();
+fn table<'a>(text: &mut String, options: impl Iterator<Item = &'a Arg>) {
+    let is_listed = |option: &&Arg| !option.is_hide_set() && option.get_long() != Some("help");
+    let mut options = options.filter(is_listed).peekable();
     if options.peek().is_some() {
-        writeln!(
-            text,
-            "| option | meaning | default | environment |\n| --- | --- | --- | --- |"
-        )
-        .unwrap();
+        *text += "\n| option | meaning | default | environment |\n| --- | --- | --- | --- |\n";
         options.for_each(|option| row(text, option));
     }
-    for inner in command
-        .get_subcommands()
-        .filter(|inner| !inner.is_hide_set())
-    {
-        if inner.get_name() != "help" {
-            section(text, &format!("{name} {}", inner.get_name()), inner);
+}
+
+fn sections(text: &mut String, prefix: &str, parent: &Command, groups: &[Group]) {
+    for command in parent.get_subcommands().filter(|it| !it.is_hide_set()) {
+        let name = format!("{prefix}{}", command.get_name());
+        let about = command.get_about().map(ToString::to_string);
+        writeln!(text, "\n### {name}\n\n{}.", about.unwrap_or_default()).unwrap();
+        let taken: Vec<&Group> = groups.iter().filter(|it| it.is_taken_by(command)).collect();
+        let is_own = |option: &&Arg| !taken.iter().any(|group| group.contains(option));
+        table(text, command.get_arguments().filter(is_own));
+        if !taken.is_empty() {
+            let links: Vec<String> = taken.iter().map(|group| group.link()).collect();
+            writeln!(text, "\nShared options: {}.", links.join(", ")).unwrap();
         }
+        sections(text, &format!("{name} "), command, groups);
     }
+}
+
+fn page() -> String {
+    let (program, groups) = (super::command(), groups());
+    let mut text = format!("{HEAD}\n## Commands\n\nEvery command accepts:\n");
+    table(&mut text, program.get_arguments());
+    sections(&mut text, "", &program, &groups);
+    text += "\n## Shared options\n";
+    for group in &groups {
+        writeln!(text, "\n### {}", group.title).unwrap();
+        table(&mut text, group.options.iter());
+    }
+    text
+}
+
+#[test]
+fn every_group_is_shared_and_listed_once() {
+    let (program, page) = (super::command(), page());
+    let (_, shared) = page.split_once("## Shared options").unwrap();
+    let rows: Vec<&str> = shared.lines().filter(|it| it.starts_with("| `")).collect();
+    assert_eq!(rows.iter().collect::<BTreeSet<_>>().len(), rows.len());
+    for group in groups() {
+        let commands = program.get_subcommands().filter(|it| group.is_taken_by(it));
+        assert!(
+            !group.options.is_empty() && commands.count() > 1,
+            "{}",
+            group.title
+        );
+    }
+    assert_eq!(page.matches("| `--standby-cacert` |").count(), 1);
 }
 
 #[test]
 fn the_guide_lists_the_options() {
-    let mut text = HEAD.to_owned();
-    for command in super::command().get_subcommands() {
-        if !command.is_hide_set() && command.get_name() != "help" {
-            section(&mut text, command.get_name(), command);
-        }
-    }
-    let is = std::fs::read_to_string(GUIDE).unwrap_or_default();
+    let text = page();
     if std::env::var_os("ETCD_SYNCER_REWRITE").is_some() {
-        std::fs::write(GUIDE, &text).unwrap();
+        std::fs::write(PAGE, &text).unwrap();
         return;
     }
     assert!(
-        is == text,
-        "{GUIDE} is out of date: run this test with ETCD_SYNCER_REWRITE=1"
+        std::fs::read_to_string(PAGE).unwrap_or_default() == text,
+        "{PAGE} is out of date: run this test with ETCD_SYNCER_REWRITE=1"
     );
 }

@@ -44,5 +44,5 @@ pub(super) fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
 
 /// The error for output that cannot be written.
 pub(super) fn output_error(error: io::Error) -> Fatal {
-    Fatal::new(Exit::Failed, format!("write the output: {error}"))
+    Fatal::new(Exit::Failed, format!("cannot write the output: {error}"))
 }

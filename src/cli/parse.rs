@@ -2,7 +2,7 @@
 //! configuration file.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
@@ -61,11 +61,22 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>
     }))
 }
 
+/// Reads the options `A` from a configuration file alone, without the environment.
+pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result<A, Fatal> {
+    let known = program.find_subcommand("config").cloned();
+    let file = File::read(path, &known.unwrap_or_default())?;
+    let command = config::lenient(A::augment_args(Command::new("file")));
+    let command = file.applied_to(command.mut_args(|option| option.env(Resettable::Reset)));
+    let matches = command.try_get_matches_from(["file"]);
+    let options = matches.and_then(|matches| A::from_arg_matches(&matches));
+    options.map_err(|error| file_error(&file, error))
+}
+
 fn usage_error(error: &clap::Error) -> Fatal {
     let text = error.render().to_string();
     if text.contains("-----BEGIN") {
-        let message =
-            "an argument is the text of a key or a certificate: give the path of its file";
+        let message = "an argument contains the text of a key or a certificate; hint: pass the \
+                       path of its file instead";
         return Fatal::new(Exit::Usage, message);
     }
     Fatal::new(Exit::Usage, text.trim_start_matches("error: ").trim_end())

@@ -23,43 +23,43 @@ use crate::status::Events;
     override_usage = "etcd-syncer replay [OPTIONS] --data-dir DIR|--snapshot FILE|--log FILE"
 )]
 pub(super) struct Args {
-    /// Data directory of a stopped member of the primary, or a log that `run --capture` wrote; once
-    /// for each that you have. A majority of the voters' directories tells everything that was
-    /// committed.
+    /// Data directory of a stopped member of the primary, or a log written by `run --capture`.
+    /// Repeat the option for each available directory. The directories of a majority of the voters
+    /// contain every committed entry.
     #[arg(long, value_name = "DIR")]
     data_dir: Vec<PathBuf>,
-    /// Snapshot that `etcdctl snapshot save` wrote.
+    /// Snapshot written by `etcdctl snapshot save`.
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
-    /// Log that continues the snapshot: a data directory of a stopped member, the folder with its
-    /// WAL files, or what `run --capture` wrote.
+    /// Log that continues the snapshot: a stopped member's data directory, its WAL directory, or a
+    /// directory written by `run --capture`.
     #[arg(long, value_name = "DIR", requires = "snapshot")]
     wal: Option<PathBuf>,
-    /// Log that `run --capture` of an older release wrote to a file; --data-dir takes it, too.
+    /// Log file written by `run --capture` of an older version. --data-dir also accepts it.
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
     #[command(flatten)]
     standby: StandbyArgs,
     #[command(flatten)]
     stream: StreamArgs,
-    /// Release of etcd that the primary ran, such as 3.5.33. Without it the last known patch
-    /// release of the minor release that the files tell.
+    /// The etcd version that the primary ran, such as 3.5.33. By default, the latest known patch
+    /// version of the minor version recorded in the files.
     #[arg(long, value_name = "VERSION", value_parser = version)]
     primary_version: Option<Version>,
-    /// The primary's cluster id in hexadecimal, for a snapshot without a log.
+    /// The primary's cluster ID in hexadecimal, for a snapshot without a log.
     #[arg(long, value_name = "ID", value_parser = cluster)]
     primary_cluster_id: Option<ClusterId>,
-    /// Apply entries too of which it is not known whether they were committed.
+    /// Also apply entries that are not known to have been committed.
     #[arg(long)]
     include_undetermined: bool,
-    /// Last entry to apply.
+    /// Index of the last entry to apply.
     #[arg(long, value_name = "INDEX")]
     until_index: Option<u64>,
-    /// Last revision of the primary to apply: one less than that of a mistake.
+    /// Last revision of the primary to apply, for point-in-time recovery. To undo a mistake, pass
+    /// the revision before it.
     #[arg(long, value_name = "REVISION")]
     until_revision: Option<i64>,
-    /// Write what is known of the primary's keys and leases, without values, to this file at the
-    /// end.
+    /// At the end, write the metadata of the primary's keys and leases (no values) to this file.
     #[arg(long, value_name = "FILE", conflicts_with = "until_revision")]
     dump_state: Option<PathBuf>,
     /// Print the report as JSON.
@@ -103,11 +103,11 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
 }
 
 fn version(text: &str) -> Result<Version, String> {
-    Version::parse(text).ok_or_else(|| "it is no release of etcd, such as 3.5.33".to_owned())
+    Version::parse(text).ok_or_else(|| "expected an etcd version, such as 3.5.33".to_owned())
 }
 
 pub(super) fn cluster(text: &str) -> Result<ClusterId, String> {
-    ClusterId::parse_hex(text).ok_or_else(|| "it is no hexadecimal number".to_owned())
+    ClusterId::parse_hex(text).ok_or_else(|| "expected a hexadecimal number".to_owned())
 }
 
 fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
@@ -154,7 +154,7 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
     let done = if tail.is_taken {
         "applied, as asked for"
     } else {
-        "not applied"
+        "applied as requested"
     };
     let (count, member) = (pluralize(tail.count, "entry"), tail.member);
     writeln!(

@@ -22,7 +22,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
     let connections = standby.connections(None, &args.stream.name);
     let resyncing = resync::resync(standby.open(), &args.stream.name);
-    let done = super::runtime()?.block_on(log_if_slow("marking the stream", resyncing));
+    let done =
+        super::runtime()?.block_on(log_if_slow("marking the stream for a resync", resyncing));
     let before = done.map_err(|error| Fatal::new(exit(&error), error));
     let before = before.map_err(|fatal| fatal.completed(&connections))?;
     let again = match before.member {
@@ -39,14 +40,16 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let at_once = match before.source.traits().waits_for_snapshots {
         false => String::new(),
         true => format!(
-            "\nA leader sends a snapshot when its log no longer reaches back to it. To get one at once, \
-             make another member the leader (`etcdctl move-leader`), or {again}."
+            "\nThe leader sends a snapshot once it has compacted its raft log past the \
+             checkpoint. To get a snapshot now, transfer the leadership (`etcdctl \
+             move-leader`), or {again}."
         ),
     };
     let text = format!(
-        "Stream {:?} was at index {}, revision {}. It begins with a snapshot of the primary again, of \
-         which only what differs is written. Until then the standby can be promoted as it is.\n\
-         A process that runs for it ends now (exit code 18): start it again.{at_once}",
+        "Stream {:?} was at index {}, revision {}. It will restart from a snapshot of the \
+         primary, and only the differences will be written. Until then, the standby can still \
+         be promoted with its current data.\nA running instance of this stream now exits with \
+         code 18: restart it.{at_once}",
         args.stream.name, before.index, before.revision,
     );
     print_wrapped(&text)?;

@@ -20,18 +20,17 @@ use crate::tls::Target;
 /// Options of `seed`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// File to write. While it is written, its folder needs space for the primary's database twice.
+    /// File to write. Its directory temporarily needs twice the size of the primary's database.
     #[arg(value_name = "FILE")]
     output: PathBuf,
-    /// Snapshot of the primary that `etcdctl snapshot save` wrote, in place of one that is taken
-    /// now.
+    /// Use this snapshot, written by `etcdctl snapshot save`, instead of taking a new one.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// The primary's cluster id in hexadecimal, which a saved snapshot does not tell.
+    /// The primary's cluster ID in hexadecimal, which a saved snapshot does not contain.
     #[arg(long, value_name = "ID", value_parser = cluster, requires = "from")]
     primary_cluster_id: Option<ClusterId>,
-    /// Members of the standby as etcd takes them, for the commands that are printed. Three with
-    /// names to be replaced, unless said otherwise.
+    /// Members of the standby in etcd's format, used in the printed commands. By default, three
+    /// members with placeholder names.
     #[arg(
         long,
         value_name = "NAME=URL,..",
@@ -41,7 +40,7 @@ pub(super) struct Args {
         default_value = "s1=http://HOST1:2380,s2=http://HOST2:2380,s3=http://HOST3:2380"
     )]
     initial_cluster: Vec<(String, String)>,
-    /// Overwrite the file.
+    /// Overwrite the file if it exists.
     #[arg(long)]
     force: bool,
     /// Print the report as JSON.
@@ -72,7 +71,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     for (_, url) in &args.initial_cluster {
         // The error omits the URL, which may be invalid because it contains a password.
         Target::parse(url).map_err(|why| {
-            let message = format!("--initial-cluster: a URL in it cannot be used: {why}");
+            let message = format!("--initial-cluster contains an invalid URL: {why}");
             Fatal::new(Exit::Usage, message)
         })?;
     }
@@ -100,17 +99,18 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-const NO_SOURCE: &str = "--primary-endpoints is missing, or --from with a saved snapshot";
-const NO_CLUSTER: &str = "a saved snapshot does not say of which cluster it is: give \
-                          --primary-cluster-id, the cluster_id in the header of `etcdctl endpoint \
-                          status -w json` in hexadecimal";
+const NO_SOURCE: &str =
+    "--primary-endpoints is missing; hint: set it, or pass a saved snapshot with --from";
+const NO_CLUSTER: &str = "a saved snapshot does not contain its cluster ID; hint: set \
+     --primary-cluster-id to the cluster_id in the header of `etcdctl endpoint status -w json`, \
+     in hexadecimal";
 
 fn member(text: &str) -> Result<(String, String), &'static str> {
     match text.split_once('=') {
         Some((name, url)) if !name.is_empty() && !url.is_empty() => {
             Ok((name.to_owned(), url.to_owned()))
         }
-        Some(_) | None => Err("write it as NAME=URL, such as s1=http://10.1.0.1:2380"),
+        Some(_) | None => Err("expected NAME=URL, such as s1=http://10.1.0.1:2380"),
     }
 }
 
@@ -204,10 +204,10 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     )?;
     writeln!(
         out,
-        "\nRestore it on each member of the standby (for etcd 3.4 by `ETCDCTL_API=3 etcdctl` in \
-         place of `etcdutl`), and start the members with these data directories. Give them \
-         --max-request-bytes=3211264 if the primary has the default, as each write carries a \
-         checkpoint too:\n"
+        "\nRestore the file on each member of the standby (for etcd 3.4, use `ETCDCTL_API=3 \
+         etcdctl` instead of `etcdutl`), and start the members with these data directories. If \
+         the primary has the default request limit, start them with \
+         --max-request-bytes=3211264, because each write also carries a checkpoint:\n"
     )?;
     for restore in &next.restore {
         writeln!(out, "    {restore}")?;
@@ -215,12 +215,13 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     if let Some(add) = &next.add_learner {
         writeln!(
             out,
-            "\nAdd the learner to the primary, unless it is there:\n\n    {add}"
+            "\nAdd the learner to the primary, unless it already exists:\n\n    {add}"
         )?;
     }
     writeln!(
         out,
-        "\nThen follow the primary, with the options for TLS and logins that it takes:\n\n    {}",
+        "\nThen start replication, adding any TLS and auth options that the clusters \
+         need:\n\n    {}",
         next.run
     )
 }

@@ -21,8 +21,12 @@ pub(super) fn stop_on_signals(
     may_end: impl Future<Output = ()> + Send + 'static,
 ) -> Result<CancellationToken, Fatal> {
     let stop = CancellationToken::new();
-    let signals =
-        |error: std::io::Error| Fatal::new(Exit::Failed, format!("listen for signals: {error}"));
+    let signals = |error: std::io::Error| {
+        Fatal::new(
+            Exit::Failed,
+            format!("cannot install signal handlers: {error}"),
+        )
+    };
     let mut terminate = signal(SignalKind::terminate()).map_err(signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signals)?;
     let stopping = stop.clone();
@@ -34,10 +38,10 @@ pub(super) fn stop_on_signals(
     };
     tokio::spawn(async move {
         told().await;
-        tracing::info!("told to stop");
+        tracing::info!("received a signal: shutting down");
         tokio::select! {
             () = may_end => {}
-            () = told() => tracing::warn!("told again"),
+            () = told() => tracing::warn!("received a second signal: exiting immediately"),
         }
         stopping.cancel();
     });
@@ -93,6 +97,6 @@ pub(super) fn start_log(format: LogFormat, level: tracing::Level, events: Events
 
 pub(super) fn warn_of_retired() {
     for Retired { name, reason, .. } in RETIRED.get().into_iter().flatten() {
-        tracing::warn!(option = name, reason, "the option has no effect any more");
+        tracing::warn!(option = name, reason, "the option no longer has any effect");
     }
 }

@@ -1,8 +1,7 @@
-//! Implements `etcd-syncer version`, `completions` and `man-pages`. The last two are generated from
-//! the definition of the command line.
+//! Implements `etcd-syncer version` and `completions`. The completions are generated from the
+//! definition of the command line.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
 
 use clap_complete::Shell;
 
@@ -13,7 +12,7 @@ use crate::exit::{Exit, Fatal};
 /// Options of `version`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Print it as JSON.
+    /// Print the versions as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -22,14 +21,6 @@ pub(super) struct Args {
 #[derive(Debug, clap::Args)]
 pub(super) struct Completions {
     shell: Shell,
-}
-
-/// Options of `man-pages`.
-#[derive(Debug, clap::Args)]
-pub(super) struct ManPages {
-    /// Folder to write them to.
-    #[arg(value_name = "DIR")]
-    folder: PathBuf,
 }
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -66,7 +57,7 @@ pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
     output::print(&known(), args.json, |known, out| {
         writeln!(
             out,
-            "etcd-syncer {} (commit {})\nknows etcd up to {}",
+            "etcd-syncer {} (commit {})\nsupports etcd up to {}",
             known.version,
             known.commit.unwrap_or("unknown"),
             known.etcd.join(", ")
@@ -87,16 +78,6 @@ fn completion_script(shell: Shell) -> String {
     // For bash, `clap_complete` escapes the dash in the program name in two different ways, so that
     // no subcommand would match.
     String::from_utf8_lossy(&script).replace("etcd__subcmd__syncer", "etcd__syncer")
-}
-
-pub(super) fn man_pages(args: &ManPages) -> Result<Exit, Fatal> {
-    let written = std::fs::create_dir_all(&args.folder)
-        .and_then(|()| clap_mangen::generate_to(super::command(), &args.folder));
-    written.map_err(|error| {
-        let message = format!("write manual pages to {}: {error}", args.folder.display());
-        Fatal::new(Exit::Failed, message)
-    })?;
-    Ok(Exit::Ok)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::source::zookeeper::check::{Finding, compare};
 use crate::source::zookeeper::control::{Request, scope_of};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, with_hint_lines};
 use crate::zookeeper::Ensemble;
 
 /// The lag that still counts as in sync.
@@ -29,7 +29,7 @@ pub(super) struct AllowDeletions {
     standby: StandbyArgs,
     #[command(flatten)]
     stream: StreamName,
-    /// Do not ask.
+    /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -56,7 +56,7 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
 fn no_stream() -> Fatal {
     Fatal::new(
         Exit::Failed,
-        "the standby has no stream from ZooKeeper: start one first",
+        "the standby has no stream from ZooKeeper; hint: start one first",
     )
 }
 
@@ -84,22 +84,25 @@ impl Report {
     fn verdict(&self) -> (Exit, &'static str) {
         if self.keys.keys().any(|finding| finding.is_difference()) {
             let text = match self.is_preview {
-                true => "DIFFERENT: the first copy will write the missing keys",
-                false => "DIFFERENT: see `etcd-syncer status`; if that is in sync, use --repair",
+                true => "DIFFERENT: the initial copy will write the missing keys",
+                false => {
+                    "DIFFERENT: the standby does not match ZooKeeper; hint: run \
+                     `etcd-syncer status`, and if the stream is in sync, use --repair"
+                }
             };
             (Exit::Failed, text)
         } else if self.keys.contains_key(&Finding::Unreadable) {
             (
                 Exit::CannotTell,
-                "NOT ALL NODES WERE COMPARED: check --zookeeper-user and its password",
+                "NOT ALL NODES WERE COMPARED; hint: check --zookeeper-user and its password",
             )
         } else if self.nodes == 0 {
             (
                 Exit::CannotTell,
-                "NO NODE WAS FOUND: check --zookeeper-prefix and the chroot",
+                "NO NODE WAS FOUND; hint: check --zookeeper-prefix and the chroot",
             )
         } else if self.keys.contains_key(&Finding::Shadowed) {
-            (Exit::Ok, "equal, but for the keys of other writers")
+            (Exit::Ok, "equal, except for the keys of other clients")
         } else {
             (Exit::Ok, "equal")
         }
@@ -174,28 +177,28 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
         let text = match finding {
             Finding::Missing => "missing in etcd",
             Finding::Extra => "of this stream without a node",
-            Finding::Value => "with another value than the node",
-            Finding::Unreadable => "whose node may not be read",
-            Finding::Shadowed => "of other writers in the place of a node",
+            Finding::Value => "with a different value than the node",
+            Finding::Unreadable => "whose node cannot be read (permission denied)",
+            Finding::Shadowed => "of other clients, conflicting with a node",
             Finding::Foreign => "of other streams or with a lease, without a node",
-            Finding::Leftover => "left over or written by hand, without a node",
+            Finding::Leftover => "left over or written manually, without a node",
         };
         writeln!(out, "{} {text}:", pluralize(keys.len(), "key"))?;
         for key in keys.iter().take(KEYS_SHOWN) {
             writeln!(out, "  {}", key.escaped())?;
         }
         if keys.len() > KEYS_SHOWN {
-            writeln!(out, "  and more: --json lists all")?;
+            writeln!(out, "  and more: --json lists all keys")?;
         }
     }
     if report.is_preview {
         writeln!(
             out,
-            "there is no stream yet: keys that it would adopt count as equal"
+            "the stream does not exist yet: keys that it would adopt count as equal"
         )?;
     }
     if let Some(state) = &report.process {
-        writeln!(out, "{state}")?;
+        writeln!(out, "{}", with_hint_lines(state))?;
     }
-    writeln!(out, "{}", report.verdict().1)
+    writeln!(out, "{}", with_hint_lines(report.verdict().1))
 }

@@ -66,9 +66,8 @@ pub struct WatchSettings {
     pub poll_every: Duration,
 
     /// With --source watch: maximum number of revisions to catch up through a watch, which delays
-    /// the primary's writes. If the standby is further behind, or behind by at least 100,000
-    /// revisions and over ten times its key count, it is compared with a copy of the primary
-    /// instead.
+    /// the primary's writes. If the standby is missing more revisions, or more keys than both ten
+    /// times this number and 100,000, it is compared with a copy of the primary instead.
     #[arg(
         long = "watch-catch-up-max",
         env = "ETCD_SYNCER_WATCH_CATCH_UP_MAX",

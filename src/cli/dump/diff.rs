@@ -18,13 +18,13 @@ pub(in crate::cli) struct Args {
     /// A saved snapshot, a database file, or the data directory of a stopped member.
     #[arg(value_name = "FIRST")]
     first: PathBuf,
-    /// Another one.
+    /// The database to compare it with, in any of the same forms.
     #[arg(value_name = "SECOND")]
     second: PathBuf,
-    /// Print one JSON object for each line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
-    /// Read saved snapshots even if their hashes are other ones.
+    /// Read saved snapshots even if their hashes do not match.
     #[arg(long)]
     skip_hash_check: bool,
     #[command(flatten)]

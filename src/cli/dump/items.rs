@@ -17,10 +17,10 @@ use crate::text::Escape as _;
 /// What may be shown.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(super) struct Show {
-    /// Print values of keys.
+    /// Print the values of keys.
     #[arg(long = "show-values")]
     pub(super) values: bool,
-    /// Print hashes of passwords.
+    /// Print password hashes.
     #[arg(long = "show-secrets")]
     pub(super) secrets: bool,
 }

@@ -15,11 +15,11 @@ use crate::exit::{Exit, Fatal};
 /// What to dump.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show what a database holds: a saved snapshot, or that of a stopped member.
+    /// Show the contents of a saved snapshot, or of a stopped member's database.
     Snapshot(snapshot::Args),
-    /// Show what differs between two databases.
+    /// Show the differences between two databases.
     Diff(diff::Args),
-    /// Show the raft log of a member, or a captured one.
+    /// Show a member's raft log, or a captured log.
     #[command(alias = "log")]
     Wal(wal::Args),
 }
@@ -36,7 +36,10 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
         Ok(()) => Ok(Exit::Ok),
         // The reader closed the pipe, as `head` does.
         Err(Stop::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
-        Err(Stop::Output(error)) => Err(Fatal::new(Exit::Failed, format!("print: {error}"))),
+        Err(Stop::Output(error)) => Err(Fatal::new(
+            Exit::Failed,
+            format!("cannot write the output: {error}"),
+        )),
         Err(Stop::Input(why)) => Err(Fatal::new(Exit::Failed, why)),
         Err(Stop::Differs) => Ok(Exit::Failed),
         Err(Stop::CannotTell(why)) => Err(Fatal::new(Exit::CannotTell, why)),

@@ -16,10 +16,10 @@ pub(in crate::cli) struct Args {
     /// A saved snapshot, a database file, or the data directory of a stopped member.
     #[arg(value_name = "FILE")]
     path: PathBuf,
-    /// Print one JSON object for each line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
-    /// Read a saved snapshot even if its hash is another one.
+    /// Read a saved snapshot even if its hash does not match.
     #[arg(long)]
     skip_hash_check: bool,
     #[command(flatten)]

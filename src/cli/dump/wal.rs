@@ -21,14 +21,14 @@ use crate::source::raft::learner::{Membership, conf_state_to_raft};
 /// Options of `dump wal`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// A member's data directory, the folder with its WAL files, or what `run --capture` wrote.
+    /// A member's data directory, its WAL directory, or a directory written by `run --capture`.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Work out what each entry did, as this release of etcd applies it, such as 3.5.33: from the
-    /// first entry on, or from --state. A captured log knows the release.
+    /// Evaluate the effect of each entry as this etcd version (such as 3.5.33) applies it, starting
+    /// from the first entry or from --state. A captured log records the version.
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     etcd_version: Option<Version>,
-    /// Work out what the entries after this database did: a saved snapshot, a database file, or the
+    /// Evaluate the entries that follow this database: a saved snapshot, a database file, or the
     /// data directory of a stopped member.
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     match wal.end() {
         WalEnd::Clean | WalEnd::Torn { .. } => Ok(()),
         WalEnd::Suspect { .. } => Err(Stop::Input(format!(
-            "{}: what follows the last entry shown cannot be read: {}",
+            "{}: cannot read the log after the last entry shown: {}",
             args.dir.display(),
             end(wal.end())
         ))),
@@ -78,7 +78,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
 }
 
 fn parse_version(text: &str) -> Result<Version, String> {
-    Version::parse(text).ok_or_else(|| "not a release of etcd, such as 3.5.33".to_owned())
+    Version::parse(text).ok_or_else(|| "expected an etcd version, such as 3.5.33".to_owned())
 }
 
 fn rules(release: Version) -> Result<Rules, Stop> {
@@ -104,8 +104,8 @@ fn effects(
     let restored = offline::restored_at(wal).map_err(Stop::input)?;
     if let (None, Some(restored)) = (&args.state, restored) {
         return Err(Stop::Usage(format!(
-            "the member was restored from a snapshot, which the log before entry {restored} does \
-             not hold; give that snapshot or the member's database with --state"
+            "the member was restored from a snapshot, whose data is not in the log before entry \
+             {restored}; hint: pass that snapshot or the member's database with --state"
         )));
     }
     let mut compared = ComparedKeys::default();
@@ -127,15 +127,15 @@ fn effects(
             return Ok(None);
         }
         return Err(Stop::Usage(format!(
-            "the log begins with entry {first}, so what entries did cannot be worked out without a \
-             --state that reaches there"
+            "the log starts at entry {first}, so the effects of its entries cannot be evaluated; \
+             hint: pass a database that reaches that entry with --state"
         )));
     };
     let effects = from_database(path, settings, compared).map_err(Stop::Input)?;
     let held = effects.state().position().index;
     if held.next() < first {
         return Err(Stop::Usage(format!(
-            "--state {}: it holds the effects up to entry {held}, and the log begins with {first}",
+            "--state {}: the database ends at entry {held}, but the log starts at entry {first}",
             path.display()
         )));
     }
@@ -226,7 +226,7 @@ fn end(end: &WalEnd) -> String {
             let after = if *records {
                 "records follow"
             } else {
-                "something follows"
+                "more data follows"
             };
             format!("{what} in {file}, offset {offset}, and {after}")
         }

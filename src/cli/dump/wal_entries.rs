@@ -17,13 +17,13 @@ use crate::source::raft::learner::Membership;
 /// Which entries are printed, and how.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Listing {
-    /// Print one JSON object for each line.
+    /// Print one JSON object per line.
     #[arg(long)]
     pub(super) json: bool,
-    /// Begin with the entry of this index.
+    /// Index of the first entry to show.
     #[arg(long, value_name = "INDEX", default_value_t = 0)]
     from: u64,
-    /// End with the entry of this index.
+    /// Index of the last entry to show.
     #[arg(long, value_name = "INDEX", default_value_t = u64::MAX)]
     to: u64,
     #[command(flatten)]

@@ -8,49 +8,57 @@ use clap::{Arg, ArgAction, Command};
 use super::PROCESS;
 use summaries::Summary;
 
-/// `docs/running.md` has the same table.
+/// `docs/exit-codes.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
-    (0, "done, or stopped by SIGTERM or SIGINT"),
-    (1, "failed; not in sync; the comparison found a difference"),
+    (0, "success, or stopped by SIGTERM or SIGINT"),
+    (
+        1,
+        "failure; not in sync; or the comparison found a difference",
+    ),
     (
         2,
-        "cannot tell: no answer, or the data to compare cannot be read",
+        "unknown result: no response, or the data to compare cannot be read",
     ),
-    (10, "the primary's URLs answer, but not as etcd peers"),
+    (10, "the primary's peer URLs respond, but not as etcd peers"),
     (
         11,
-        "the URLs of the primary, or the standby, belong to different clusters",
+        "the primary's URLs, or the standby's, belong to different clusters",
     ),
     (12, "the advertised peer URL belongs to a voter"),
-    (13, "primary and standby are the same cluster"),
+    (13, "the primary and the standby are the same cluster"),
     (
         14,
-        "the standby has keys in scope that are not this stream's, or was promoted",
+        "the standby has keys in scope not owned by this stream, or is promoted",
     ),
     (
         15,
-        "the checkpoint is of another primary, scope or history, or unreadable",
+        "the checkpoint is unreadable, or for another primary, scope or history",
     ),
     (
         16,
-        "this version, or these files, cannot go on from the checkpoint",
+        "cannot resume from the checkpoint with this version or these files",
     ),
-    (17, "this member was removed from the primary"),
+    (17, "the learner was removed from the primary"),
     (
         18,
-        "another process took the stream, or the standby was promoted meanwhile",
+        "another instance or command took over, or the standby was promoted",
     ),
-    (19, "the stream had halted before the process was stopped"),
-    (20, "an address to listen on is taken"),
-    (21, "a data directory is unusable, or in use"),
-    (22, "the standby refuses us"),
-    (64, "bad usage or configuration"),
+    (19, "replication had halted before the instance was stopped"),
+    (20, "a listen address is in use or unusable"),
+    (21, "a data directory is unusable or in use"),
+    (22, "the standby rejects etcd-syncer's login or requests"),
+    (64, "invalid usage or configuration"),
 ];
 
 /// Adds the full help, including the exit codes, to the top-level command.
 pub(super) fn added_to(program: Command) -> Command {
     let codes = EXIT_CODES.map(|(code, meaning)| format!("{code:>4}  {meaning}"));
     full(program).after_help(format!("Exit codes:\n{}", codes.join("\n")))
+}
+
+/// The main example of a command.
+pub(super) fn example(command: &Command) -> &'static str {
+    Summary::of(command).example
 }
 
 /// Orders the help: a command's own options first, then those shared with `run`, and `--help` last.
@@ -66,7 +74,7 @@ fn full(command: Command) -> Command {
         .short('h')
         .long("help")
         .action(ArgAction::Help)
-        .help("Print help, and with -h a summary")
+        .help("Print help (-h prints a summary)")
         .help_heading(heading);
     command
         .mut_args(|option| {

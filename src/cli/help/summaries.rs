@@ -21,19 +21,19 @@ impl Summary {
     }
 }
 
-const DRY_RUN: Brief = ("dry-run", "Look, and change nothing");
-const YES: Brief = ("yes", "Do not ask");
+const DRY_RUN: Brief = ("dry-run", "Run the checks, but change nothing");
+const YES: Brief = ("yes", "Do not prompt for confirmation");
 const ON_OPEN: (&str, &str) = ("on-open", "Command that moves the clients");
-const ABORT: Brief = ("abort", "Take back an unfinished one");
+const ABORT: Brief = ("abort", "Abort an unfinished attempt");
 const JSON: Brief = ("json", "Print JSON");
-const SOURCE: Brief = ("source", "Follow by");
+const SOURCE: Brief = ("source", "Source");
 const PEERS: Brief = ("primary-peer-urls", "Peer URLs of the primary");
 const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
-const LISTEN: Brief = ("listen-peer-url", "Where to listen for its members");
-const ADVERTISE: Brief = ("advertise-peer-url", "Where its members reach this process");
+const LISTEN: Brief = ("listen-peer-url", "URL to listen on for its members");
+const ADVERTISE: Brief = ("advertise-peer-url", "URL at which its members connect");
 const STANDBY: Brief = ("standby-endpoints", "Client URLs of the standby");
 const STANDBY_PEERS: Brief = ("standby-peer-urls", "Peer URLs of the standby");
-const STREAM: Brief = ("stream", "Name of the replication");
+const STREAM: Brief = ("stream", "Name of the stream");
 
 const PROGRAM: Summary = Summary {
     command: "etcd-syncer",
@@ -49,7 +49,7 @@ const SUBCOMMANDS: &[Summary] = &[
         options: &[
             DRY_RUN,
             YES,
-            ("replica-peer-urls", "Peer URLs of the other replicas"),
+            ("replica-peer-urls", "Peer URLs of the other instances"),
             JSON,
             SOURCE,
             PEERS,
@@ -62,7 +62,7 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "run",
-        about: "Follow the primary, and keep the standby equal to it",
+        about: "Start or resume replication to the standby",
         options: &[
             SOURCE,
             PEERS,
@@ -72,7 +72,7 @@ const SUBCOMMANDS: &[Summary] = &[
             STANDBY,
             STANDBY_PEERS,
             STREAM,
-            ("zookeeper-servers", "Follow ZooKeeper instead"),
+            ("zookeeper-servers", "Replicate ZooKeeper instead"),
             ("include-prefix", "Replicate only these keys"),
             ("listen-status", "Address for status and metrics"),
         ],
@@ -87,11 +87,11 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "status",
         about: "Show whether the standby is in sync",
         options: &[
-            ("listen-status", "Status address of the process"),
+            ("listen-status", "Status address of the instance"),
             ("watch", "Refresh every second"),
             JSON,
             ("standby-endpoints", "Show all streams of this standby"),
-            ("primary-endpoints", "Measure their lag at this primary"),
+            ("primary-endpoints", "Primary to measure lag against"),
         ],
         example: "etcd-syncer status --watch",
     },
@@ -107,8 +107,8 @@ const SUBCOMMANDS: &[Summary] = &[
         options: &[
             DRY_RUN,
             YES,
-            ("member", "Id of the learner"),
-            ("advertise-peer-url", "Or its peer URL"),
+            ("member", "Member ID of the learner"),
+            ("advertise-peer-url", "Or the learner's peer URL"),
             JSON,
             PRIMARY,
         ],
@@ -117,7 +117,7 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "replay",
-        about: "Fill a standby from disks, a snapshot or a captured log",
+        about: "Restore a standby from data directories, a snapshot or a log",
         options: &[
             ("data-dir", "Data directory of a stopped member"),
             ("snapshot", "Saved snapshot"),
@@ -132,7 +132,7 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "seed",
-        about: "Write a database for a standby with the primary's revisions",
+        about: "Create a standby database with the primary's revisions",
         options: &[
             ("from", "Use this saved snapshot"),
             ("initial-cluster", "Members of the standby"),
@@ -146,17 +146,17 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "promote",
-        about: "Open the standby for clients, as the primary is lost",
+        about: "Failover: promote the standby after the primary is lost",
         options: &[
             DRY_RUN,
             YES,
             ("data-dir", "First apply the log of a stopped member"),
-            ("accept-loss", "Go without entries that members have"),
-            ("force", "Even if the primary takes writes"),
+            ("accept-loss", "Accept the loss of recoverable writes"),
+            ("force", "Promote despite a risk of split brain"),
             ("fence-primary", "Freeze the old primary if it returns"),
             ON_OPEN,
             ABORT,
-            ("forget", "Remove our records afterwards"),
+            ("forget", "Remove replication metadata afterwards"),
             JSON,
             STANDBY,
             PRIMARY,
@@ -166,14 +166,14 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "switch",
-        about: "Move clients from a living primary, with nothing lost",
+        about: "Switchover or failback: move clients without data loss",
         options: &[
             DRY_RUN,
             YES,
             ON_OPEN,
-            ("hold", "Renew the clients' leases for so long"),
+            ("hold", "Renew the clients' leases for this long"),
             ABORT,
-            ("back", "Make the old primary a standby"),
+            ("back", "Failback: make the old primary a standby"),
             JSON,
             STANDBY,
             PRIMARY,
@@ -183,10 +183,10 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "drill",
-        about: "Rehearse a promotion on a copy of the standby",
+        about: "Rehearse a failover on a copy of the standby",
         options: &[
-            ("etcd-dir", "Folder with etcd and etcdutl"),
-            ("dir", "Folder for the copy"),
+            ("etcd-dir", "Directory with etcd and etcdutl"),
+            ("dir", "Directory for the copy"),
             JSON,
             STANDBY,
             STREAM,
@@ -195,10 +195,10 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "check",
-        about: "Compare the standby with the primary",
+        about: "Verify that the standby matches the primary",
         options: &[
-            ("quick", "Read no values of the primary"),
-            ("repair", "Mend the differences"),
+            ("quick", "Do not read the primary's values"),
+            ("repair", "Repair the differences"),
             ("members", "Compare the primary's members instead"),
             ("max-rate", "Bytes to read per second"),
             ("zookeeper-servers", "Compare with ZooKeeper instead"),
@@ -211,19 +211,19 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "allow-deletions",
-        about: "Delete the keys that a stream from ZooKeeper holds back",
+        about: "Allow the deletions that a ZooKeeper stream holds back",
         options: &[YES, STANDBY, STREAM],
         example: "etcd-syncer allow-deletions --standby-endpoints=http://10.1.0.1:2379",
     },
     Summary {
         command: "resync",
-        about: "Begin a stream with a snapshot again",
+        about: "Restart a stream from a new snapshot",
         options: &[STANDBY, STREAM],
         example: "etcd-syncer resync --standby-endpoints=http://10.1.0.1:2379",
     },
     Summary {
         command: "dump",
-        about: "Show files of the primary, offline",
+        about: "Inspect snapshots, databases and raft logs offline",
         options: &[],
         example: "etcd-syncer dump snapshot saved.db",
     },
@@ -245,20 +245,20 @@ const SUBCOMMANDS: &[Summary] = &[
         options: &[
             ("from", "First index to show"),
             ("to", "Last index to show"),
-            ("etcd-version", "Show effects, by the rules of this release"),
+            ("etcd-version", "Show effects, as this version applies them"),
             JSON,
         ],
         example: "etcd-syncer dump wal /var/lib/etcd",
     },
     Summary {
         command: "version",
-        about: "Show the version, and the known releases of etcd",
+        about: "Show the version, and the supported etcd versions",
         options: &[JSON],
         example: "etcd-syncer version",
     },
     Summary {
         command: "completions",
-        about: "Print completions for a shell",
+        about: "Print a shell completion script",
         options: &[],
         example: "etcd-syncer completions bash",
     },

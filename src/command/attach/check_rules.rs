@@ -51,7 +51,8 @@ pub(super) fn log_retention(
         match flag {
             Some(flag) => format!("start the primary's members with {flag}={advised}"),
             None => format!(
-                "etcd {release} has no flag for that: run two replicas, of which one is always there"
+                "etcd {release} has no flag for the log retention, so run two instances: one can \
+                 then take over while the other is down"
             ),
         }
     });
@@ -76,7 +77,7 @@ pub(super) fn malformed(url: &str) -> Option<&'static str> {
     let (_, place) = url.split_once("://")?;
     place
         .contains(['/', '?', '#'])
-        .then_some("a peer URL has no path")
+        .then_some("a peer URL must not have a path")
 }
 
 /// The remedy for a standby's alarms. The alarms of a switchover must not be cleared, because they
@@ -85,20 +86,20 @@ pub(super) fn alarm_remedy(is_frozen: bool, kinds: &[AlarmType]) -> Message {
     let disarm = Command::etcdctl(Side::Standby, "alarm disarm");
     if is_frozen {
         message![
-            "clear none of them: this cluster was a primary, and they keep clients from writing there \
-             since a switch-over; ",
+            "do not clear these alarms: this cluster is an old primary, and they have kept \
+             clients from writing to it since a switchover. Run ",
             Command::syncer("switch --back"),
-            " makes it a standby"
+            " to make it a standby"
         ]
     } else if kinds.contains(&AlarmType::Corrupt) {
         message![
-            "its members differ: find out which one is damaged and replace it, and only then clear \
-             the alarm with ",
+            "the standby's members differ: find the corrupt member and replace it, and only then \
+             clear the alarm with ",
             disarm
         ]
     } else {
         message![
-            "compact and defragment it, or raise --quota-backend-bytes, then ",
+            "compact and defragment the standby, or raise --quota-backend-bytes, then run ",
             disarm
         ]
     }
@@ -185,7 +186,7 @@ mod tests {
     fn alarm_remedy_distinguishes_freeze_corruption_and_no_space() {
         let (full, damaged) = (AlarmType::Nospace, AlarmType::Corrupt);
         for (is_frozen, kinds, words) in [
-            (true, &[full, damaged][..], "clear none of them"),
+            (true, &[full, damaged][..], "do not clear these alarms"),
             (false, &[full, damaged], "replace it"),
             (false, &[full], "--quota-backend-bytes"),
         ] {

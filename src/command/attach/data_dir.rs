@@ -19,7 +19,10 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
     let mut existing = folder.as_path();
     while !existing.is_dir() {
         if existing.exists() {
-            let found = format!("--data-dir {shown}: {} is no folder", existing.display());
+            let found = format!(
+                "--data-dir {shown}: {} is not a directory",
+                existing.display()
+            );
             return report.error("data directory", found, None);
         }
         existing = match existing.parent() {
@@ -29,16 +32,17 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
     }
     if let Err(error) = tempfile::tempfile_in(existing) {
         let found = format!(
-            "--data-dir {shown}: write to {}: {error}",
+            "--data-dir {shown}: cannot write to {}: {error}",
             existing.display()
         );
-        let remedy = "give the folder to the user of the process, or name another one";
+        let remedy = "make the directory writable for the user that runs etcd-syncer, or specify \
+             another directory";
         return report.error("data directory", found, Some(remedy.into()));
     }
     if is_in_use(folder) {
         report.ok(
             "data directory",
-            format!("{shown} is in use by a process that runs"),
+            format!("{shown} is in use by a running instance"),
         );
     }
     let Some(used_bytes) = used_bytes else {
@@ -46,27 +50,31 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
     };
     if used_bytes > config.snapshot_bytes_max {
         let found = format!(
-            "the primary's database has {}, and --snapshot-bytes-max is {}",
+            "the primary's database is {}, but --snapshot-bytes-max is {}",
             size(used_bytes),
             size(config.snapshot_bytes_max)
         );
-        return report.error("data directory", found, Some("raise it".into()));
+        return report.error(
+            "data directory",
+            found,
+            Some("raise --snapshot-bytes-max".into()),
+        );
     }
     let free = match rustix::fs::statvfs(existing) {
         Ok(disk) => disk.f_bavail.saturating_mul(disk.f_frsize),
         Err(error) => {
-            let found = format!("--data-dir {shown}: ask for its free space: {error}");
+            let found = format!("--data-dir {shown}: cannot determine the free space: {error}");
             return report.warning("data directory", found, None);
         }
     };
     let found = format!(
-        "{shown} has {} free, and a snapshot of the primary takes {}",
+        "{shown} has {} free, and a snapshot of the primary needs {}",
         size(free),
         size(used_bytes)
     );
     if free < used_bytes.saturating_add(FREE_BYTES_MIN) {
         let remedy = format!(
-            "free {} more, or name another --data-dir",
+            "free {} more, or specify another --data-dir",
             size(used_bytes + FREE_BYTES_MIN - free)
         );
         return report.error("data directory", found, Some(remedy.into()));

@@ -90,9 +90,10 @@ fn choose<'a>(
         let id = member.id;
         if !member.is_learner {
             return Err(format!(
-                "member {id} ({:?}) is a voter, which is never removed here: each voter less changes how \
-                 many the primary can lose. If it is this program's learner, which has no name, and was \
-                 promoted by mistake, see the runbook promoted-to-voter.md",
+                "member {id} ({:?}) is a voter, and detach never removes voters, because that \
+                 changes how many failures the primary tolerates; hint: if this is \
+                 etcd-syncer's learner (it has no name) and was promoted by mistake, see the \
+                 runbook promoted-to-voter.md",
                 member.name.escaped()
             ));
         }
@@ -104,7 +105,7 @@ fn choose<'a>(
         .filter(|member| member.is_learner && member.name.is_empty());
     match (learners.next(), learners.next()) {
         (Some(one), Some(other)) => Err(format!(
-            "the primary has several learners, such as {} and {}: name one with --member",
+            "the primary has several learners, such as {} and {}; hint: select one with --member",
             one.id, other.id
         )),
         (one, _) => Ok(one.map(|one| (one, false))),

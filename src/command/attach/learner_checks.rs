@@ -25,11 +25,14 @@ pub(super) fn check(
     let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
     let (id, missing) = (learner.id, missing.cloned().collect::<Vec<_>>().join(","));
     if missing.is_empty() {
-        return report.ok("learner", format!("{id} has our URL: it was added before"));
+        return report.ok(
+            "learner",
+            format!("{id} was added before, with this instance's URL"),
+        );
     }
     let found = format!(
-        "{id} was added before, without {missing}: a replica there cannot take over, and attach \
-         does not add URLs to an existing learner"
+        "{id} was added before, without {missing}: an instance at that URL cannot take over, and \
+         attach does not add URLs to an existing learner"
     );
     let (reached, stream) = (etcdctl_flags(config, primary), &config.replica.stream);
     let remedy = reached.add_urls(primary.lowest_version(), learner, stream, &missing);
@@ -60,15 +63,16 @@ pub(super) fn check_acknowledged(
     {
         Some(acknowledged) if acknowledged > held => {
             let found = format!(
-                "`run` would halt: {id} has acknowledged index {acknowledged}, and this stream holds \
-                 {held}. The standby was emptied or restored, or the learner served another --stream"
+                "`run` would halt: {id} has acknowledged index {acknowledged}, but this stream's \
+                 checkpoint is at {held}. The standby was emptied or restored, or the learner \
+                 was used for another --stream"
             );
             report.error("learner", found, Some(again));
         }
         None if held == RaftIndex(0) => {
             let found = format!(
-                "the leader does not say whether {id} was used before. If it was, `run` will halt, \
-                 as this stream holds nothing"
+                "the leader does not report whether {id} was used before. If it was, `run` will \
+                 halt, because this stream has replicated nothing yet"
             );
             report.warning("learner", found, Some(again));
         }
@@ -100,23 +104,23 @@ fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
     let learners: Vec<&Member> = primary.members.iter().filter(|m| m.is_learner).collect();
     let places = usize::try_from(primary.lowest_flag("max-learners", 1)).unwrap_or(usize::MAX);
     let Some(other) = learners.last().filter(|_| learners.len() >= places) else {
-        return report.ok("learner", "there is a place for one");
+        return report.ok("learner", "a learner slot is free");
     };
     let found = format!(
-        "learner {} with {} has the place: the primary admits {places}, unless all its members run \
-         with a higher --max-learners",
+        "no learner slot is free: learner {} with {} is attached, and the primary allows \
+         {places} unless all its members run with a higher --max-learners",
         other.id,
         other.peer_urls.join(",")
     );
     let remedy = if other.name.is_empty() {
         message![
-            "if it was left by a process that is gone, ",
+            "if that learner's instance no longer exists, run ",
             Command::syncer("detach").option("member", other.id),
-            " removes it"
+            " to remove it"
         ]
     } else {
         let name = other.name.escaped();
-        message!["{name} is an etcd member that is being added: wait until it votes"]
+        message!["wait until {name}, an etcd member that is being added, has become a voter"]
     };
     report.error("learner", found, Some(remedy));
 }

@@ -104,12 +104,15 @@ impl PrimaryMembers {
             let voters = pluralize(count, "voter");
             return report.ok(
                 "members",
-                format!("reached {voters} of {cluster}, none is missing"),
+                format!("reached {voters} of cluster {cluster}; none is missing"),
             );
         }
-        let found = format!("of {cluster} not all answer: {}", silent.join("; "));
+        let found = format!(
+            "some members of cluster {cluster} do not respond: {}",
+            silent.join("; ")
+        );
         let remedy =
-            "bring them back first: a cluster that lacks a member is in no state to be changed";
+            "restore these members first: changing the membership of a degraded cluster is unsafe";
         let needs_all = self
             .lowest_version()
             .is_none_or(check_rules::needs_all_voters);
@@ -129,12 +132,13 @@ impl PrimaryMembers {
         if let Some(unknown) = unknown {
             report.error("release", unknown, None);
         } else if releases.len() > 1 {
-            let remedy = "finish the upgrade first: an entry that these apply differently halts the \
-                          stream";
+            let remedy = "finish the upgrade first: replication halts at an entry that these \
+                 versions apply differently";
             report.warning("release", names, Some(remedy.into()));
         } else if releases.iter().any(|release| release.is_beyond_known()) {
-            let remedy = "this release is newer than this program: look for an update, as an entry \
-                          that it may apply differently halts the stream";
+            let remedy = "check for an update of etcd-syncer: this etcd version is newer than \
+                 those it knows, and replication halts at an entry that the version may apply \
+                 differently";
             report.warning("release", names, Some(remedy.into()));
         } else {
             report.ok("release", names);
@@ -147,15 +151,15 @@ impl PrimaryMembers {
             return;
         };
         if off <= CLOCKS_DIFFER {
-            return report.ok("clocks", "as the members'");
+            return report.ok("clocks", "synchronized with the members' clocks");
         }
         let found = format!(
-            "that of {} and ours differ by {}",
+            "the clocks of {} and this host differ by {}",
             worst.member.name.escaped(),
             HumanDuration(off)
         );
         let remedy =
-            "synchronise them: certificates are judged by them, and so is how old things are";
+            "synchronize the clocks: certificate validation and reported ages depend on them";
         report.warning("clocks", found, Some(remedy.into()));
     }
 
@@ -182,7 +186,7 @@ async fn query_voter(
     member: &Member,
 ) -> Result<Voter, String> {
     let tls = peers.tls.as_ref();
-    let mut why = "it has no URL".to_owned();
+    let mut why = "no peer URL".to_owned();
     for url in &member.peer_urls {
         let began = Instant::now();
         let clock = member_queries::fetch_clock(tls, url, RESPONSE_TIMEOUT).await;
@@ -238,22 +242,22 @@ impl PrimaryConnection {
             if cluster != primary.cluster {
                 let found = format!(
                     "--primary-endpoints belong to cluster {cluster} ({endpoint}), but \
-                     --primary-peer-urls to {}: name one cluster only",
+                     --primary-peer-urls to {}; hint: specify the same cluster in both options",
                     primary.cluster
                 );
                 return Err(Check::error("client URLs", found, None));
             }
         }
         let refused = |fatal, remedy| Check::error("client URLs", fatal, remedy);
-        let remedy = "look at --primary-endpoints, --primary-user and the password";
+        let remedy = "check --primary-endpoints, --primary-user and the password";
         let cluster = Box::pin(client.connect(Role::PRIMARY)).await;
         let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy.into())))?;
         if let Err(fatal) = cluster.require_root().await {
-            let remedy = "--primary-user must have role root to add a member, or \
-                          --primary-cert be its certificate";
+            let remedy = "to add a member, grant --primary-user the root role, or set \
+                 --primary-cert to the certificate of a user with that role";
             return Err(refused(fatal, Some(remedy.into())));
         }
-        report.ok("client URLs", format!("let {} in", client.user));
+        report.ok("client URLs", format!("connected as {}", client.user));
         let status = cluster.status().await;
         let status = status.map_err(|fatal| refused(fatal, None))?;
         let open = Self {
@@ -271,19 +275,19 @@ impl PrimaryConnection {
         match self.cluster.alarms().await {
             Ok(_) if !frozen.is_empty() => {
                 let remedy = message![
-                    "finish the switch-over with ",
+                    "finish the switchover with ",
                     Command::syncer("switch"),
-                    ", or take it back with ",
+                    ", or abort it with ",
                     Command::syncer("switch --abort")
                 ];
-                let found = "the primary is frozen for a switch-over";
+                let found = "the primary is frozen for a switchover";
                 report.error("alarms", found, Some(remedy));
             }
             Ok(alarms) if alarms.is_empty() => report.ok("alarms", "none"),
             Ok(alarms) => {
                 let found = alarm_list(&alarms);
                 let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
-                let remedy = message!["repair the primary first, then ", disarm];
+                let remedy = message!["repair the primary first, then run ", disarm];
                 report.error("alarms", found, Some(remedy));
             }
             Err(fatal) => report.warning("alarms", fatal.message, None),
@@ -294,7 +298,7 @@ impl PrimaryConnection {
     pub(super) async fn check_log(&self, primary: &PrimaryMembers, report: &mut Checklist<'_>) {
         tokio::time::sleep(MEASURED.saturating_sub(self.at.elapsed())).await;
         let Ok(index) = self.cluster.index().await else {
-            return report.warning("log", "the primary stopped answering", None);
+            return report.warning("log", "the primary stopped responding", None);
         };
         let (written, within) = (index.0.saturating_sub(self.index), self.at.elapsed());
         let Some(release) = primary.lowest_version() else {
@@ -310,12 +314,12 @@ impl PrimaryConnection {
         let Some(lasts) = window.lasts else {
             return report.ok(
                 "log",
-                format!("keeps {kept} entries, and nothing is written now"),
+                format!("retains {kept} entries; the primary is idle"),
             );
         };
         let found = format!(
-            "keeps {kept} entries, which last {} as the primary writes now; who is away for longer \
-             needs a snapshot",
+            "retains {kept} entries ({} at the current write rate); a longer outage requires a \
+             snapshot",
             HumanDuration(lasts)
         );
         match window.remedy {
@@ -342,13 +346,13 @@ fn client(
     let endpoints: Vec<String> = urls.cloned().collect();
     let given = format!("--primary-endpoints={}", endpoints.join(","));
     if endpoints.is_empty() || endpoints.iter().any(|url| !url.starts_with("http:")) {
-        let found = "the primary's client URLs are not known, and a member is added there";
-        let remedy = format!("give {given}, with --primary-cacert");
+        let found = "the primary's client URLs are not known, but are needed to add a member";
+        let remedy = format!("set {given}, with --primary-cacert");
         return Err(Check::error("client URLs", found, Some(remedy.into())));
     }
-    let found = "--primary-endpoints is missing: without it nothing proves that the standby is what \
-                 the primary is";
-    let remedy = format!("give {given}, here and to `run`");
+    let found =
+        "--primary-endpoints is missing, so the standby cannot be verified against the primary";
+    let remedy = format!("set {given}, for this command and for `run`");
     report.warning("proof", found, Some(remedy.into()));
     let reached = ConnectionFlags {
         endpoints: endpoints.clone(),

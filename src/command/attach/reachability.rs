@@ -77,7 +77,7 @@ impl TestListener {
     fn refusals(&self) -> String {
         let refusals = self.port.refusals();
         if refusals.is_empty() {
-            return "nothing came from it".to_owned();
+            return "no connection arrived".to_owned();
         }
         refusals.join("; ")
     }
@@ -106,13 +106,16 @@ pub(super) async fn check(
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => listener,
         Err(_) if knock.is_waiting().await => {
-            let found = format!("`etcd-syncer run` waits at {} to be added", knock.url);
+            let found = format!(
+                "`etcd-syncer run` is listening at {}, waiting to be added",
+                knock.url
+            );
             report.ok("peer port", found);
             return Ok(None);
         }
         Err(error) => {
             let found = format!("--listen-peer-url {address}: {error}");
-            let remedy = "free the address, or name another one";
+            let remedy = "free the address, or specify a different one";
             return Err(Check::error("peer port", found, Some(remedy.into())));
         }
     };
@@ -141,7 +144,7 @@ async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(),
         Check::error(
             "our URL",
             found,
-            Some("the members must resolve it, too".into()),
+            Some("use a host name that both this host and the members can resolve".into()),
         )
     })?;
     let is_local = |url: &String| {
@@ -153,8 +156,11 @@ async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(),
     };
     let mut members = primary.voters.iter().map(|voter| &voter.url);
     if addresses.all(|address| address.ip().is_loopback()) && !members.all(is_local) {
-        let found = format!("--advertise-peer-url {url} is this host only for this host");
-        let remedy = "name the address at which the members see it";
+        let found = format!(
+            "--advertise-peer-url {url} is a loopback address, which members on other hosts \
+             cannot reach"
+        );
+        let remedy = "specify the address at which the members reach this host";
         return Err(Check::error("our URL", found, Some(remedy.into())));
     }
     let is_protected = primary
@@ -163,10 +169,12 @@ async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(),
         .any(|voter| voter.url.starts_with("https:"));
     if is_protected && !url.starts_with("https:") {
         let found = format!(
-            "the members speak TLS among each other, and --advertise-peer-url {url} is without: every \
-             value would cross the network in clear text, and anybody could write to the standby"
+            "the members use TLS between each other, but --advertise-peer-url {url} does not: \
+             every value would cross the network in clear text, and unauthenticated clients \
+             could write to the standby"
         );
-        let remedy = "begin it and --listen-peer-url with https://, and give --peer-cert-file";
+        let remedy =
+            "use https:// in --advertise-peer-url and --listen-peer-url, and set --peer-cert-file";
         return Err(Check::error("our URL", found, Some(remedy.into())));
     }
     Ok(())
@@ -189,26 +197,26 @@ async fn check_self_reachable(
         .get(&us)
         .is_some_and(|at| *at >= now)
     {
-        report.ok("peer port", format!("{} leads to us", knock.url));
+        report.ok("peer port", format!("{} reaches this host", knock.url));
         return Ok(true);
     }
     match visited {
         Ok(()) => {
             let found = format!(
-                "somebody else answers at {}, while we listen at {address}",
+                "another server responds at {}, while etcd-syncer listens at {address}",
                 knock.url
             );
-            let remedy = "name our own address in --advertise-peer-url";
+            let remedy = "set --advertise-peer-url to this host's address";
             Err(Check::error("peer port", found, Some(remedy.into())))
         }
         Err(error) => {
             let found = format!(
-                "we do not reach {} ourselves: {}",
+                "cannot reach {} from this host: {}",
                 knock.url,
                 crate::exit::with_causes(&error)
             );
-            let remedy = "is it the right address, and is its port that of --listen-peer-url, or \
-                          forwarded to it?";
+            let remedy = "check the address, and that its port is the port of --listen-peer-url \
+                 or is forwarded to it";
             report.warning("peer port", found, Some(remedy.into()));
             Ok(false)
         }
@@ -235,7 +243,10 @@ async fn probe_voters(
         } = voter;
         let asked = Box::pin(knock.request_callback(member.id, url, *release)).await;
         let why = match asked {
-            Err(error) => format!("cannot be asked to: {}", crate::exit::with_causes(&error)),
+            Err(error) => format!(
+                "the request for a test connection failed: {}",
+                crate::exit::with_causes(&error)
+            ),
             Ok(()) if door.wait_for(&[member.id], since).await.is_empty() => {
                 reached += 1;
                 continue;
@@ -243,11 +254,11 @@ async fn probe_voters(
             Ok(()) => door.refusals(),
         };
         let found = format!(
-            "{} does not reach {}: {why}",
+            "{} cannot reach {}: {why}",
             member.name.escaped(),
             knock.url
         );
-        let remedy = "look at firewalls, at the name as the member resolves it, and at its log";
+        let remedy = "check firewalls, how the member resolves the host name, and the member's log";
         report.error("members reach us", found, Some(remedy.into()));
         if !is_us {
             return;

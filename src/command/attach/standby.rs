@@ -54,11 +54,11 @@ pub(super) async fn check(
     }
     let found = match &contact.checkpoint {
         None if config.replica.scope.is_shared() => {
-            "has no such stream yet; its keys and users stay"
+            "does not have this stream yet; its existing keys and users are kept"
         }
-        None => "is empty, and ours to write",
+        None => "is empty and writable",
         Some(checkpoint) => &format!(
-            "holds this primary up to index {}, and the stream goes on from there",
+            "has replicated this primary up to index {}; replication resumes from there",
             checkpoint.index
         ),
     };
@@ -79,8 +79,8 @@ pub(super) async fn check(
     }
 }
 
-const SWAP_REMEDY: &str = "exchange the URLs of --standby-endpoints and --primary-endpoints, and name the \
-                        other cluster's members in --primary-peer-urls";
+const SWAP_REMEDY: &str = "swap the URLs of --standby-endpoints and --primary-endpoints, and \
+     list the other cluster's members in --primary-peer-urls";
 
 /// Called when the configured standby is not empty. If the configured primary would be a valid
 /// standby for that cluster, the options are probably swapped, and this returns the explanation.
@@ -95,12 +95,12 @@ async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static 
     let contact = Box::pin(first_contact(&mut primary, &claim)).await.ok()?;
     Some(match contact.checkpoint {
         Some(_) => {
-            "the two sides are exchanged: the cluster that is named as the primary is a copy of the \
-             one that is named as the standby"
+            "the primary and standby options are swapped: the cluster specified as the primary \
+             is a copy of the cluster specified as the standby"
         }
         None => {
-            "the two sides are most likely exchanged: the cluster that is named as the primary holds \
-             no key, and the one that is named as the standby does"
+            "the primary and standby options are probably swapped: the cluster specified as the \
+             primary is empty, and the cluster specified as the standby has keys"
         }
     })
 }
@@ -115,17 +115,21 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checkl
         .find(|(_, cluster)| *cluster != contact.cluster);
     if let Some((endpoint, cluster)) = other {
         let found = format!(
-            "--standby-endpoints belong to different clusters, {endpoint} to {cluster} and another one \
-             to {}",
+            "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, and \
+             another endpoint to {}",
             contact.cluster
         );
-        report.error("standby", found, Some("name one cluster only".into()));
+        report.error(
+            "standby",
+            found,
+            Some("list the members of one cluster only".into()),
+        );
         return false;
     }
     let silent = client.endpoints.len() - clusters.len();
     if silent > 0 {
-        let found = format!("no answer from {silent} of --standby-endpoints");
-        report.warning("standby", found, Some("bring these members back".into()));
+        let found = format!("no response from {silent} of --standby-endpoints");
+        report.warning("standby", found, Some("restore these members".into()));
     }
     true
 }
@@ -136,28 +140,28 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     if !is_whole || config.replica.revisions != RevisionMode::Same {
         return report.ok(
             "revisions",
-            "the standby has its own: clients read anew when they are moved",
+            "the standby has its own revisions: clients must re-list after a move",
         );
     }
     // A standby that has replicated nothing yet has no revision in common with the primary.
     let held = contact.checkpoint.as_ref();
     if let Some(held) = held.filter(|held| held.is_aligned() && held.index > RaftIndex(0)) {
         let found = match held.merged() {
-            Some(_) => "as the primary's; some were merged",
-            None => "as the primary's: clients can be moved without noticing",
+            Some(_) => "aligned with the primary; some revisions were merged",
+            None => "aligned with the primary: clients can be moved without noticing",
         };
         return report.ok("revisions", found);
     }
-    let found =
-        "the standby has its own: watches and locks of clients end when they are moved to it";
+    let found = "the standby has its own revisions: clients lose their watches and locks \
+                 when they move to it";
     let seed = match config.source.learner() {
         Some(_) => Command::syncer("seed seed.db"),
         None => Command::syncer("seed seed.db").option("source", config.source.name()),
     };
     let remedy = message![
-        "to change that, begin with a copy of the primary: ",
+        "to preserve the primary's revisions, seed the standby: ",
         seed,
-        " writes it, and prints the commands that come next"
+        " writes a copy of the primary and prints the next steps"
     ];
     report.warning("revisions", found, Some(remedy));
 }
@@ -192,14 +196,16 @@ async fn check_limits(
     check_requests(config, primary, &ours, report).await;
     if contact.txn_ops_max < TXN_OPS {
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
-        let remedy = format!("start its members with the primary's, which is {TXN_OPS} by default");
+        let remedy = format!(
+            "start the standby's members with the primary's value, which is {TXN_OPS} by default"
+        );
         report.warning("limits", found, Some(remedy.into()));
     }
     // The checks above record only warnings and errors.
     if report.count() == noted && !ours.is_empty() {
         report.ok(
             "limits",
-            "the standby has room for what the primary holds and takes",
+            "the standby's limits are sufficient for the primary's data and requests",
         );
     }
     Ok(())
@@ -208,8 +214,9 @@ async fn check_limits(
 fn warn_unreachable(side: &str, silent: &[String], report: &mut Checklist<'_>) {
     if !silent.is_empty() {
         let names = silent.iter().map(|name| name.escaped()).join(", ");
-        let found = format!("what {names} of the {side} can take is not known, as no answer came");
-        let remedy = format!("name its client URL in --{side}-endpoints, or bring it back");
+        let found = format!("the limits of {names} of the {side} are unknown: no response");
+        let remedy =
+            format!("add the member's client URL to --{side}-endpoints, or restore the member");
         report.warning("limits", found, Some(remedy.into()));
     }
 }
@@ -223,7 +230,7 @@ fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut 
         return;
     }
     let found = format!(
-        "the primary's database holds {}, and {} of the standby has room for {}",
+        "the primary's database uses {}, but {} of the standby has a quota of {}",
         size(used),
         least.name.escaped(),
         size(least.quota_bytes)
@@ -256,18 +263,17 @@ async fn check_requests(
         Fit::All => {}
         Fit::AlmostAll => {
             let found = format!(
-                "the primary takes requests of {longest_said}, and member {} of the standby \
-                 {least_said}: the \
-                 stream writes a checkpoint and the names of the keys with each, and halts at one that \
-                 does not fit then",
+                "the primary accepts requests of {longest_said}, and member {} of the standby \
+                 {least_said}: each write also carries a checkpoint and the key names, and \
+                 replication halts at a write that then exceeds the limit",
                 least.name.in_quotes()
             );
             report.warning("limits", found, Some(remedy.into()));
         }
         Fit::NotAll => {
             let found = format!(
-                "the primary takes requests of {longest_said}, and {} of the standby only \
-                 {least_said}: the stream halts at the first entry that does not fit",
+                "the primary accepts requests of {longest_said}, but {} of the standby only \
+                 {least_said}: replication halts at the first entry that exceeds the limit",
                 least.name.escaped()
             );
             report.error("limits", found, Some(remedy.into()));

@@ -44,7 +44,7 @@ async fn check(
     );
     match watched.limitations() {
         Some(limits) => report.warning("keys", limits, None),
-        None => report.ok("keys", "all can be read"),
+        None => report.ok("keys", "all keys can be read"),
     }
     match cluster.require_root().await {
         _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
@@ -58,7 +58,7 @@ async fn check(
         report.warning(
             "leases",
             format!(
-                "those without keys are not replicated: {}",
+                "leases without keys are not replicated: {}",
                 failure.reason()
             ),
             None,
@@ -101,10 +101,14 @@ fn check_learners(members: &[Member], report: &mut Checklist<'_>) {
         .filter(|member| member.is_learner && member.name.is_empty())
     {
         let detach = Command::syncer("detach").option("member", learner.id);
-        let remedy = message!["if it was this stream's, ", detach, " removes it"];
+        let remedy = message![
+            "if this stream used the learner, run ",
+            detach,
+            " to remove it"
+        ];
         report.warning(
             "learner",
-            "the primary has one, and a watch needs none",
+            "the primary has a learner, which a watch source does not need",
             Some(remedy),
         );
     }
@@ -130,7 +134,8 @@ pub(super) async fn check_distribution(
     };
     for name in ["k3s", "rke2"] {
         let found = format!(
-            "the primary has the keys of {name}, whose embedded etcd makes a voter of every learner"
+            "the primary contains keys of {name}, whose embedded etcd promotes every learner to \
+             a voter"
         );
         let remedy = Some("use --source watch, which needs no learner".into());
         match cluster

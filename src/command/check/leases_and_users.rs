@@ -94,7 +94,7 @@ impl CheckOptions {
         let unread = |who: &'static str| {
             move |failure: Failure| {
                 let why = failure.reason();
-                let message = format!("the users of the {who} cannot be read: {why}");
+                let message = format!("cannot read the users of the {who}: {why}");
                 Fatal::new(Exit::CannotTell, message)
             }
         };
@@ -151,7 +151,7 @@ impl CheckOptions {
             let is_enabled = standby.is_auth_enabled().await;
             if ledger.enabled && !is_enabled.map_err(unread("standby"))? {
                 state.standby.insert(Finding {
-                    text: "auth is enabled on the primary, and not on the standby".to_owned(),
+                    text: "auth is enabled on the primary, but not on the standby".to_owned(),
                     content: String::new(),
                 });
             }
@@ -248,12 +248,16 @@ fn differing_leases(
     ids.map(|id| {
         let sides = [primary.get(id), known.get(id)];
         let shown = |lease: Option<&LeaseSummary>| {
-            lease.map_or("not there".to_owned(), |lease| {
+            lease.map_or("missing".to_owned(), |lease| {
                 format!("{} s with {}", lease.ttl, pluralize(lease.keys, "key"))
             })
         };
         let [here, there] = sides.map(shown);
-        let what = if here == there { ", other ones" } else { "" };
+        let what = if here == there {
+            ", with different keys"
+        } else {
+            ""
+        };
         Finding {
             text: format!("lease {id}: {here} on the primary, {there} in the ledger{what}"),
             content: format!("{sides:?}"),
@@ -293,7 +297,7 @@ fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> B
             (Some(_), None) => "is missing in",
             (None, Some(_)) => "is only in",
             (Some(here), Some(there)) if here == there => return,
-            (Some(_), Some(_)) => "has other rights in",
+            (Some(_), Some(_)) => "has different permissions in",
         };
         found.insert(Finding {
             text: format!("{what} {} {how} {place}", name.in_quotes()),
@@ -362,8 +366,8 @@ mod tests {
         };
         let found = differing_users(&primary, &other, "us", "x");
         let expected = [
-            "role \"s\" has other rights in x",
-            "user \"b\" has other rights in x",
+            "role \"s\" has different permissions in x",
+            "user \"b\" has different permissions in x",
             "user \"c\" is missing in x",
             "user \"d\" is only in x",
         ];

@@ -142,7 +142,7 @@ async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<St
     for member in listed.into_iter().filter(|one| !one.is_learner) {
         let at = found.iter().position(|peer| peer.id() == member.id.0);
         let mut peer = at.map(|at| found.swap_remove(at));
-        let mut why = "it has no client URL".to_owned();
+        let mut why = "no client URL".to_owned();
         for url in &member.client_urls {
             if peer.is_some() {
                 break;
@@ -220,17 +220,14 @@ async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
     let request = etcdpb::AuthStatusRequest {};
     let asked = cluster.send(AUTH_STATUS, &request).await;
     let answer: etcdpb::AuthStatusResponse =
-        asked.map_err(|failure| cluster.fatal("ask for the auth revision of", &failure))?;
+        asked.map_err(|failure| cluster.fatal("read the auth revision of", &failure))?;
     Ok(answer.auth_revision)
 }
 
 async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
     let mut member = EtcdStandby::new(member.cluster(Role::PRIMARY, Duration::ZERO));
     let users = Box::pin(read_users(&mut member)).await.map_err(|failure| {
-        let message = message![
-            "the users of the primary cannot be read: ",
-            failure.detail()
-        ];
+        let message = message!["cannot read the users of the primary: ", failure.detail()];
         Fatal::new(Exit::CannotTell, message)
     })?;
     Ok(xxh3_64(format!("{users:?}").as_bytes()))

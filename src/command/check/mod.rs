@@ -98,7 +98,7 @@ const WAIT: Duration = Duration::from_millis(100);
 /// may not exist in the standby.
 const DELETED_WITHIN: Duration = Duration::from_secs(60);
 const DELETION: &str = "the end of a large deletion";
-const UNDER_WAY: &str = "a running syncer finishes it";
+const UNDER_WAY: &str = "a running instance must finish it";
 
 impl CheckReport {
     #[must_use]
@@ -224,7 +224,7 @@ impl<'a> Comparison<'a> {
         let checkpoint = decode(read.and_then(|(_, record)| record))?;
         if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
             let message = format!(
-                "this stream follows {}: give --{} in the place of --primary-endpoints",
+                "this stream replicates {}; hint: pass --{} instead of --primary-endpoints",
                 foreign.name, foreign.servers_option
             );
             return Err(Fatal::new(Exit::Usage, message));
@@ -342,7 +342,7 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
 
 fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {
     let Some(record) = record else {
-        let message = "the standby has no such stream: name it with --stream";
+        let message = "the standby has no such stream; hint: specify the stream with --stream";
         return Err(Fatal::new(Exit::CannotTell, message));
     };
     decode_active_checkpoint(&record, Exit::CannotTell)
@@ -352,8 +352,8 @@ fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
     if checkpoint.phase == Phase::Streaming {
         return Ok(());
     }
-    let message = "the standby is between two states of the primary, as a snapshot is being \
-                   installed: compare them afterwards";
+    let message = "a snapshot is being installed, so the standby is not consistent yet; hint: \
+         run the check again when the installation has finished";
     Err(Fatal::new(Exit::CannotTell, message))
 }
 
@@ -362,8 +362,8 @@ impl From<PageError> for Fatal {
         match unread {
             PageError::Revision(why) => {
                 let message = message![
-                    "cannot read the primary at the revision that the standby holds ({why}). Unless \
-                     the stream or this member is only behind, ",
+                    "cannot read the primary at the standby's revision ({why}). Either the \
+                     stream or this member is behind, or ",
                     diverged_history_message()
                 ];
                 Self::new(Exit::CannotTell, message)

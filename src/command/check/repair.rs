@@ -37,10 +37,10 @@ impl CheckOptions {
         let is_running = standby.is_granted(lock_lease_id(&self.stream)).await;
         if is_running? {
             Box::pin(self.request_repair(&mut standby, bytes)).await?;
-            return Ok("the running syncer");
+            return Ok("the running instance");
         }
         Box::pin(self.repair_with_lock()).await?;
-        Ok("this command, as no syncer was running")
+        Ok("this command, because no instance was running")
     }
 
     /// Requests a repair by writing the repair key, and waits until the running instance deletes
@@ -61,8 +61,9 @@ impl CheckOptions {
         let calling_off = Txn::new().and_then([TxnOp::delete(key.as_ref(), None)]);
         cluster.txn(&calling_off).await?;
         let message = format!(
-            "the running syncer has not mended the standby within {within:?}: see `etcd-syncer \
-             status`. With --check-every=0s it never does: stop it then, and run this again"
+            "the running instance did not repair the standby within {within:?}; hint: see \
+             `etcd-syncer status`; hint: an instance with --check-every=0s never repairs, so \
+             stop it and run this command again"
         );
         Err(Fatal::new(Exit::Failed, message))
     }
@@ -81,7 +82,7 @@ impl CheckOptions {
         let taking = Lock::acquire(open_standby(&self.standby).await?, &wanted, &stop, |_| {});
         let taken = tokio::time::timeout(2 * LOCK_TTL, Box::pin(taking)).await;
         let taken = taken.map_err(|_| {
-            let message = "a syncer has started meanwhile: run this again";
+            let message = "an instance has started in the meantime; hint: run this command again";
             Fatal::new(Exit::Failed, message)
         })?;
         let Some(mut lock) = taken? else {
@@ -92,7 +93,7 @@ impl CheckOptions {
         let mended = tokio::select! {
             mended = mending => mended,
             lost = lock.keep_alive() => {
-                let message = format!("the lock of the stream is lost: {lost}");
+                let message = format!("lost the stream's lock: {lost}");
                 Err(Fatal::new(Exit::Failed, message))
             }
         };
@@ -122,8 +123,9 @@ impl CheckOptions {
         let found = Claimable::inspect(standby, options, primary, stop, |_| {});
         let found = Box::pin(found).await?.ok_or_else(stopped)?;
         if !found.checkpoint().is_consistent() {
-            let message = "the ledger is damaged, so nobody knows what the standby should hold: start \
-                           the syncer, which compares a snapshot of the primary with it";
+            let message = "the replication metadata (ledger) is corrupt, so the expected \
+                 contents of the standby are unknown; hint: start etcd-syncer, which compares a \
+                 snapshot of the primary with the standby";
             return Err(Fatal::new(Exit::CannotResume, message));
         }
         let taking = found.held_by(holder).take(shown, stop);
@@ -134,12 +136,13 @@ impl CheckOptions {
         let strays = strays.borrow().clone();
         if let Some(error) = strays.save_error {
             let message = format!(
-                "stray writes cannot be saved, so they are not repaired: {error}; see TMPDIR"
+                "stray writes cannot be saved, so they are not repaired: {error}; hint: check \
+                 TMPDIR"
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
         if strays.total > 0 {
-            tracing::warn!(file = %file.display(), "saved the stray writes before their repair");
+            tracing::warn!(file = %file.display(), "saved the stray writes before repairing them");
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ impl Comparison<'_> {
         let (mut vacated, mut wait) = (survey.vacated, RetryTimer::new(PUT_BACK_WITHIN));
         while !vacated.is_empty()
             && wait
-                .wait_for_retry("deleted keys", &"a running syncer puts them back")
+                .wait_for_retry("deleted keys", &"a running instance must restore them")
                 .await
         {
             let pairs = copies.pairs(cluster, &vacated, Detail::Revisions).await?;

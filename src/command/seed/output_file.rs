@@ -17,7 +17,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
     if !overwrite && output.symlink_metadata().is_ok() {
         let message = format!(
-            "{} is there already: name another file, or overwrite it with --force",
+            "{} already exists; hint: specify another file, or overwrite it with --force",
             output.display()
         );
         return Err(Fatal::new(Exit::Usage, message));

@@ -49,13 +49,16 @@ pub(super) async fn check(
         false => Some(unreachable.join("; ")),
     };
     if let Some(failure) = failure {
-        let found = format!("they would fall back to the client API: {failure}");
+        let found = format!("writes would fall back to the client API: {failure}");
         report.warning(WHAT, found, Some(remedy.into()));
     } else if port.urls().iter().unique().count() < advertised.len() {
-        let found = "they work only while a member in --standby-peer-urls is the leader";
+        let found = "available only while a member in --standby-peer-urls is the leader";
         report.warning(WHAT, found, Some(remedy.into()));
     } else {
-        report.ok(WHAT, "the standby's leader accepts them on its peer port");
+        report.ok(
+            WHAT,
+            "the standby's leader accepts ordered writes on its peer port",
+        );
     }
     Ok(())
 }
@@ -67,7 +70,8 @@ async fn test(config: &Config, port: &PeerPort) -> Result<Option<String>, Fatal>
 }
 
 fn suggest(option: &str, report: &mut Checklist<'_>) {
-    let found = "off: above some 1,000 writes a second, revisions are merged to keep the lag low";
+    let found =
+        "off: above about 1,000 writes per second, revisions are merged to keep the lag low";
     let mut remedy = format!("add {option}");
     if option.contains("https://") {
         remedy += " with --standby-peer-trusted-ca-file, --standby-peer-cert-file and \
