@@ -8,7 +8,7 @@ use crate::exit::{Exit, Fatal};
 
 /// True if the operator types `yes`. Always false if standard input is not a terminal.
 pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
-    ask(question).map_err(output_error)
+    prompt(question).map_err(output_error)
 }
 
 /// Fails with the message `refusal` unless the operator types `yes`.
@@ -19,10 +19,13 @@ pub(super) fn confirm(question: &str, refusal: &str) -> Result<(), Fatal> {
     }
 }
 
-fn ask(question: &str) -> io::Result<bool> {
+fn prompt(question: &str) -> io::Result<bool> {
     let mut out = io::stderr();
     if !io::stdin().is_terminal() {
-        writeln!(out, "standard input is no terminal: give --yes")?;
+        writeln!(
+            out,
+            "cannot prompt for confirmation: standard input is not a terminal\n  hint: pass --yes"
+        )?;
         return Ok(false);
     }
     write!(out, "{question} Type yes: ")?;

@@ -1,30 +1,33 @@
-//! The arguments, prompts and progress output of `etcd-syncer promote`, `switch` and `drill`. The
-//! submodules handle `switch --back` and format the reports.
+//! The arguments, prompts and control flow of `etcd-syncer promote`, `switch` and `drill`. The
+//! submodules handle `switch --back`, and format the summary, the progress and the result.
 
 mod back;
+mod progress;
 mod report_text;
+mod summary;
+#[cfg(test)]
+mod tests;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::report_text::{describe, describe_missing, print, print_old_primary};
+use self::progress::printer;
+use self::summary::Summary;
 use super::confirm::confirm;
 use super::output::{self, output_error};
 use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
-use crate::command::switchover::step_timings::FinishedStep;
 use crate::command::switchover::{
     self, Assessment, CatchUpMode, Caveat, Clusters, Forecast, Handover, PromotionSignal,
     RecoveryOptions,
 };
 use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
-use crate::text::{Escape as _, printable};
 
-/// What both need to know.
+/// The options that `promote` and `switch` share.
 #[derive(Debug, clap::Args)]
 struct Common {
     #[command(flatten)]
@@ -33,18 +36,22 @@ struct Common {
     primary: PrimaryArgs,
     #[command(flatten)]
     stream: StreamName,
-    /// Take it back, also one that was interrupted. Not possible once clients can use the standby.
+    /// Roll back an unfinished failover or switchover. Not possible once the standby accepts
+    /// writes.
     #[arg(long)]
     abort: bool,
-    /// Do not ask.
+    /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Say what would be done, and change nothing.
+    /// Run the preflight checks and show the effect on clients, without changing anything.
     #[arg(long)]
     dry_run: bool,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
+    /// Print every step with its duration.
+    #[arg(long)]
+    verbose: bool,
     #[command(flatten)]
     hook: HookArgs,
 }
@@ -52,23 +59,23 @@ struct Common {
 /// Options of `promote`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Promote {
-    /// Promote though the primary takes writes; what is written there from now on is lost.
+    /// Fail over even if the primary accepts writes. Later writes to the primary are lost.
     #[arg(long)]
     force: bool,
-    /// Data directory of a stopped member of the primary, whose entries the standby gets first;
-    /// once for each that you have.
+    /// Data directory of a stopped member of the primary, from which unreplicated entries are
+    /// recovered first. Repeat for each member.
     #[arg(long, value_name = "DIR")]
     data_dir: Vec<PathBuf>,
-    /// Promote without the entries that members at --primary-endpoints still have and the standby
-    /// lacks.
+    /// Fail over without recovering unreplicated entries from the members at --primary-endpoints.
     #[arg(long)]
     accept_loss: bool,
-    /// Remove what is ours from a promoted cluster: our keys and our user. Then `switch --back` is
-    /// not possible any more.
+    /// Remove etcd-syncer's keys and user from a promoted cluster. Failback with `switch --back` is
+    /// then no longer possible.
     #[arg(long, conflicts_with = "abort")]
     forget: bool,
-    /// Freeze the old primary if it accepts writes, now or when it returns. The later part is done
-    /// by a running etcd-syncer, whose --primary-user needs role root. Can be added afterwards.
+    /// Freeze the old primary if it accepts writes, now or when it returns. Freezing it later
+    /// requires a running etcd-syncer whose --primary-user has role root. Can also be set by
+    /// repeating the command after the failover.
     #[arg(long, conflicts_with_all = ["abort", "forget"])]
     fence_primary: bool,
     #[command(flatten)]
@@ -78,17 +85,17 @@ pub(super) struct Promote {
 /// Options of `switch`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Switch {
-    /// After a switch-over or a promotion: make the old primary (--standby-endpoints) the standby
-    /// of the cluster that took its place (--primary-endpoints), by writing what differs. What only
-    /// the old primary has is listed and saved first.
+    /// Start a failback: make the old primary (--standby-endpoints) the standby of the cluster that
+    /// replaced it (--primary-endpoints), by writing only the differences. Unreplicated writes on
+    /// the old primary are listed and saved first.
     #[arg(long, conflicts_with_all = ["abort", "hold"])]
     back: bool,
-    /// Folder for databases, with --back: the new primary's while this runs, and the old one's if
-    /// only that has something.
+    /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
+    /// old primary if it has unreplicated writes.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
-    /// Go on for so long to renew the leases that clients had, for those that are moved later than
-    /// their leases last.
+    /// Keep renewing the clients' leases for this long after the switchover, for clients that take
+    /// longer than their lease's TTL to move.
     #[arg(long, value_name = "TIME", value_parser = config::period)]
     hold: Option<Duration>,
     #[command(flatten)]
@@ -102,15 +109,18 @@ pub(super) struct Drill {
     standby: StandbyArgs,
     #[command(flatten)]
     stream: StreamName,
-    /// Folder with the programs etcd and etcdutl. [default: those in PATH]
+    /// Directory that contains etcd and etcdutl. [default: search PATH]
     #[arg(long, value_name = "DIR")]
     etcd_dir: Option<PathBuf>,
-    /// Folder for the copy, which needs as much space as the standby's database twice.
+    /// Directory for the temporary copy. Needs twice the size of the standby's database.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     dir: PathBuf,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
+    /// Print every step with its duration.
+    #[arg(long)]
+    verbose: bool,
 }
 
 pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
@@ -118,29 +128,20 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         force: true,
         ..Clusters::of_standby(args.standby.check()?, args.stream.name)
     };
-    let place = DrillOptions {
+    let drill_options = DrillOptions {
         etcd_dir: args.etcd_dir,
         dir: args.dir,
     };
-    let drilling = log_if_slow("rehearsing", switchover::drill(&options, &place, show));
+    let drilling = switchover::drill(&options, &drill_options, printer(args.verbose));
+    let drilling = log_if_slow("running the drill", drilling);
     let report = super::runtime()?.block_on(async {
         let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
         let drilled = stop.run_until_cancelled(Box::pin(drilling)).await;
-        let interrupted = "interrupted: the copy is gone, and nothing changed";
+        let interrupted = "interrupted: the copy was deleted, and nothing was changed";
         drilled.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
     });
     let report = report.map_err(|fatal| fatal.completed(&options.connections()))?;
-    output::print(&report, args.json, |report, out| {
-        writeln!(
-            out,
-            "\nThe rest describes the copy, as a promotion would report it."
-        )?;
-        print(report, &ConnectionFlags::default(), out)?;
-        writeln!(
-            out,
-            "\nThis was a rehearsal: the copy is gone, and nothing changed."
-        )
-    })?;
+    output::print(&report, args.json, report_text::print_drill)?;
     Ok(Exit::Ok)
 }
 
@@ -196,21 +197,24 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
 fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
     let runtime = super::runtime()?;
     runtime.block_on(log_if_slow(
-        "reading the promotion",
+        "reading the promotion record",
         Box::pin(switchover::check_forget(options)),
     ))?;
     if args.dry_run {
-        let what = "our keys below -etcd-syncer-meta-/ and our user would be removed";
-        writeln!(io::stderr(), "ready    {what}").map_err(output_error)?;
+        let what = "etcd-syncer's user and its keys under -etcd-syncer-meta-/ would be removed.";
+        writeln!(io::stderr(), "Dry run: {what}").map_err(output_error)?;
         return Ok(Exit::Ok);
     }
     if !args.yes {
-        let question = "Remove our records there? `etcd-syncer switch --back` needs them, and \
-                        so does the guard of the old primary.";
+        let question = "Remove etcd-syncer's keys and user from this cluster? `etcd-syncer switch \
+                        --back` and the guard of the old primary need them.";
         confirm(question, "nothing was removed")?;
     }
-    let forgetting = switchover::forget(options, show);
-    runtime.block_on(log_if_slow("removing our records", forgetting))?;
+    let forgetting = switchover::forget(options, printer(args.verbose));
+    runtime.block_on(log_if_slow(
+        "removing etcd-syncer's keys and user",
+        forgetting,
+    ))?;
     Ok(Exit::Ok)
 }
 
@@ -218,9 +222,9 @@ async fn hold(options: &Clusters, time: Duration) -> Result<(), Fatal> {
     let mut err = io::stderr();
     // Continue even if the terminal is closed.
     let text = humantime::format_duration(time);
-    let _gone = writeln!(err, "\nrenewing leases for {text}: move clients now");
+    let _gone = writeln!(err, "\nRenewing leases for {text}: move the clients now.");
     let left = switchover::hold_leases(options, time).await?;
-    let _gone = writeln!(err, "left {} to the clients", pluralize(left, "lease"));
+    let _gone = writeln!(err, "Stopped renewing {}.", pluralize(left, "lease"));
     Ok(())
 }
 
@@ -236,87 +240,115 @@ fn run(args: &Common, options: Clusters, kind: Move, file: Option<PathBuf>) -> R
     check_and_execute(args, options, kind).map_err(|fatal| fatal.completed(&connections))
 }
 
-fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> {
-    let is_planned = matches!(kind, Move::Switchover { .. });
-    let runtime = super::runtime()?;
-    runtime.block_on(log_if_slow(
-        "asking both clusters",
-        options.order_endpoints(),
+/// Runs the preflight checks and prints their summary.
+async fn preflight(
+    args: &Common,
+    options: &Clusters,
+    kind: Move,
+) -> Result<(Assessment, CatchUpMode), Fatal> {
+    let is_switchover = matches!(kind, Move::Switchover { .. });
+    let assessing = Box::pin(switchover::assess(options));
+    let assessment = log_if_slow("querying both clusters", assessing).await?;
+    let mut mode = CatchUpMode::Exact;
+    if is_switchover {
+        let waiting = Box::pin(switchover::ready_to_switch(options, &assessment));
+        mode = log_if_slow("waiting for the standby to catch up", waiting).await?;
+    }
+    let forecasting = Box::pin(forecast(
+        options,
+        &assessment,
+        is_switchover.then_some(mode),
     ));
-    let mut err = io::stderr();
-    if args.abort {
-        let calling_off = switchover::abort_promotion(&options, show);
-        runtime.block_on(log_if_slow("taking it back", calling_off))?;
-        return Ok(Exit::Ok);
-    }
-    let known = runtime.block_on(log_if_slow(
-        "asking both clusters",
-        switchover::assess(&options),
-    ))?;
-    describe(&known, &mut err).map_err(output_error)?;
-    let mut course = CatchUpMode::Exact;
-    if is_planned {
-        let following = switchover::ready_to_switch(&options, &known);
-        course = runtime.block_on(log_if_slow(
-            "waiting until the standby follows closely",
-            following,
-        ))?;
-    }
-    let looking = forecast(&options, &known, is_planned.then_some(course));
-    let forecast = runtime.block_on(log_if_slow("comparing what clients have seen", looking))?;
-    if let Some(hook) = &options.handover.on_open {
-        let command = printable(&hook.command);
-        writeln!(err, "on-open  {command}").map_err(output_error)?;
-    }
+    let (forecast, locked_out) = log_if_slow("checking the effect on clients", forecasting).await?;
+    let summary = Summary {
+        assessment: &assessment,
+        forecast: &forecast,
+        locked_out: &locked_out,
+        recovery: &options.recovery,
+        handover: &options.handover,
+        connections: &options.connections(),
+        is_switchover,
+        is_detailed: args.dry_run || args.verbose,
+    };
+    summary.print(&mut io::stderr()).map_err(output_error)?;
     if args.dry_run {
         crate::source::files::check_data_dirs(&options.recovery.data_dirs)?;
         if args.json {
             output::print_json(&forecast)?;
         }
-        let verdict = match forecast.is_primary_checked || known.promotion.is_some() {
-            true => "nothing was changed, and nothing is in the way",
-            false => "nothing was changed. Make sure that the primary is stopped",
+        let verdict = match forecast.is_primary_checked || assessment.promotion.is_some() {
+            true => "all checks passed, and nothing was changed.",
+            false => "nothing was changed. Make sure that the primary is stopped.",
         };
-        writeln!(err, "ready    {verdict}").map_err(output_error)?;
+        writeln!(io::stderr(), "Dry run: {verdict}").map_err(output_error)?;
+    }
+    Ok((assessment, mode))
+}
+
+fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> {
+    let runtime = super::runtime()?;
+    runtime.block_on(log_if_slow(
+        "querying both clusters",
+        options.order_endpoints(),
+    ));
+    if args.abort {
+        let aborting = switchover::abort_promotion(&options, printer(args.verbose));
+        runtime.block_on(log_if_slow("aborting", aborting))?;
+        return Ok(Exit::Ok);
+    }
+    let (assessment, mode) = runtime.block_on(preflight(args, &options, kind))?;
+    if args.dry_run {
         return Ok(Exit::Ok);
     }
     if !args.yes {
-        confirm("Promote this standby?", "not promoted: nothing was changed")?;
+        let (question, refusal) = match kind {
+            Move::Failover => (
+                "Fail over to this standby?",
+                "failover cancelled: nothing was changed",
+            ),
+            Move::Switchover { .. } => (
+                "Switch over to this standby?",
+                "switchover cancelled: nothing was changed",
+            ),
+        };
+        confirm(question, refusal)?;
     }
-    let presence = runtime.block_on(log_if_slow(
+    let signal = runtime.block_on(log_if_slow(
         "contacting the standby",
         PromotionSignal::begin(&options),
     ));
-    let moving = Box::pin(execute(args, &options, &known, (kind, course)));
+    let moving = Box::pin(execute(args, &options, &assessment, (kind, mode)));
     let moved = runtime.block_on(async {
         if options.handover.on_open.is_none() {
             return moving.await;
         }
         // The hook runs in its own process group, which a signal to this command does not reach.
         let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
-        let interrupted = "interrupted, and --on-open was killed if it ran: run this again";
+        let interrupted = "interrupted, and the --on-open command was killed if it was running; \
+                           hint: run this command again";
         let moved = stop.run_until_cancelled(moving).await;
         moved.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
     });
-    runtime.block_on(presence.end());
+    runtime.block_on(signal.end());
     moved
 }
 
 async fn execute(
     args: &Common,
     options: &Clusters,
-    known: &Assessment,
-    (kind, course): (Move, CatchUpMode),
+    assessment: &Assessment,
+    (kind, mode): (Move, CatchUpMode),
 ) -> Result<Exit, Fatal> {
+    let show = printer(args.verbose);
     let report = match kind {
-        Move::Failover => Box::pin(switchover::promote(options, known, show)).await?,
+        Move::Failover => Box::pin(switchover::promote(options, assessment, show)).await?,
         Move::Switchover { .. } => {
-            Box::pin(switchover::switch(options, known, course, show)).await?
+            Box::pin(switchover::switch(options, assessment, mode, show)).await?
         }
     };
     output::print(&report, args.json, |report, out| {
-        print(report, &options.standby.connection_flags, out)?;
-        print_old_primary(report, out)
+        report_text::print_headline(report, out)?;
+        report_text::print_outcome(report, &options.standby.connection_flags, args.verbose, out)
     })?;
     if let Move::Switchover { hold: Some(time) } = kind {
         Box::pin(hold(options, time)).await?;
@@ -325,63 +357,41 @@ async fn execute(
         return Ok(Exit::Ok);
     };
     let message = format!(
-        "the standby is open, but --on-open {error}: move the clients by hand, or run this again \
-         to repeat the command"
+        "the standby accepts writes, but --on-open {error}; hint: move the clients manually, or \
+         run this command again to repeat --on-open"
     );
     Err(Fatal::new(Exit::Failed, message))
 }
 
-/// Prints the caveats, the missing entries and the impact on clients. `course` is set only for a
-/// switchover.
+/// Determines the caveats, the missing entries and the impact on clients, and lists the users that
+/// will be locked out. `mode` is set only for a switchover.
 async fn forecast(
     clusters: &Clusters,
-    known: &Assessment,
-    course: Option<CatchUpMode>,
-) -> Result<Forecast, Fatal> {
-    let mut err = io::stderr();
-    let mut caveats = Box::pin(switchover::caveats(clusters, known, course.is_some())).await?;
-    let elevated = Box::pin(switchover::elevated_user(clusters, known)).await?;
+    assessment: &Assessment,
+    mode: Option<CatchUpMode>,
+) -> Result<(Forecast, BTreeSet<String>), Fatal> {
+    let mut caveats = Box::pin(switchover::caveats(clusters, assessment, mode.is_some())).await?;
+    let elevated = Box::pin(switchover::elevated_user(clusters, assessment)).await?;
     caveats.extend(elevated.map(|user| Caveat {
         subject: "users",
         text: user.warning(),
     }));
-    for Caveat { subject, text } in &caveats {
-        writeln!(err, "{subject:<8} {text}").map_err(output_error)?;
-    }
-    let clients = match course {
-        _ if known.promotion.is_some() => None,
-        Some(course) => {
-            let (clients, locked_out) = switchover::switchover_impact(clusters, course).await?;
-            for user in locked_out {
-                let what = "cannot log in until it gets a new password there";
-                writeln!(err, "users    {} {what}", user.in_quotes()).map_err(output_error)?;
-            }
-            Some(clients)
+    let (clients, locked_out) = match mode {
+        _ if assessment.promotion.is_some() => (None, None),
+        Some(mode) => {
+            Some(switchover::switchover_impact(clusters, assessment, mode).await?).unzip()
         }
-        None => {
-            describe_missing(known, clusters, &mut err).map_err(output_error)?;
-            Some(switchover::failover_impact(clusters, known).await?)
-        }
+        None => (
+            Some(switchover::failover_impact(clusters, assessment).await?),
+            None,
+        ),
     };
-    let label = if course.is_some() {
-        "clients "
-    } else {
-        "at worst"
-    };
-    for line in clients.iter().flat_map(|clients| clients.lines()) {
-        writeln!(err, "{label} {line}").map_err(output_error)?;
-    }
-    Ok(Forecast {
+    let forecast = Forecast {
         clients,
-        missing_at_least: known.missing().filter(|_| course.is_none()),
-        missing_about: known.backlog().filter(|_| course.is_none()),
+        missing_at_least: assessment.missing().filter(|_| mode.is_none()),
+        missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,
-        is_primary_checked: known.primary.has_response(),
-    })
-}
-
-/// Prints a finished step. Write errors are ignored, so that a closed terminal does not interrupt a
-/// promotion.
-fn show(done: &FinishedStep) {
-    let _gone = writeln!(io::stderr(), "{:>7.2} s  {}", done.seconds, done.what);
+        is_primary_checked: assessment.primary.has_response(),
+    };
+    Ok((forecast, locked_out.unwrap_or_default()))
 }

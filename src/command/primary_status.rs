@@ -44,18 +44,18 @@ pub struct Status {
 }
 
 impl Status {
-    pub(crate) fn is_of_other_history(&self, held: &Checkpoint) -> bool {
-        held.is_other_history(self.index, Revision(self.revision))
+    pub(crate) fn is_of_other_history(&self, checkpoint: &Checkpoint) -> bool {
+        checkpoint.is_other_history(self.index, Revision(self.revision))
     }
 
     /// The number of entries that the member has beyond a checkpoint. `None` if the member is
     /// behind or has a different history. Without a raft index, only entries with a revision can be
     /// counted.
-    pub(crate) fn ahead_of(&self, held: &Checkpoint) -> Option<u64> {
-        match held.source.traits().has_raft_index {
-            _ if self.is_of_other_history(held) => None,
-            true => self.index.0.checked_sub(held.index.0),
-            false => u64::try_from(self.revision - held.revision.0).ok(),
+    pub(crate) fn ahead_of(&self, checkpoint: &Checkpoint) -> Option<u64> {
+        match checkpoint.source.traits().has_raft_index {
+            _ if self.is_of_other_history(checkpoint) => None,
+            true => self.index.0.checked_sub(checkpoint.index.0),
+            false => u64::try_from(self.revision - checkpoint.revision.0).ok(),
         }
     }
 }
@@ -88,12 +88,13 @@ impl PrimaryStatus {
 
     fn responses(&self) -> impl Iterator<Item = &MemberResponse> {
         let members = self.members.iter();
-        members.filter_map(|(_, answer)| answer.as_ref().ok())
+        members.filter_map(|(_, response)| response.as_ref().ok())
     }
 
     /// The statuses of the members that accepted the login.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
-        self.responses().filter_map(|answer| answer.status.as_ref())
+        self.responses()
+            .filter_map(|response| response.status.as_ref())
     }
 
     /// False if no member responded. The cause may be a network partition as well as a lost
@@ -105,13 +106,13 @@ impl PrimaryStatus {
 
     #[must_use]
     pub fn has_quorum(&self) -> bool {
-        self.responses().any(|answer| answer.has_quorum)
+        self.responses().any(|response| response.has_quorum)
     }
 
     #[must_use]
     pub fn accepts_writes(&self) -> bool {
-        let mut answers = self.responses();
-        answers.any(|answer| answer.has_quorum && !answer.is_frozen())
+        let mut responses = self.responses();
+        responses.any(|response| response.has_quorum && !response.is_frozen())
     }
 
     /// True if the member with the highest commit index still has the alarms of this freeze.
@@ -137,8 +138,8 @@ impl PrimaryStatus {
     /// The endpoint and status of the member with the highest commit index.
     #[must_use]
     pub fn furthest(&self) -> Option<(&str, &Status)> {
-        let members = self.members.iter().filter_map(|(endpoint, answer)| {
-            let status = answer.as_ref().ok()?.status.as_ref()?;
+        let members = self.members.iter().filter_map(|(endpoint, response)| {
+            let status = response.as_ref().ok()?.status.as_ref()?;
             Some((endpoint.as_str(), status))
         });
         members.max_by_key(|(_, status)| status.index)
@@ -164,12 +165,12 @@ pub async fn require_one_cluster(
         if cluster != other {
             let message = match expected {
                 Some(_) => format!(
-                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but the stream's \
-                     primary is {other}"
+                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but the \
+                     stream's primary is {other}"
                 ),
                 None => format!(
-                    "--primary-endpoints belong to different clusters, {endpoint} to {cluster} and \
-                     another one to {other}: name one cluster only"
+                    "--primary-endpoints belong to different clusters: {endpoint} to {cluster}, \
+                     and another endpoint to {other}; hint: specify the members of one cluster only"
                 ),
             };
             return Err(Fatal::new(Exit::ClusterMismatch, message));
@@ -181,44 +182,49 @@ pub async fn require_one_cluster(
 /// Moves unresponsive endpoints to the end, because requests try the endpoints in order.
 pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
     let mut members = query_all(cluster, RESPONSE_TIMEOUT).await;
-    members.sort_by_key(|(_, answer)| answer.is_err());
+    members.sort_by_key(|(_, response)| response.is_err());
     cluster.endpoints = members.into_iter().map(|(endpoint, _)| endpoint).collect();
 }
 
-/// Queries all endpoints concurrently, with `patience` as the timeout for each.
+/// Queries all endpoints concurrently, with `timeout` as the timeout for each.
 async fn query_all(
     cluster: &ClusterConfig,
-    patience: Duration,
+    timeout: Duration,
 ) -> Vec<(String, Result<MemberResponse, String>)> {
-    let asking = cluster.endpoints.iter().map(|endpoint| async move {
+    let querying = cluster.endpoints.iter().map(|endpoint| async move {
         let member = cluster.cluster(Role::PRIMARY, Duration::ZERO);
         let member = member.member(endpoint);
-        let asking = Box::pin(ask(&member));
-        let asked = tokio::time::timeout(patience, asking);
-        let answer = asked.await.unwrap_or_else(|_| Err("no answer".to_owned()));
-        (endpoint.clone(), answer)
+        let querying = Box::pin(query_member(&member));
+        let request = tokio::time::timeout(timeout, querying);
+        let response = request
+            .await
+            .unwrap_or_else(|_| Err("no response".to_owned()));
+        (endpoint.clone(), response)
     });
-    future::join_all(asking).await
+    future::join_all(querying).await
 }
 
-async fn ask(member: &Cluster) -> Result<MemberResponse, String> {
+async fn query_member(member: &Cluster) -> Result<MemberResponse, String> {
     // Run both concurrently: without a quorum, the login and the read each block until the timeout.
     let has_quorum = async { Ok(has_quorum(member).await) };
-    let asking = future::try_join(status(member), has_quorum);
-    let (status, has_quorum) = asking.await?;
+    let querying = future::try_join(status(member), has_quorum);
+    let (status, has_quorum) = querying.await?;
     Ok(MemberResponse { status, has_quorum })
 }
 
 /// The member's status, or `None` if the member refuses the login.
 async fn status(member: &Cluster) -> Result<Option<Status>, String> {
-    let silent = |failure: Failure| format!("does not answer: {}", failure.reason());
-    let connection = member.connection_without_login().await.map_err(silent)?;
-    let asked = || async {
+    let unreachable = |failure: Failure| format!("does not respond: {}", failure.reason());
+    let connection = member
+        .connection_without_login()
+        .await
+        .map_err(unreachable)?;
+    let request = || async {
         let mut client = connection.client.maintenance_client();
         member.attempt(client.status()).await
     };
-    let mut answer = asked().await;
-    if answer
+    let mut response = request().await;
+    if response
         .as_ref()
         .is_err_and(|failure| failure.requires_login() || failure.is_permission_denied())
     {
@@ -226,22 +232,22 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
         if !member.session().has_user() || member.log_in(&connection).await.is_err() {
             return Ok(None);
         }
-        answer = asked().await;
+        response = request().await;
     }
-    let answer = match answer {
+    let response = match response {
         Err(failure) if failure.requires_login() || failure.is_permission_denied() => {
             return Ok(None);
         }
-        answer => answer.map_err(silent)?,
+        response => response.map_err(unreachable)?,
     };
-    let header = answer.header().ok_or("an answer without a header")?;
+    let header = response.header().ok_or("a response without a header")?;
     Ok(Some(Status {
         cluster: ClusterId(header.cluster_id()),
-        index: RaftIndex(answer.raft_index()),
+        index: RaftIndex(response.raft_index()),
         revision: header.revision(),
-        version: answer.version().to_owned(),
-        database_bytes: answer.db_size(),
-        frozen_by: stopped_by_errors(answer.errors(), answer.version()),
+        version: response.version().to_owned(),
+        database_bytes: response.db_size(),
+        frozen_by: stopped_by_errors(response.errors(), response.version()),
     }))
 }
 
@@ -293,7 +299,7 @@ mod tests {
         }
     }
 
-    fn answer(
+    fn response(
         index: u64,
         member: MemberId,
         alarms: &[&str],
@@ -309,11 +315,11 @@ mod tests {
             database_bytes: 0,
             frozen_by: stopped_by_errors(&errors.collect::<Vec<_>>(), "3.5.36"),
         };
-        let answer = MemberResponse {
+        let response = MemberResponse {
             status: Some(status),
             has_quorum: false,
         };
-        (String::new(), Ok(answer))
+        (String::new(), Ok(response))
     }
 
     #[test]
@@ -323,15 +329,18 @@ mod tests {
             let members = members.to_vec();
             PrimaryStatus { members }.is_frozen_by(ours)
         };
-        assert!(by(&[answer(5, ours, &FROZEN)]));
-        assert!(by(&[answer(5, ours, &FROZEN), answer(4, ours, &[])]));
-        assert!(!by(&[answer(5, ours, &FROZEN), answer(6, ours, &[])]));
-        assert!(!by(&[answer(5, ours, &FROZEN[..1])]), "it takes deletes");
-        assert!(!by(&[answer(5, other, &FROZEN)]));
-        let members = vec![answer(5, ours, &FROZEN)];
-        let survey = PrimaryStatus { members };
-        assert!(!survey.is_frozen_for_another(ClusterId(1), "s"));
-        assert!(survey.is_frozen_for_another(ClusterId(2), "s"));
+        assert!(by(&[response(5, ours, &FROZEN)]));
+        assert!(by(&[response(5, ours, &FROZEN), response(4, ours, &[])]));
+        assert!(!by(&[response(5, ours, &FROZEN), response(6, ours, &[])]));
+        assert!(
+            !by(&[response(5, ours, &FROZEN[..1])]),
+            "it accepts deletes"
+        );
+        assert!(!by(&[response(5, other, &FROZEN)]));
+        let members = vec![response(5, ours, &FROZEN)];
+        let primary = PrimaryStatus { members };
+        assert!(!primary.is_frozen_for_another(ClusterId(1), "s"));
+        assert!(primary.is_frozen_for_another(ClusterId(2), "s"));
         assert!(!by(&[]));
     }
 }

@@ -32,7 +32,7 @@ pub(crate) async fn checkpoint(
 ) -> Result<(Checkpoint, i64), Fatal> {
     let stored = standby.read(&reserved::checkpoint_key(stream)).await;
     let gone = || {
-        let message = "another process has promoted this standby just now";
+        let message = "another command has just promoted this standby";
         Fatal::new(Exit::Fenced, message)
     };
     let stored = stored?.ok_or_else(gone)?;
@@ -64,8 +64,8 @@ pub(crate) async fn request_poll(
         && source_traits(standby, stream).await?.polls_users_and_leases
     {
         if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lock_lease_id(stream)).await? {
-            let why = "the standby does not follow: no syncer watches the primary. See \
-                       `etcd-syncer status`";
+            let why = "the standby is not replicating: no etcd-syncer instance is watching the \
+                       primary; hint: see `etcd-syncer status`";
             return Ok(Some(why.to_owned()));
         }
         tokio::time::sleep(SIGNAL_CHECK_EVERY).await;
@@ -89,7 +89,7 @@ impl Goal {
         let about = primary
             .read_header()
             .await
-            .map_err(|failure| primary.fatal("ask", &failure))?;
+            .map_err(|failure| primary.fatal("query", &failure))?;
         Ok(Self::Revision(Revision(about.revision)))
     }
 }
@@ -105,11 +105,9 @@ pub(crate) async fn wait_for_goal(
     loop {
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
         let is_reached = match goal {
-            Goal::Entry(question, index) => {
+            Goal::Entry(probe, index) => {
                 checkpoint.index >= index
-                    || standby
-                        .is_granted(liveness_probe::ack_lease(question))
-                        .await?
+                    || standby.is_granted(liveness_probe::ack_lease(probe)).await?
             }
             Goal::Revision(revision) => {
                 checkpoint.phase == Phase::Streaming && checkpoint.revision >= revision
@@ -130,7 +128,7 @@ pub(crate) async fn wait_for_goal(
 }
 
 fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> String {
-    let places = match goal {
+    let positions = match goal {
         Goal::Entry(_, index) => format!("index {}, and the primary at {index}", checkpoint.index),
         Goal::Revision(revision) => format!(
             "revision {}, and the primary at {revision}",
@@ -139,14 +137,12 @@ fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> String {
     };
     match checkpoint.phase {
         Phase::Streaming => format!(
-            "the standby does not follow: it is at {places}. Is a \
-             syncer running? See `etcd-syncer status`"
+            "the standby is not catching up: it is at {positions}; hint: check that etcd-syncer is \
+             running, with `etcd-syncer status`"
         ),
-        Phase::Installing { .. } => {
-            "the standby does not follow yet: a snapshot of the primary is being \
-             installed. See `etcd-syncer status`"
-                .to_owned()
-        }
+        Phase::Installing { .. } => "the standby is not ready: a snapshot of the primary is being \
+                                     installed; hint: see `etcd-syncer status`"
+            .to_owned(),
     }
 }
 

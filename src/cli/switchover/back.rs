@@ -3,7 +3,9 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use super::{Common, show};
+use super::Common;
+use super::progress::printer;
+use super::summary::row;
 use crate::cli::confirm::confirm;
 use crate::cli::output;
 use crate::client::log_if_slow;
@@ -16,18 +18,19 @@ use crate::text::{Command, Escape as _, message, printable};
 /// The number of keys shown for each kind of change. `--json` lists all.
 const SHOWN: usize = 10;
 
-pub(super) fn main(args: &Common, folder: PathBuf) -> Result<Exit, Fatal> {
+pub(super) fn main(args: &Common, directory: PathBuf) -> Result<Exit, Fatal> {
     let min_version = args.standby.min_version();
     let primary = args.primary.clone().check(min_version)?;
     let missing = || {
-        let message = "--primary-endpoints is missing: the cluster that clients use now";
+        let message = "--primary-endpoints is missing; hint: pass the client URLs of the cluster \
+                       that clients use now";
         Fatal::new(Exit::Usage, message)
     };
     let options = RejoinOptions {
         standby: args.standby.clone().check()?,
         primary: primary.ok_or_else(missing)?,
         stream: args.stream.name.clone(),
-        dir: folder,
+        dir: directory,
     };
     let connections = options
         .standby
@@ -37,11 +40,11 @@ pub(super) fn main(args: &Common, folder: PathBuf) -> Result<Exit, Fatal> {
 
 fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     let runtime = super::super::runtime()?;
-    let mut show = show;
+    let mut show = printer(args.verbose);
     let found = {
         let mut steps = Steps::new(&mut show);
-        let looking = Box::pin(options.inspect(args.dry_run, &mut steps));
-        runtime.block_on(log_if_slow("comparing both clusters", looking))?
+        let inspecting = Box::pin(options.inspect(args.dry_run, &mut steps));
+        runtime.block_on(log_if_slow("comparing both clusters", inspecting))?
     };
     describe(&found, &mut io::stderr()).map_err(output::output_error)?;
     if args.dry_run {
@@ -49,12 +52,12 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     }
     if !args.yes && !found.is_standby() {
         confirm(
-            "Make the old primary the standby of the new one?",
-            "nothing was overwritten; the old primary stays frozen",
+            "Overwrite the old primary, and make it the standby of the new primary?",
+            "failback cancelled: nothing was overwritten, and the old primary stays frozen",
         )?;
     }
     let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
-    let what = "bringing the old primary to what the new one has";
+    let what = "updating the old primary";
     let report = runtime.block_on(log_if_slow(what, rejoining))?;
     output::print(&report, args.json, print)?;
     Ok(Exit::Ok)
@@ -62,15 +65,16 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
 
 fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
     let (old, new) = (found.old, found.new);
-    writeln!(
+    let (old_revision, new_revision) = (found.old_revision, found.new_revision);
+    row(
         out,
-        "old primary  cluster {old}, revision {}",
-        found.old_revision
+        "Standby",
+        format!("{old}, the old primary, at revision {old_revision}"),
     )?;
-    writeln!(
+    row(
         out,
-        "new primary  cluster {new}, revision {}",
-        found.new_revision
+        "Primary",
+        format!("{new}, the new primary, at revision {new_revision}"),
     )?;
     let LostWrites {
         written,
@@ -79,7 +83,17 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
         users,
     } = &found.lost_writes;
     if found.lost_writes.is_empty() {
-        writeln!(out, "only there   nothing that the new primary lacks")?;
+        row(
+            out,
+            "Data loss",
+            "none: the old primary has no unreplicated writes",
+        )?;
+    } else {
+        row(
+            out,
+            "Data loss",
+            "these unreplicated writes on the old primary will be overwritten:",
+        )?;
     }
     for (names, what) in [
         (written, "written key"),
@@ -89,20 +103,13 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
         if !names.is_empty() {
             let some: Vec<&str> = names.iter().take(SHOWN).map(String::as_str).collect();
             let more = if names.len() > SHOWN { ", .." } else { "" };
-            writeln!(
-                out,
-                "only there   {}: {}{more}",
-                pluralize(names.len(), what),
-                printable(&some.join(", "))
-            )?;
+            let (count, some) = (pluralize(names.len(), what), printable(&some.join(", ")));
+            row(out, "", format!("{count}: {some}{more}"))?;
         }
     }
     if *expired > 0 {
-        writeln!(
-            out,
-            "             {} ran out there with a lease",
-            pluralize(expired, "key")
-        )?;
+        let expired = pluralize(expired, "leased key");
+        row(out, "", format!("{expired} expired on the old primary"))?;
     }
     if let Some(file) = &found.saved {
         let show = Command::syncer("dump snapshot").arg(file.display());
@@ -110,12 +117,12 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
         let restore = restore.option("primary-cluster-id", old);
         let restore = restore.option("standby-endpoints", "URL");
         let advice = message![
+            "inspect it with ",
             show,
-            " shows it, and ",
-            restore,
-            " brings it to an empty cluster"
+            ", or restore it to an empty cluster with ",
+            restore
         ];
-        writeln!(out, "saved in     {}: {advice}", file.display())?;
+        row(out, "Saved in", format!("{}; {advice}", file.display()))?;
     }
     Ok(())
 }
@@ -123,36 +130,35 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
 fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
-        "\nCluster {} is the standby of {} now, at index {}, revision {}.",
+        "\nCluster {} is now the standby of {}, at index {}, revision {}.",
         report.standby, report.primary, report.index, report.revision
     )?;
     if report.has_other_writers {
         writeln!(
             out,
-            "WARNING: SOMEBODY WRITES TO IT, and what they write is lost. Find the clients that were \
-             not moved to the new primary."
+            "WARNING: ANOTHER CLIENT IS WRITING TO THIS STANDBY, and its writes will be lost. Find \
+             the clients that were not moved to the new primary."
         )?;
     }
     for user in &report.users_without_password {
         writeln!(
             out,
-            "it does not have the password of user {}",
+            "WARNING: the password of user {} was not replicated.",
             user.in_quotes()
         )?;
     }
     writeln!(
         out,
-        "{}\nNow start a syncer to it: `etcd-syncer run` with these --standby-endpoints and \
-         --primary-endpoints, which have changed places, and with peer URLs or --source watch. \
-         Any --standby-peer-urls must be those of this cluster. \
-         Once that is in sync, `etcd-syncer switch` with \
-         the same ones moves clients back.",
+        "{}\n\nNext steps:\n- Start `etcd-syncer run` with these --standby-endpoints and \
+         --primary-endpoints, and with peer URLs or --source watch. Any --standby-peer-urls must \
+         belong to this cluster.\n- Once the standby is in sync, run `etcd-syncer switch` with the \
+         same endpoints to move the clients back.",
         if report.is_aligned {
-            "It keeps the primary's revisions: `etcd-syncer switch --dry-run` will say what clients \
-             notice when they are moved back."
+            "It preserves the primary's revisions. `etcd-syncer switch --dry-run` shows the effect \
+             of moving the clients back."
         } else {
-            "It has revisions of its own: when clients are moved back, their watches begin anew, and \
-             locks must be acquired again."
+            "It has its own revisions: when clients are moved back, they must restart their \
+             watches and acquire their locks again."
         }
     )
 }

@@ -1,5 +1,5 @@
 //! Implements `promote --abort` and `switch --abort`: restores the standby's checkpoint and
-//! unfreezes the primary. This is possible only until the standby is open for clients.
+//! unfreezes the primary. This is possible only until the standby accepts writes.
 
 use super::clusters::{Clusters, disarm_hint};
 use super::step_timings::{FinishedStep, Steps};
@@ -26,14 +26,14 @@ pub async fn abort_promotion(
     loop {
         let undone = Box::pin(undo_in_standby(clusters, &mut steps)).await;
         let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
-            let message = "the standby is open for clients, who may have written to it: it cannot \
-                           be taken back";
+            let message = "cannot abort: the standby already accepts writes, and clients may have \
+                           written to it";
             return Err(Fatal::new(Exit::Failed, message));
         };
         if clusters.primary.is_none() {
             if was_frozen {
-                let message =
-                    "THE PRIMARY MAY STILL BE FROZEN: run this again with --primary-endpoints";
+                let message = "THE PRIMARY MAY STILL BE FROZEN; hint: run this command again with \
+                               --primary-endpoints";
                 return Err(Fatal::new(Exit::Failed, message));
             }
             return Ok(());
@@ -57,9 +57,9 @@ async fn undo_in_standby(
     let record = clusters.record(&mut standby).await?;
     let was_frozen = match record.ok_or_else(|| clusters.no_stream_error(cluster))? {
         (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
-        (StreamRecord::Promoted(begun), guard) => {
-            let was_frozen = begun.checkpoint.frozen.is_some();
-            Box::pin(abandon(clusters, standby, (begun, guard), steps)).await?;
+        (StreamRecord::Promoted(record), guard) => {
+            let was_frozen = record.checkpoint.frozen.is_some();
+            Box::pin(roll_back(clusters, standby, (record, guard), steps)).await?;
             was_frozen
         }
         (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
@@ -89,20 +89,19 @@ async fn thaw_unless_fenced(
     Ok(true)
 }
 
-async fn abandon(
+async fn roll_back(
     clusters: &Clusters,
     standby: EtcdStandby,
-    begun: (Promotion, Guard),
+    record: (Promotion, Guard),
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let promoting = Box::pin(Promoting::resume(standby, &clusters.stream, begun)).await?;
+    let promoting = Box::pin(Promoting::resume(standby, &clusters.stream, record)).await?;
     let needs_snapshot = promoting.abort(clusters.user()).await?;
-    steps.done("put the checkpoint back: replication resumes if etcd-syncer runs".to_owned());
+    steps.progress("restored the checkpoint: replication resumes if etcd-syncer is running");
     if needs_snapshot {
-        steps.done(
-            "some keys ran out with their leases: remove the learner from the primary and add it \
-             again, and a snapshot brings them back"
-                .to_owned(),
+        steps.warning(
+            "some keys expired with their leases; hint: remove the learner from the primary and \
+             add it again, so that a snapshot restores them",
         );
     }
     Ok(())
@@ -119,10 +118,10 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
     if !others.is_empty() {
         return Err(Clusters::frozen_for_another());
     }
-    steps.done(if ours.is_empty() {
+    steps.progress(if ours.is_empty() {
         "the primary was not frozen".to_owned()
     } else {
-        "the primary takes writes again: see that the syncer still runs".to_owned()
+        "the primary accepts writes again; hint: check that etcd-syncer is still running".to_owned()
     });
     Ok(())
 }
@@ -135,7 +134,7 @@ fn with_unfreeze_hint(clusters: &Clusters, error: &Fatal) -> Fatal {
         Some(_) if error.exit == Exit::Fenced => error.to_message(),
         Some(_) => message![
             error,
-            ". If the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for clients, ",
+            "; hint: if the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for writes, ",
             disarm_hint()
         ],
         None => error.to_message(),

@@ -43,30 +43,31 @@ impl Assessment {
             && self.checkpoint.source.traits().waits_for_snapshots
     }
 
-    pub(super) fn missing_after(&self, held: &Checkpoint) -> Option<u64> {
+    pub(super) fn missing_after(&self, checkpoint: &Checkpoint) -> Option<u64> {
         if self.promotion.is_some() || self.checkpoint.frozen.is_some() {
             return None;
         }
         let ahead = self
             .primary
             .statuses()
-            .map(|status| status.ahead_of(held).unwrap_or_default());
+            .map(|status| status.ahead_of(checkpoint).unwrap_or_default());
         ahead.max()
     }
 }
 
 /// `None` if the checkpoint records no backlog, or if the primary is frozen: entries after the
 /// freeze have no effect.
-pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
-    (held.frozen.is_none() && held.backlog > 0).then_some(held.backlog)
+pub(super) fn backlog(checkpoint: &Checkpoint) -> Option<u64> {
+    (checkpoint.frozen.is_none() && checkpoint.backlog > 0).then_some(checkpoint.backlog)
 }
 
 /// The error for a checkpoint that [is disowned](Checkpoint::is_marked_diverged) or ahead of the
 /// primary.
 pub(crate) fn diverged_history_message() -> Message {
     message![
-        "the primary has another history than the standby, as after a restore from a backup. The \
-         standby may hold the only copy of later writes: promote it, or give them up with ",
+        "the primary has a different history than the standby, as after a restore from a backup, \
+         so the standby may have the only copy of later writes; hint: promote the standby, or \
+         discard those writes with ",
         Command::syncer("resync")
     ]
 }
@@ -86,11 +87,11 @@ pub(super) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(),
         return Ok(());
     };
     let message = message![
-        "member {member} of the standby is out of space. Compact and defragment it or raise \
-         --quota-backend-bytes, then clear the alarm there with ",
+        "member {member} of the standby is out of space; hint: compact and defragment it or raise \
+         --quota-backend-bytes, then clear the alarm with ",
         Command::etcdctl(Side::Standby, "alarm disarm"),
-        ". If a syncer runs, wait until it has written what it holds (`etcd-syncer status`), and run \
-         this again"
+        "; hint: if etcd-syncer is running, wait until it has written its buffered entries \
+         (`etcd-syncer status`), then run this command again"
     ];
     Err(Fatal::new(Exit::StandbyRefuses, message))
 }
@@ -98,12 +99,14 @@ pub(super) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(),
 pub(super) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
     let (index, stream) = (checkpoint.index, clusters.stream.in_quotes());
     let message = message![
-        "the standby is between two states of the primary (index {index}): a snapshot is half \
-         installed. Finish it with a running syncer, or with what is left of the primary: name \
-         members that answer with --primary-endpoints, or disks of members that do not with \
-         --data-dir (stream {stream}). If the --data-dir of a syncer has unfinished.db, run there ",
+        "the standby is between two states of the primary: a snapshot is half installed (stream \
+         {stream}, index {index}); hint: let a running etcd-syncer finish it, or pass reachable \
+         members of the primary with --primary-endpoints, or data directories of stopped members \
+         with --data-dir; hint: if the --data-dir of etcd-syncer contains unfinished.db, change to \
+         that directory and run ",
         replay_unfinished(checkpoint.primary),
-        " (etcd 3.5 or later). If nothing is left, --accept-loss promotes the standby as it is"
+        " (etcd 3.5 or later); hint: if nothing is left of the primary, pass --accept-loss to \
+         promote the standby as it is"
     ];
     Fatal::new(Exit::CannotResume, message)
 }

@@ -14,8 +14,8 @@ use crate::standby::shared::{Copies, KeySample};
 use crate::standby::{Auth as _, EtcdStandby};
 use crate::text::Escape as _;
 
-const RESTORED: &str =
-    "has another history, as after a restore: nothing is brought over from its members";
+const RESTORED: &str = "the primary has a different history, as after a restore: nothing is \
+                        recovered from its members";
 
 #[derive(Debug, serde::Serialize)]
 pub struct Caveat {
@@ -27,25 +27,25 @@ pub struct Caveat {
 /// `is_planned` is true for a switchover, which reads the users of a watched primary itself.
 pub async fn caveats(
     clusters: &Clusters,
-    known: &Assessment,
+    assessment: &Assessment,
     is_planned: bool,
 ) -> Result<Vec<Caveat>, Fatal> {
-    let scope = known.checkpoint.checked_scope()?;
-    if known.promotion.is_some() {
+    let scope = assessment.checkpoint.checked_scope()?;
+    if assessment.promotion.is_some() {
         return Ok(Vec::new());
     }
-    let mut statuses = known.primary.statuses();
-    let is_restored = statuses.any(|status| status.is_of_other_history(&known.checkpoint));
+    let mut statuses = assessment.primary.statuses();
+    let is_restored = statuses.any(|status| status.is_of_other_history(&assessment.checkpoint));
     let mut caveats = vec![("primary", is_restored.then(|| RESTORED.to_owned()))];
     // A switchover has already waited for the repair of stray writes, unless the primary was
     // frozen.
-    if !is_planned || known.checkpoint.frozen.is_some() {
+    if !is_planned || assessment.checkpoint.frozen.is_some() {
         caveats.push((
             "keys",
             Box::pin(refuse_stray_writes::caveat(clusters)).await?,
         ));
     }
-    if scope.is_shared() || known.checkpoint.source.traits().polls_users_and_leases {
+    if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
         let (mut standby, _) = clusters.standby().await?;
         let users = if scope.is_shared() {
             caveats.push((
@@ -79,28 +79,34 @@ async fn shadowed(
     let keys = KeySample::of(owned.keys());
     Ok((keys.count > 0).then(|| {
         format!(
-            "THE PRIMARY'S VALUE AND LEASE ARE LOST for {keys}, as another writer's key stands in \
-             the place. Delete that key in the standby first if the primary's is to count"
+            "THE PRIMARY'S VALUE AND LEASE ARE LOST for {keys}, because another client owns the \
+             same key in the standby; hint: to keep the primary's value, first delete that key in \
+             the standby"
         )
     }))
 }
 
 fn shared_users_caveat(has_auth: bool) -> String {
-    let then = match has_auth {
-        true => "moved clients need users of the standby",
+    let effect = match has_auth {
+        true => "clients must log in as users of the standby",
         false => "THE STANDBY OPENS WITHOUT AUTH",
     };
-    format!("a shared stream copies none: {then}")
+    format!("a shared stream does not replicate users: {effect}")
 }
 
 /// Warns that a watch source has the users only as of its last poll. With role root, the watch
 /// would have enabled auth in the standby when the primary did.
 fn polled_users_caveat(has_auth: bool) -> String {
-    let then = match has_auth {
-        true => "A watch without role root copies none",
-        false => "THE STANDBY OPENS WITHOUT AUTH: a watch without role root does not enable it",
+    let effect = match has_auth {
+        true => "Without role root, a watch source replicates no users",
+        false => {
+            "THE STANDBY OPENS WITHOUT AUTH: a watch source without role root does not enable auth"
+        }
     };
-    format!("as of the watch's last poll, unless a member gives a snapshot. {then}")
+    format!(
+        "users are as of the watch source's last poll, unless a member provides a snapshot. \
+         {effect}"
+    )
 }
 
 /// Lists the standby's users that a switchover would remove. A watch without role root leaves the
@@ -109,17 +115,19 @@ async fn removed_users_caveat(
     clusters: &Clusters,
     standby: &mut EtcdStandby,
 ) -> Result<Option<String>, Fatal> {
-    let theirs = EtcdStandby::new(clusters.connect_primary().await?)
+    let primary_users = EtcdStandby::new(clusters.connect_primary().await?)
         .users()
         .await?;
-    if theirs.is_empty() {
+    if primary_users.is_empty() {
         return Ok(None);
     }
-    let ours = &clusters.standby.user;
+    let own_user = &clusters.standby.user;
     let mut removed = standby.users().await?;
-    removed.retain(|user| !theirs.contains(user) && user != ours && *user != promoted_user(ours));
+    removed.retain(|user| {
+        !primary_users.contains(user) && user != own_user && *user != promoted_user(own_user)
+    });
     Ok((!removed.is_empty()).then(|| {
         let names = removed.iter().map(|user| user.in_quotes()).join(", ");
-        format!("the primary's replace the standby's, with their passwords. THIS REMOVES {names}")
+        format!("the primary's users and passwords replace the standby's. THIS REMOVES {names}")
     }))
 }

@@ -24,22 +24,29 @@ pub enum ClientImpact {
     Below,
 }
 
-const KUBERNETES: &str = "Kubernetes: point the API servers at this cluster; controllers and kubelets \
-                          go on by themselves";
-const WATCHES: &str = "watches of etcd clients end with \"required revision has been compacted\": the \
-                       application reads again and watches from there";
-const WITH_PASSWORD: &str =
-    "clients that log in with a password and only write: restart them if their requests hang";
-
-const MERGED: &str = "some revisions were merged, and this cluster is compacted past them: a watch or \
-                      a read from before that ends with \"required revision has been compacted\", and \
-                      the application reads again; that can be every watch";
-const REWRITTEN: &str = "keys that were last written in a merged revision have a new mod revision: a \
-                         compare with the old one fails once. Create revision and version may differ, too";
-const LEASED: &str =
-    "keys with a lease have a new mod revision and version: a compare with the old ones fails once";
-const SOME_LOCKS: &str =
-    "some locks and elections of etcd's concurrency package may be lost: restart who holds them";
+const KUBERNETES: &str = "Kubernetes controllers and kubelets recover by themselves once the API \
+                          servers use the new cluster";
+const WATCHES: &str = "watches are cancelled with \"required revision has been compacted\": \
+                       applications must re-list and restart them";
+const MERGED: &str = "some revisions were merged and are compacted: a watch or read from an older \
+                      revision, possibly every watch, fails with \"required revision has been \
+                      compacted\", and the application must re-list";
+const REWRITTEN: &str = "keys last written in a merged revision get a new mod revision, and \
+                         possibly a new create revision and version: a comparison with the old \
+                         values fails once";
+const SOME_LOCKS: &str = "some locks and elections of etcd's concurrency package may be lost: \
+                          restart the clients that hold them";
+const TWO_OWNERS: &str = "leases, locks and elections are kept, but a lock that changed owner \
+                          during the lost writes may have two owners: make both acquire it again";
+const ALL_LOCKS: &str = "leases are kept, but locks and elections of etcd's concurrency package \
+                         are lost: clients must acquire them again";
+const RESTART: &str = "RESTART EVERY CLIENT before moving it: the new cluster's revision is below \
+                       what clients have seen, so watches and informers would hang without an \
+                       error";
+const LEASED: &str = "keys with a lease get a new mod revision and version: a comparison with the \
+                      old values fails once";
+const WITH_PASSWORD: &str = "clients that log in with a password and only write may hang: restart \
+                             them if they do";
 
 impl ClientImpact {
     /// The impact for an aligned standby that has every write that clients have seen. `strayed`
@@ -58,55 +65,43 @@ impl ClientImpact {
         matches!(self, Self::Same | Self::SameButLocks)
     }
 
-    /// One line of advice for each kind of client.
+    /// The effect in one line, for the summary before the confirmation.
     #[must_use]
-    pub fn lines(self) -> &'static [&'static str] {
+    pub fn summary(self) -> &'static str {
         match self {
-            Self::Same => &[
-                "point clients at this cluster: watches, leases, locks, elections and Kubernetes go on \
-                 where they were",
-                LEASED,
-                WITH_PASSWORD,
-            ],
-            Self::SameButLocks => &[
-                "point clients at this cluster: watches, leases and Kubernetes go on where they were",
-                SOME_LOCKS,
-                LEASED,
-                WITH_PASSWORD,
-            ],
-            Self::Merged => &[
-                "point clients at this cluster: leases, locks, elections and Kubernetes go on",
-                MERGED,
-                REWRITTEN,
-                LEASED,
-                WITH_PASSWORD,
-            ],
-            Self::MergedButLocks => &[
-                "point clients at this cluster: leases and Kubernetes go on",
-                SOME_LOCKS,
-                MERGED,
-                REWRITTEN,
-                LEASED,
-                WITH_PASSWORD,
-            ],
-            Self::Beyond => &[
-                KUBERNETES,
-                WATCHES,
-                "leases, locks and elections from before the loss go on; a lock that changed hands within \
-                 the loss may have two owners: let both acquire it again",
-                WITH_PASSWORD,
-            ],
-            Self::Ahead => &[
-                KUBERNETES,
-                WATCHES,
-                "locks and elections of etcd's concurrency package are lost and must be acquired again; \
-                 leases go on",
-                WITH_PASSWORD,
-            ],
-            Self::Below => &[
-                "RESTART EVERY CLIENT before it is moved: the revision of this cluster is below what \
-                 clients have seen, so watches and informers would hang in silence",
-            ],
+            Self::Same => "watches, leases, locks and elections are kept",
+            Self::SameButLocks => {
+                "watches and leases are kept; some locks and elections may be lost"
+            }
+            Self::Merged => "watches may be cancelled; leases, locks and elections are kept",
+            Self::MergedButLocks => {
+                "watches may be cancelled, and some locks and elections lost; leases are kept"
+            }
+            Self::Beyond => {
+                "watches are cancelled; leases and locks are kept, but a lock may have two owners"
+            }
+            Self::Ahead => {
+                "watches are cancelled, and locks and elections are lost; leases are kept"
+            }
+            Self::Below => "EVERY CLIENT MUST BE RESTARTED, or its watches hang",
         }
+    }
+
+    /// The effects that clients have to handle, each with its remedy. Effects on leased keys and on
+    /// logins are included only if the cluster has leases or auth.
+    #[must_use]
+    pub fn advice(self, has_leases: bool, has_auth: bool) -> Vec<&'static str> {
+        let lines: &[&str] = match self {
+            Self::Same => &[LEASED],
+            Self::SameButLocks => &[SOME_LOCKS, LEASED],
+            Self::Merged => &[MERGED, REWRITTEN, LEASED],
+            Self::MergedButLocks => &[SOME_LOCKS, MERGED, REWRITTEN, LEASED],
+            Self::Beyond => &[WATCHES, TWO_OWNERS, KUBERNETES],
+            Self::Ahead => &[WATCHES, ALL_LOCKS, KUBERNETES],
+            Self::Below => return vec![RESTART],
+        };
+        let lines = lines.iter().copied();
+        let lines = lines.filter(|line| has_leases || *line != LEASED);
+        lines.chain(has_auth.then_some(WITH_PASSWORD)).collect()
     }
 }

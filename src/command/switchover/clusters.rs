@@ -111,8 +111,8 @@ impl Clusters {
 
     pub(super) fn no_stream_error(&self, cluster: ClusterId) -> Fatal {
         let message = format!(
-            "cluster {cluster} has no stream {:?}: name the stream with --stream, and the standby's \
-             client URLs with --standby-endpoints",
+            "cluster {cluster} has no stream {:?}; hint: pass the stream's name with --stream, and \
+             the standby's client URLs with --standby-endpoints",
             self.stream
         );
         Fatal::new(Exit::Failed, message)
@@ -130,7 +130,7 @@ impl Clusters {
     pub(super) async fn take_over_stream(
         &self,
         mut standby: EtcdStandby,
-        shown: ReplicaStatus,
+        status: ReplicaStatus,
     ) -> Result<replica::Replica<EtcdStandby>, Fatal> {
         let (checkpoint, _) = self.checkpoint(&mut standby).await?;
         let options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
@@ -139,10 +139,16 @@ impl Clusters {
         let searching = Claimable::inspect(standby, options, primary, &stop, |_| {});
         let stopped = || Fatal::new(Exit::Failed, "stopped");
         let found = Box::pin(searching).await?.ok_or_else(stopped)?;
-        let taking = timeout(TAKEOVER_TIMEOUT, Box::pin(found.take(shown.clone(), &stop)));
-        let why = || shown.write_error.borrow().clone().unwrap_or_default();
+        let taking = timeout(
+            TAKEOVER_TIMEOUT,
+            Box::pin(found.take(status.clone(), &stop)),
+        );
+        let why = || status.write_error.borrow().clone().unwrap_or_default();
         let replica = taking.await.map_err(|_| {
-            let message = message!["nothing was written within {TAKEOVER_TIMEOUT:?}: ", why()];
+            let message = message![
+                "cannot write to the standby within {TAKEOVER_TIMEOUT:?}: ",
+                why()
+            ];
             Fatal::new(Exit::StandbyRefuses, message)
         })?;
         replica?.ok_or_else(stopped)
@@ -150,7 +156,8 @@ impl Clusters {
 
     pub(super) async fn connect_primary(&self) -> Result<Cluster, Fatal> {
         let Some(primary) = &self.primary else {
-            let message = "--primary-endpoints is missing: the primary is frozen through them";
+            let message = "--primary-endpoints is missing; hint: pass the primary's client URLs, \
+                           which are needed to freeze or unfreeze it";
             return Err(Fatal::new(Exit::Usage, message));
         };
         primary.connect(Role::PRIMARY).await
@@ -177,8 +184,9 @@ impl Clusters {
     /// write to two clusters.
     pub(super) fn frozen_for_another() -> Fatal {
         let message = message![
-            "the primary is frozen for another standby, which clients may use by now: go on with that \
-             one's --standby-endpoints and --stream. ONLY IF NO STANDBY WAS EVER OPEN for clients, ",
+            "the primary is frozen for another standby, which clients may already be using; hint: \
+             continue with the --standby-endpoints and --stream of that standby; hint: ONLY IF NO \
+             STANDBY WAS EVER OPEN for writes, ",
             disarm_hint()
         ];
         Fatal::new(Exit::Failed, message)
@@ -202,9 +210,9 @@ impl Clusters {
                     && let Some(primary) = checkpoint.scope.mode.traits().foreign_primary
                 {
                     let message = format!(
-                        "stream {:?} follows {}, which has no leases, users or revisions to move: \
-                         clients use this cluster already, so stop the process when the migration \
-                         is over",
+                        "stream {:?} replicates {}, which has no leases, users or revisions to \
+                         move, and clients already use this cluster; hint: stop etcd-syncer when \
+                         the migration is complete",
                         self.stream, primary.name
                     );
                     return Err(Fatal::new(Exit::Usage, message));
@@ -230,7 +238,7 @@ impl Clusters {
 /// Tells the operator how to unfreeze the primary without involving any standby.
 pub(super) fn disarm_hint() -> Message {
     let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
-    message![disarm, " lets the primary take writes again"]
+    message!["unfreeze the primary with ", disarm]
 }
 
 /// The command that installs the snapshot that an interrupted instance has left.

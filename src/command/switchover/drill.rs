@@ -18,11 +18,12 @@ use super::clusters::Clusters;
 use super::preflight::assess;
 use super::promote::promote;
 use super::report::PromotionReport;
-use super::step_timings::FinishedStep;
+use super::step_timings::{FinishedStep, StepKind};
 use crate::client::Role;
 use crate::config::ClusterConfig;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::StandbyLogin;
+use crate::text::without_hints;
 use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
 /// The directories in which the drill finds etcd and stores the copy.
@@ -42,13 +43,13 @@ const HOST: &str = "127.0.0.1";
 /// Promotes a copy of the standby. Neither the standby nor the primary is changed.
 pub async fn drill(
     clusters: &Clusters,
-    place: &DrillOptions,
+    options: &DrillOptions,
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<PromotionReport, Fatal> {
     let began = Instant::now();
-    let folder = TempDir::with_prefix_in("etcd-syncer-drill-", &place.dir);
-    let folder = folder.map_err(|error| failed("make a folder", &error))?;
-    let snapshot = folder.path().join("snapshot.db");
+    let directory = TempDir::with_prefix_in("etcd-syncer-drill-", &options.dir);
+    let directory = directory.map_err(|error| failed("create a directory", &error))?;
+    let snapshot = directory.path().join("snapshot.db");
     let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
     let standby = clusters.standby.connect(Role::STANDBY).await?;
     // Check the record now: on the copy, a refusal would be retried like a slow start.
@@ -58,12 +59,12 @@ pub async fn drill(
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
     let certified = match clusters.standby.access {
-        StandbyLogin::Certificate => Some(certificate(folder.path(), user)?),
+        StandbyLogin::Certificate => Some(certificate(directory.path(), user)?),
         // The copy has the same password, and a loopback connection needs no TLS.
         StandbyLogin::Password | StandbyLogin::NoPassword => None,
     };
     let (pair, tls) = certified.unzip();
-    let copy = LocalEtcd::start(place, &folder, &snapshot, pair.as_ref())?;
+    let copy = LocalEtcd::start(options, &directory, &snapshot, pair.as_ref())?;
     // Downloading and restoring a large database can take longer than `START_MAX`.
     let started = Instant::now();
     let standby = ClusterConfig {
@@ -77,31 +78,47 @@ pub async fn drill(
         force: true,
         ..Clusters::of_standby(standby, clusters.stream.clone())
     };
-    let known = loop {
+    let assessment = loop {
         match Box::pin(assess(&rehearsal)).await {
-            Ok(known) => break known,
+            Ok(assessment) => break assessment,
             Err(error) if started.elapsed() > START_MAX => return Err(copy.explain(&error)),
             Err(_) => tokio::time::sleep(POLL_EVERY).await,
         }
     };
     show(&FinishedStep {
-        what: format!("copied the standby, {bytes} bytes"),
+        what: format!("copied the standby ({bytes} bytes)"),
         seconds: began.elapsed().as_secs_f64(),
+        kind: StepKind::Progress,
     });
-    Box::pin(promote(&rehearsal, &known, show)).await
+    Box::pin(promote(&rehearsal, &assessment, |step| {
+        show(&of_copy(step))
+    }))
+    .await
+}
+
+/// Demotes the progress of the copy's promotion, which would read as if it changed the standby.
+fn of_copy(step: &FinishedStep) -> FinishedStep {
+    let kind = match step.kind {
+        StepKind::Progress => StepKind::Detail,
+        kind => kind,
+    };
+    FinishedStep {
+        kind,
+        ..step.clone()
+    }
 }
 
 /// Creates a self-signed certificate that logs in `user`. The copy also uses it as its server
 /// certificate and as its only trusted CA.
-fn certificate(folder: &Path, user: &str) -> Result<(KeyPairPaths, Tls), Fatal> {
-    let unmade = |error: rcgen::Error| failed("make a certificate", &error);
+fn certificate(directory: &Path, user: &str) -> Result<(KeyPairPaths, Tls), Fatal> {
+    let unmade = |error: rcgen::Error| failed("create a certificate", &error);
     let mut wanted = CertificateParams::new([HOST.to_owned()]).map_err(unmade)?;
     wanted.distinguished_name.push(DnType::CommonName, user);
     let key = KeyPair::generate().map_err(unmade)?;
     let made = wanted.self_signed(&key).map_err(unmade)?;
     let pair = KeyPairPaths {
-        cert: folder.join("copy.crt"),
-        key: folder.join("copy.key"),
+        cert: directory.join("copy.crt"),
+        key: directory.join("copy.key"),
     };
     for (file, text) in [(&pair.cert, made.pem()), (&pair.key, key.serialize_pem())] {
         std::fs::write(file, text).map_err(|error| failed("write a certificate", &error))?;
@@ -130,19 +147,19 @@ impl LocalEtcd {
     /// Restores the snapshot and starts etcd. With `pair`, etcd accepts that certificate as a
     /// login.
     fn start(
-        place: &DrillOptions,
-        folder: &TempDir,
+        options: &DrillOptions,
+        directory: &TempDir,
         snapshot: &Path,
         pair: Option<&KeyPairPaths>,
     ) -> Result<Self, Fatal> {
-        let data = folder.path().join("data");
+        let data = directory.path().join("data");
         let scheme = pair.map_or("http", |_| "https");
         let client = format!("{scheme}://{HOST}:{}", free_port()?);
         let peer = format!("http://{HOST}:{}", free_port()?);
-        restore(place, snapshot, &data, &peer)?;
-        let log = folder.path().join("etcd.log");
+        restore(options, snapshot, &data, &peer)?;
+        let log = directory.path().join("etcd.log");
         let output = File::create(&log).map_err(|error| failed("write a log", &error))?;
-        let mut etcd = program(place, "etcd");
+        let mut etcd = program(options, "etcd");
         if let Some(KeyPairPaths { cert, key }) = pair {
             etcd.arg("--client-cert-auth");
             etcd.arg("--cert-file").arg(cert).arg("--key-file").arg(key);
@@ -169,9 +186,10 @@ impl LocalEtcd {
     /// Appends the last lines of the copy's log to an error.
     fn explain(&self, error: &Fatal) -> Fatal {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let cause = without_hints(&error.message);
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
-        let message = format!("{error}; the last lines of the copy's log:\n{last}");
+        let message = format!("{cause}; the last lines of the copy's log:\n{last}");
         Fatal::new(error.exit, message)
     }
 }
@@ -185,9 +203,9 @@ impl Drop for LocalEtcd {
 }
 
 /// Restores a snapshot into a data directory, for a member with the peer URL `peer`.
-fn restore(place: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
+fn restore(options: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
     let mut restore = ["etcdutl", "etcdctl"].into_iter().map(|name| {
-        let mut command = program(place, name);
+        let mut command = program(options, name);
         command
             .env("ETCDCTL_API", "3")
             .args(["snapshot", "restore"])
@@ -201,21 +219,22 @@ fn restore(place: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> Re
     let missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
     let restored = restore.find(|output| !output.as_ref().is_err_and(missing));
     let restored = restored.ok_or_else(|| {
-        let message = "neither etcdutl nor etcdctl is there: name their folder with --etcd-dir";
+        let message = "found neither etcdutl nor etcdctl; hint: specify their directory with \
+                       --etcd-dir";
         Fatal::new(Exit::Usage, message)
     })?;
     let restored = restored.map_err(|error| failed("restore the snapshot", &error))?;
     if !restored.status.success() {
-        let said = String::from_utf8_lossy(&restored.stderr);
-        let message = format!("the snapshot cannot be restored: {said}");
+        let stderr = String::from_utf8_lossy(&restored.stderr);
+        let message = format!("cannot restore the snapshot: {}", stderr.trim());
         return Err(Fatal::new(Exit::Failed, message));
     }
     Ok(())
 }
 
-fn program(place: &DrillOptions, name: &str) -> Command {
-    match &place.etcd_dir {
-        Some(folder) => Command::new(folder.join(name)),
+fn program(options: &DrillOptions, name: &str) -> Command {
+    match &options.etcd_dir {
+        Some(directory) => Command::new(directory.join(name)),
         None => Command::new(OsStr::new(name)),
     }
 }

@@ -36,9 +36,10 @@ impl ElevatedUser {
     pub fn warning(&self) -> String {
         let roles = self.roles.iter().map(|role| role.in_quotes()).join(", ");
         format!(
-            "user {} has role root in the standby, because --standby-cert has its name; on the \
-             primary its roles are [{roles}]. Once etcd-syncer has exited, grant the user those \
-             roles and revoke root. To avoid this, give etcd-syncer a certificate of its own",
+            "user {} has roles [{roles}] on the primary, but has role root in the standby because \
+             --standby-cert has its name; hint: once etcd-syncer has exited, grant the user those \
+             roles and revoke root; hint: to avoid this, issue a separate certificate for \
+             etcd-syncer",
             self.name.in_quotes()
         )
     }
@@ -49,9 +50,9 @@ pub async fn elevated_user(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<ElevatedUser>, Fatal> {
-    let (ours, checkpoint) = (&clusters.standby, &assessment.checkpoint);
+    let (config, checkpoint) = (&clusters.standby, &assessment.checkpoint);
     let has_users = checkpoint.is_consistent() && !checkpoint.scope.mode.is_shared();
-    if ours.access != StandbyLogin::Certificate || assessment.promotion.is_some() || !has_users {
+    if config.access != StandbyLogin::Certificate || assessment.promotion.is_some() || !has_users {
         return Ok(None);
     }
     let (mut standby, _) = clusters.standby().await?;
@@ -60,5 +61,5 @@ pub async fn elevated_user(
     }
     let recorded = read_recorded_state(&mut standby, &clusters.stream, LedgerParts::Leases).await?;
     let primary = recorded.state.auth();
-    Ok(ElevatedUser::find(primary, &ours.user, ours.access))
+    Ok(ElevatedUser::find(primary, &config.user, config.access))
 }

@@ -22,27 +22,33 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&FinishedStep)) ->
     let (record, guard) = clusters.promotion(&mut standby).await?.unzip();
     if record.as_ref().is_some_and(|record| !record.is_open()) {
         let message = message![
-            "the promotion is not finished: run ",
+            "the promotion is not finished; hint: run ",
             Command::syncer("promote"),
-            " again, or take it back with --abort"
+            " again, or roll back with --abort"
         ];
         return Err(Fatal::new(Exit::Failed, message));
     }
-    let noted = record.map(|record| record.user);
-    let noted = noted.filter(|user| !user.is_empty());
-    let user = noted.or_else(|| clusters.user().map(promoted_user));
-    let us = client.session.credentials().map(|ours| &ours.name);
-    let is_us = us == user.as_ref();
+    let recorded = record.map(|record| record.user);
+    let recorded = recorded.filter(|user| !user.is_empty());
+    let user = recorded.or_else(|| clusters.user().map(promoted_user));
+    let login = client
+        .session
+        .credentials()
+        .map(|credentials| &credentials.name);
+    let is_login = login == user.as_ref();
     // A user that deletes itself can send no further requests, so in that case it is deleted last.
-    if !is_us {
+    if !is_login {
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }
     let cluster = client
         .connect(Role::STANDBY.with_name("promoted cluster"))
         .await?;
     let count = delete_records(clusters, &cluster, guard).await?;
-    steps.done(format!("deleted {} of ours", pluralize(count, "key")));
-    if is_us {
+    steps.progress(format!(
+        "deleted {} of replication metadata",
+        pluralize(count, "key")
+    ));
+    if is_login {
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }
     Ok(())
@@ -69,16 +75,16 @@ pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
     if !locked_out.contains(ROOT) || admins.any(can_log_in) {
         return Ok(());
     }
-    let us = &clusters.standby.user;
+    let login = &clusters.standby.user;
     let change = Command::etcdctl(Side::Standby, "user passwd root");
     let message = message![
-        "the password of user root was not replicated, and this removes the only other user with \
-         role root. First run ",
+        "the password of user root was not replicated, and --forget removes the only other user \
+         with role root; hint: first run ",
         clusters
             .standby
             .connection_flags
-            .connect_as(Some(us), change),
-        "; then run this again with --force"
+            .connect_as(Some(login), change),
+        ", then run this command again with --force"
     ];
     Err(Fatal::new(Exit::Failed, message))
 }
@@ -105,20 +111,21 @@ async fn delete_records(
             reserved::stream_prefix(&clusters.stream),
             Some(all),
         )]);
-    let answer = cluster.txn(&delete).await;
-    let answer = answer.map_err(|failure| cluster.fatal("delete our keys from", &failure))?;
-    if !answer.succeeded() {
+    let response = cluster.txn(&delete).await;
+    let response = response
+        .map_err(|failure| cluster.fatal("delete the replication metadata from", &failure))?;
+    if !response.succeeded() {
         let message = format!(
-            "stream {:?} goes on: this cluster is a standby, and not promoted",
+            "stream {:?} is not promoted: this cluster is still a standby",
             clusters.stream
         );
         return Err(Fatal::new(Exit::Failed, message));
     }
-    let deleted = answer
+    let deleted = response
         .op_responses()
         .into_iter()
-        .map(|answer| match answer {
-            TxnOpResponse::Delete(answer) => answer.deleted(),
+        .map(|response| match response {
+            TxnOpResponse::Delete(response) => response.deleted(),
             TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Txn(_) => 0,
         });
     Ok(deleted.sum())
@@ -141,7 +148,7 @@ async fn remove_user(
     match standby.change_auth(&[remove]).await.pop() {
         Some(Err(failure)) => Err(failure.into()),
         Some(Ok(())) | None => {
-            steps.done(format!("removed our user {}", name.in_quotes()));
+            steps.progress(format!("removed etcd-syncer's user {}", name.in_quotes()));
             Ok(())
         }
     }

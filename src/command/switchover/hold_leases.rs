@@ -15,17 +15,17 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 /// Renews leases in the background until the handle is dropped.
 pub(super) fn renew_in_background(
     clusters: &Clusters,
-    kept: &LeaseKeeper,
+    keeper: &LeaseKeeper,
 ) -> AbortOnDropHandle<()> {
-    let (options, kept) = (clusters.clone(), kept.clone());
-    AbortOnDropHandle::new(tokio::spawn(async move { renew(&options, &kept).await }))
+    let (options, keeper) = (clusters.clone(), keeper.clone());
+    AbortOnDropHandle::new(tokio::spawn(async move { renew(&options, &keeper).await }))
 }
 
-async fn renew(clusters: &Clusters, kept: &LeaseKeeper) {
+async fn renew(clusters: &Clusters, keeper: &LeaseKeeper) {
     loop {
         // Log in again on each attempt, because a promotion replaces etcd-syncer's user.
         let failure = match clusters.connect_standby().await {
-            Ok((_, mut standby, _)) => kept.keep_alive(&mut standby).await,
+            Ok((_, mut standby, _)) => keeper.keep_alive(&mut standby).await,
             Err(failure) => failure,
         };
         tracing::debug!(%failure, "cannot renew the leases, retrying");
@@ -39,15 +39,18 @@ pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, F
     let until = Instant::now() + time;
     let (mut standby, _) = clusters.standby().await?;
     let Some((record, _)) = clusters.promotion(&mut standby).await? else {
-        return Err(Fatal::new(Exit::Failed, "there is no promotion any more"));
+        return Err(Fatal::new(
+            Exit::Failed,
+            "the promotion record no longer exists",
+        ));
     };
-    let (stream, held) = (&clusters.stream, &record.checkpoint);
-    let state = state_at(&mut standby, stream, held, LedgerParts::Leases).await?;
-    let kept = LeaseKeeper::default();
-    kept.adopt(state.leases().map(|(id, lease)| (id, lease.ttl())));
-    let _renewing = renew_in_background(clusters, &kept);
-    while kept.count() > 0 && Instant::now() < until {
+    let (stream, checkpoint) = (&clusters.stream, &record.checkpoint);
+    let state = state_at(&mut standby, stream, checkpoint, LedgerParts::Leases).await?;
+    let keeper = LeaseKeeper::default();
+    keeper.adopt(state.leases().map(|(id, lease)| (id, lease.ttl())));
+    let _renewing = renew_in_background(clusters, &keeper);
+    while keeper.count() > 0 && Instant::now() < until {
         tokio::time::sleep(RETRY_EVERY).await;
     }
-    Ok(kept.count())
+    Ok(keeper.count())
 }

@@ -1,4 +1,4 @@
-//! Opens a fenced standby for clients: replaces etcd-syncer's user, raises the revision, grants the
+//! Opens a fenced standby for writes: replaces etcd-syncer's user, raises the revision, grants the
 //! leases and attaches their keys. `promote` and `switch` both end with these steps. Each step is
 //! idempotent, so a repeated command resumes an interrupted one.
 
@@ -31,8 +31,9 @@ pub struct OutgoingPrimary {
     pub can_resume: bool,
 }
 
-/// Opens a standby for the clients of `primary`. `resting` is awaited right before the opening, and
-/// fails if the primary accepts writes. `user` is the stream's user, if it logs in with a password.
+/// Opens a standby for the clients of `primary`. `primary_check` is awaited right before the
+/// opening, and fails if the primary accepts writes. `user` is the stream's user, if it logs in
+/// with a password.
 ///
 /// # Errors
 /// If the standby rejects a request, another command takes over the promotion, or keys are missing
@@ -41,7 +42,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     promoting: &mut Promoting<S>,
     user: Option<&str>,
     primary: OutgoingPrimary,
-    resting: impl Future<Output = Result<(), Fatal>>,
+    primary_check: impl Future<Output = Result<(), Fatal>>,
     steps: &mut Steps<'_>,
 ) -> Result<Opened, Fatal> {
     let was_replaced = !promoting.record().user.is_empty();
@@ -50,7 +51,7 @@ pub async fn open<S: Standby + Auth + Leases>(
         None => None,
     };
     if let Some(user) = user.as_ref().filter(|_| !was_replaced) {
-        steps.done(replaced(user));
+        steps.detail(replaced(user));
     }
     let mut leases = Attached::default();
     let (seen, mut before_opening) = (primary.seen_revision, None);
@@ -63,18 +64,13 @@ pub async fn open<S: Standby + Auth + Leases>(
             pad_and_rewrite_merged(promoting, seen, steps).await?;
         }
         if !(is_aligned && is_whole) {
-            let raising = promoting.raise_revision(seen);
-            let raised = log_if_slow("raising the revision", raising).await?;
-            steps.done(match raised {
-                Some(revision) => format!("raised the revision to {revision} and compacted there"),
-                None => format!("left the revision as it is, far below the primary's {seen}"),
-            });
+            raise_revision(promoting, seen, steps).await?;
         }
         let count = log_if_slow("granting leases", promoting.grant_leases()).await?;
-        steps.done(format!("granted {}", pluralize(count, "lease")));
+        steps.detail(format!("granted {}", pluralize(count, "lease")));
         leases = log_if_slow("attaching keys to their leases", promoting.attach_keys()).await?;
         let Attached { keys, missing, .. } = leases;
-        steps.done(format!(
+        steps.detail(format!(
             "attached {} to leases, {missing} missing",
             pluralize(keys, "key")
         ));
@@ -83,21 +79,26 @@ pub async fn open<S: Standby + Auth + Leases>(
         }
         // Compact only now: etcd compacts in the background, which would slow down attaching.
         if let Some(revision) = log_if_slow("compacting", promoting.compact_merged()).await? {
-            steps.done(format!(
-                "compacted at revision {revision}, past the merged ones"
+            steps.detail(format!(
+                "compacted at revision {revision}, past the merged revisions"
             ));
         }
         let gone = log_if_slow("renewing leases", promoting.renew_leases()).await?;
-        steps.done(format!("renewed leases, {gone} ran out"));
-        log_if_slow("asking whether the primary rests", resting).await?;
+        match gone {
+            0 => steps.detail("renewed the leases"),
+            _ => steps.warning(format!(
+                "renewed the leases, but {gone} had already expired"
+            )),
+        }
+        log_if_slow("checking that the primary accepts no writes", primary_check).await?;
         before_opening = promoting.stray_reading().await?;
         promoting.open().await?;
     }
-    steps.done("open for clients".to_owned());
+    steps.progress("opened the standby for writes");
     if let Some(until) = before_opening
         && let Some(late) = refuse_stray_writes::late_step(promoting, &until).await
     {
-        steps.done(late);
+        steps.warning(late);
     }
     let clients = client_impact(promoting.record(), is_whole);
     Ok(Opened {
@@ -107,9 +108,24 @@ pub async fn open<S: Standby + Auth + Leases>(
     })
 }
 
+/// Raises the standby's revision beyond `seen` and compacts there, which cancels clients' watches.
+async fn raise_revision<S: Standby>(
+    promoting: &mut Promoting<S>,
+    seen: i64,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let raising = promoting.raise_revision(seen);
+    let raised = log_if_slow("raising the revision", raising).await?;
+    steps.detail(match raised {
+        Some(revision) => format!("raised the revision to {revision} and compacted there"),
+        None => format!("did not raise the revision, which is too far below the primary's {seen}"),
+    });
+    Ok(())
+}
+
 fn replaced(user: &str) -> String {
     let user = user.in_quotes();
-    format!("removed the stream's user; ours is {user} now")
+    format!("replaced etcd-syncer's user with {user}")
 }
 
 /// Pads an aligned standby to the primary's revision, and rewrites the keys that were last written
@@ -119,11 +135,11 @@ async fn pad_and_rewrite_merged<S: Standby>(
     seen: i64,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let touching = promoting.rewrite_merged_keys(seen);
-    let count = log_if_slow("padding the revision", touching).await?;
-    steps.done(format!(
-        "padded the revision, and wrote {} of merged revisions again; keys with a lease and \
-         another create revision: {}",
+    let rewriting = promoting.rewrite_merged_keys(seen);
+    let count = log_if_slow("padding the revision", rewriting).await?;
+    steps.detail(format!(
+        "padded the revision and rewrote {} from merged revisions; leased keys with a different \
+         create revision: {}",
         pluralize(count, "key"),
         promoting.record().strayed_keys
     ));
@@ -148,10 +164,10 @@ fn client_impact(record: &Promotion, is_whole: bool) -> ClientImpact {
 fn expired_keys_error(missing: usize) -> Fatal {
     let missing = pluralize(missing, "key");
     let message = message![
-        "{missing} ran out here with their leases, and the frozen primary still has them: go back \
-         to it with ",
+        "the leases of {missing} expired in the standby, but the frozen primary still has those \
+         keys; hint: return to the primary with ",
         Command::syncer("switch --abort"),
-        ", or do without them with ",
+        ", or continue without the keys with ",
         Command::syncer("promote --accept-loss")
     ];
     Fatal::new(Exit::Failed, message)

@@ -21,48 +21,49 @@ pub async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     }
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
-    let (mut checkpoint, promotion) = match record
-        .ok_or_else(|| clusters.no_stream_error(cluster))?
-    {
-        (StreamRecord::Following(checkpoint), _) => (checkpoint, None),
-        (StreamRecord::Promoted(begun), guard) => (begun.checkpoint.clone(), Some((begun, guard))),
-    };
+    let (mut checkpoint, promotion) =
+        match record.ok_or_else(|| clusters.no_stream_error(cluster))? {
+            (StreamRecord::Following(checkpoint), _) => (checkpoint, None),
+            (StreamRecord::Promoted(record), guard) => {
+                (record.checkpoint.clone(), Some((record, guard)))
+            }
+        };
     let primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
     // The primary may have been unfrozen since, which the checkpoint does not show.
     let frozen = checkpoint.frozen;
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
-    let known = Assessment {
+    let assessment = Assessment {
         cluster,
         checkpoint,
         promotion,
         primary,
     };
-    let will_be_whole = known.promotion.is_some()
-        || known.checkpoint.is_consistent()
-        || can_complete(clusters, &known)
+    let will_be_whole = assessment.promotion.is_some()
+        || assessment.checkpoint.is_consistent()
+        || can_complete(clusters, &assessment)
         || wait_for_instance::is_being_completed(&mut standby, &clusters.stream).await?;
-    check(clusters, &known, will_be_whole)?;
+    check(clusters, &assessment, will_be_whole)?;
     match is_open {
         true => {
             check_not_replaced(&mut standby).await?;
-            check_still_frozen(clusters, &known, &mut standby).await?;
+            check_still_frozen(clusters, &assessment, &mut standby).await?;
         }
-        false => check_primary_is_lost(clusters, &known.primary, &mut standby).await?,
+        false => check_primary_is_lost(clusters, &assessment.primary, &mut standby).await?,
     }
-    if clusters.handover.fences_primary && known.primary.accepts_writes() {
+    if clusters.handover.fences_primary && assessment.primary.accepts_writes() {
         let primary = clusters.connect_primary().await?;
         primary.require_root().await.map_err(|error| {
-            error.followed_by("; --fence-primary needs a --primary-user with role root")
+            error.followed_by("; hint: --fence-primary needs a --primary-user with role root")
         })?;
     }
-    if known.promotion.is_none() {
-        check_emptied(clusters, &known)?;
-        check_survivor(clusters, &known)?;
+    if assessment.promotion.is_none() {
+        check_emptied(clusters, &assessment)?;
+        check_survivor(clusters, &assessment)?;
         require_free_space(&mut standby).await?;
         check_may_compact(&mut standby).await?;
     }
-    Ok(known)
+    Ok(assessment)
 }
 
 /// Fails for a promoted cluster that a later switchover has frozen, as happens when an old command
@@ -73,26 +74,26 @@ async fn check_not_replaced(standby: &mut EtcdStandby) -> Result<(), Fatal> {
         return Ok(());
     }
     let message = "the cluster at --standby-endpoints was promoted earlier, and a later switchover \
-                   froze it: DO NOT CLEAR ITS ALARMS. To move clients to it again, first make it a \
-                   standby with `etcd-syncer switch --back`";
+                   froze it: DO NOT CLEAR ITS ALARMS; hint: to move clients to it again, first \
+                   make it a standby with `etcd-syncer switch --back`";
     Err(Fatal::new(Exit::Failed, message))
 }
 
 /// Fails if an old primary that is meant to stay frozen accepts writes.
 async fn check_still_frozen(
     clusters: &Clusters,
-    known: &Assessment,
+    assessment: &Assessment,
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
-    if clusters.handover.fences_primary || !known.primary.accepts_writes() {
+    if clusters.handover.fences_primary || !assessment.primary.accepts_writes() {
         return Ok(());
     }
     if read_guard_policy(standby, &clusters.stream).await? != Some(GuardPolicy::Freeze) {
         return Ok(());
     }
     let message = message![
-        "SPLIT BRAIN: the standby is open, and the old primary accepts writes again. Stop its \
-         members, or freeze it with ",
+        "SPLIT BRAIN: the promoted standby and the old primary both accept writes; hint: stop the \
+         old primary's members, or freeze it with ",
         Command::syncer("promote --fence-primary")
     ];
     Err(Fatal::new(Exit::Failed, message))
@@ -104,7 +105,10 @@ async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
     // This compacts nothing: etcd rejects a future revision even for a user with permission.
     match standby.compact(i64::MAX).await {
         Err(failure) if failure.is_permission_denied() => {
-            let message = message!["a promotion compacts the standby: ", failure];
+            let message = message![
+                "a promotion compacts the standby, and the standby denies that: ",
+                failure
+            ];
             Err(Fatal::new(Exit::StandbyRefuses, message))
         }
         Ok(()) | Err(_) => Ok(()),
@@ -113,15 +117,18 @@ async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
 
 /// Fails if the standby was emptied and has not caught up with its earlier index, and neither a
 /// member nor a data directory can supply the rest.
-fn check_emptied(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
-    let (index, before) = (known.checkpoint.index, known.checkpoint.index_before_reset);
-    let is_missing = index < before && known.primary.index().is_none_or(|there| there < before);
+fn check_emptied(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
+    let (index, before) = (
+        assessment.checkpoint.index,
+        assessment.checkpoint.index_before_reset,
+    );
+    let is_missing = index < before && assessment.primary.index().is_none_or(|last| last < before);
     if is_missing && clusters.recovery.data_dirs.is_empty() && !clusters.recovery.accepts_loss {
         let message = format!(
-            "the standby was emptied and is filled anew from the primary's first entry: it holds \
-             entries up to {index}, and before that up to {before}. Name members of the primary that \
-             answer with --primary-endpoints, or disks of members that do not with --data-dir; or \
-             use --accept-loss, and the rest is lost"
+            "the standby was emptied and is being refilled from the primary's first entry: it has \
+             reached index {index}, but was at {before} before; hint: pass reachable members of \
+             the primary with --primary-endpoints, or data directories of stopped members with \
+             --data-dir; hint: to promote without the remaining entries, pass --accept-loss"
         );
         return Err(Fatal::new(Exit::CannotResume, message));
     }
@@ -130,32 +137,32 @@ fn check_emptied(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
 
 /// Fails if the primary is the wrong cluster or is frozen for another standby, or if a
 /// half-installed snapshot cannot be completed.
-fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
-    let ours = known.checkpoint.primary;
-    if let Some(other) = known
+fn check(clusters: &Clusters, assessment: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
+    let expected = assessment.checkpoint.primary;
+    if let Some(other) = assessment
         .primary
         .statuses()
-        .find(|status| status.cluster != ours)
+        .find(|status| status.cluster != expected)
     {
         let message = format!(
-            "--primary-endpoints belong to cluster {}, but the stream's primary is {ours}",
+            "--primary-endpoints belong to cluster {}, but the stream's primary is {expected}",
             other.cluster
         );
         return Err(Fatal::new(Exit::ClusterMismatch, message));
     }
-    let promotion = known.promotion.as_ref();
+    let promotion = assessment.promotion.as_ref();
     if promotion.is_some_and(|(record, _)| record.is_open()) {
         return Ok(());
     }
     if !will_be_whole && !clusters.recovery.accepts_loss {
-        return Err(half_installed(&known.checkpoint, clusters));
+        return Err(half_installed(&assessment.checkpoint, clusters));
     }
-    let is_for_another = known
+    let is_for_another = assessment
         .primary
-        .is_frozen_for_another(known.cluster, &clusters.stream);
+        .is_frozen_for_another(assessment.cluster, &clusters.stream);
     if is_for_another && !clusters.force {
         let error = Clusters::frozen_for_another();
-        return Err(error.followed_by(". If that standby is lost, too, use --force"));
+        return Err(error.followed_by("; hint: if that standby is also lost, pass --force"));
     }
     Ok(())
 }

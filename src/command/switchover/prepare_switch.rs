@@ -65,27 +65,30 @@ pub enum CatchUpMode {
 /// Verifies that the primary can be frozen and that the standby follows it.
 pub async fn ready_to_switch(
     clusters: &Clusters,
-    known: &Assessment,
+    assessment: &Assessment,
 ) -> Result<CatchUpMode, Fatal> {
-    if known.promotion.is_some() {
+    if assessment.promotion.is_some() {
         return Ok(CatchUpMode::Exact);
     }
-    if known.checkpoint.is_marked_diverged() {
+    if assessment.checkpoint.is_marked_diverged() {
         return Err(Fatal::new(Exit::Failed, diverged_history_message()));
     }
     let primary = clusters.connect_primary().await?;
     primary.require_root().await.map_err(|error| {
-        let message = message![error, "; --primary-user must have role root to freeze it"];
+        let message = message![
+            error,
+            "; hint: --primary-user must have role root to freeze the primary"
+        ];
         Fatal::new(error.exit, message)
     })?;
     // The checkpoint was read first, so the primary can be behind it only after a restore.
     let about = primary.read_header().await;
     let about = about.map_err(|failure| primary.fatal("read", &failure))?;
-    if about.revision < known.checkpoint.revision.0 {
+    if about.revision < assessment.checkpoint.revision.0 {
         return Err(Fatal::new(Exit::Failed, diverged_history_message()));
     }
     if !clusters
-        .frozen_for(&primary, known.cluster)
+        .frozen_for(&primary, assessment.cluster)
         .await?
         .is_empty()
     {
@@ -98,22 +101,22 @@ pub async fn ready_to_switch(
     {
         return Err(Fatal::new(Exit::Failed, why));
     }
-    let course = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
+    let mode = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
     Box::pin(refuse_stray_writes::wait_for_repair(clusters)).await?;
-    Ok(course)
+    Ok(mode)
 }
 
 /// Waits until the standby's lag is short, because the primary stays frozen for that long. If
-/// `course` is `Exact` and only merging can close the gap, returns `Merging` early.
+/// `mode` is `Exact` and only merging can close the gap, returns `Merging` early.
 async fn wait_for_standby(
     clusters: &Clusters,
     primary: &Cluster,
-    course: CatchUpMode,
+    mode: CatchUpMode,
 ) -> Result<CatchUpMode, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let is_aligned = clusters.checkpoint(&mut standby).await?.0.is_aligned();
     let steering = async {
-        match course {
+        match mode {
             CatchUpMode::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
             CatchUpMode::Exact => std::future::pending().await,
             CatchUpMode::Merging => loop {
@@ -123,7 +126,7 @@ async fn wait_for_standby(
         }
     };
     tokio::select! {
-        close = Box::pin(wait_for_low_lag(clusters, primary)) => close.map(|()| course),
+        close = Box::pin(wait_for_low_lag(clusters, primary)) => close.map(|()| mode),
         behind = Box::pin(steering) => behind.map(|()| CatchUpMode::Merging),
     }
 }
@@ -136,18 +139,19 @@ async fn falls_behind(
 ) -> Result<(), Fatal> {
     let (began, mut before) = (Instant::now(), None);
     loop {
-        let held = clusters.checkpoint(standby).await?.0.revision.0;
+        let replicated = clusters.checkpoint(standby).await?.0.revision.0;
         let about = primary.read_header().await;
         let gap = about
-            .map_err(|failure| primary.fatal("ask", &failure))?
+            .map_err(|failure| primary.fatal("query", &failure))?
             .revision
-            - held;
+            - replicated;
         let is_late = began.elapsed() > EXACT_WITHIN;
-        if before.is_some_and(|(then, was)| held > then && gap > GAP_MIN && (gap >= was || is_late))
-        {
+        if before.is_some_and(|(then, was)| {
+            replicated > then && gap > GAP_MIN && (gap >= was || is_late)
+        }) {
             return Ok(());
         }
-        before = Some((held, gap));
+        before = Some((replicated, gap));
         tokio::time::sleep(COMPARE_EVERY).await;
     }
 }
@@ -157,20 +161,20 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
     let (began, mut owed_before) = (Instant::now(), i64::MAX);
     let mut behind_before = 2 * LAG_MAX;
     loop {
-        let asked = Instant::now();
+        let probed_at = Instant::now();
         // The alarm query is itself a log entry, so it marks the point that the standby must reach.
-        let question = liveness_probe::member(fastrand::u32(..));
-        check_alarms(&primary.alarms_tagged_with(question).await?)?;
+        let probe = liveness_probe::member(fastrand::u32(..));
+        check_alarms(&primary.alarms_tagged_with(probe).await?)?;
         let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
         let goal = match source.sees_probes {
-            true => Goal::Entry(question, primary.index().await?),
+            true => Goal::Entry(probe, primary.index().await?),
             false => Goal::revision_of(primary).await?,
         };
         let late = wait_for_stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {
             return Err(Fatal::new(Exit::Failed, why));
         }
-        let behind = asked.elapsed();
+        let behind = probed_at.elapsed();
         let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
         let behind_by = checkpoint.revision.0 - standby.about().await?.revision;
         // Clients would have to wait until an aligned standby has written these padding revisions.
@@ -194,10 +198,11 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
             return Ok(());
         }
         if is_late {
-            let padding = (owed > 0).then(|| format!(" and lacks {}", pluralize(owed, "revision")));
+            let padding =
+                (owed > 0).then(|| format!(" and is missing {}", pluralize(owed, "revision")));
             let message = format!(
-                "the standby is {behind:.0?} behind{}, and comes no closer: \
-                 switch when the primary has less to do",
+                "the standby is {behind:.0?} behind{}, and is not catching up; hint: switch over \
+                 when the primary is less busy",
                 padding.unwrap_or_default()
             );
             return Err(Fatal::new(Exit::Failed, message));
@@ -207,16 +212,16 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
     }
 }
 
-/// Like `wait_for_standby`, but switches `course` to merging if necessary, and waits again.
+/// Like `wait_for_standby`, but switches `mode` to merging if necessary, and waits again.
 async fn catch_up(
     clusters: &Clusters,
     primary: &Cluster,
-    course: &mut CatchUpMode,
+    mode: &mut CatchUpMode,
 ) -> Result<(), Fatal> {
     loop {
-        let waiting = Box::pin(wait_for_standby(clusters, primary, *course));
-        let needed = log_if_slow("waiting until the standby follows closely", waiting).await?;
-        if std::mem::replace(course, needed) == needed {
+        let waiting = Box::pin(wait_for_standby(clusters, primary, *mode));
+        let needed = log_if_slow("waiting for the standby to catch up", waiting).await?;
+        if std::mem::replace(mode, needed) == needed {
             return Ok(());
         }
     }
@@ -225,17 +230,20 @@ async fn catch_up(
 /// How a switchover would affect clients now, and which users could not log in.
 pub async fn switchover_impact(
     clusters: &Clusters,
-    course: CatchUpMode,
+    assessment: &Assessment,
+    mode: CatchUpMode,
 ) -> Result<(ClientImpact, BTreeSet<String>), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let found = client_impact(&mut standby, &clusters.stream).await?;
-    let advice = match found.misaligned_leased_keys {
+    let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
+    let impact = match found.misaligned_leased_keys {
         Some(strayed) => {
-            ClientImpact::for_lossless(found.is_merged || course == CatchUpMode::Merging, strayed)
+            ClientImpact::for_lossless(found.is_merged || mode == CatchUpMode::Merging, strayed)
         }
+        None if gap > RAISED_MAX => ClientImpact::Below,
         None => ClientImpact::Ahead,
     };
-    Ok((advice, found.locked_out))
+    Ok((impact, found.locked_out))
 }
 
 /// Does the slow work that does not disturb clients, and returns with the standby following
@@ -243,21 +251,21 @@ pub async fn switchover_impact(
 pub(super) async fn prepare(
     clusters: &Clusters,
     primary: &Cluster,
-    mut course: CatchUpMode,
-    kept: &LeaseKeeper,
+    mut mode: CatchUpMode,
+    keeper: &LeaseKeeper,
     steps: &mut Steps<'_>,
 ) -> Result<Option<Watermark>, Fatal> {
-    catch_up(clusters, primary, &mut course).await?;
+    catch_up(clusters, primary, &mut mode).await?;
     let mut verified = None;
     for _ in 0..PREPARED_MAX {
         let began_at = primary.index().await?;
-        Box::pin(prepare_at(clusters, began_at, primary, kept, steps)).await?;
+        Box::pin(prepare_at(clusters, began_at, primary, keeper, steps)).await?;
         // A merging instance does not repair stray writes; this command does so after the fence.
-        if course == CatchUpMode::Exact {
+        if mode == CatchUpMode::Exact {
             let waiting = Box::pin(refuse_stray_writes::wait_for_repair(clusters));
             verified = log_if_slow("checking for stray writes", waiting).await?;
         }
-        catch_up(clusters, primary, &mut course).await?;
+        catch_up(clusters, primary, &mut mode).await?;
         let now = primary.index().await?;
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
             break;
@@ -270,28 +278,28 @@ async fn prepare_at(
     clusters: &Clusters,
     index: RaftIndex,
     primary: &Cluster,
-    kept: &LeaseKeeper,
+    keeper: &LeaseKeeper,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let leases = leases_of(&mut standby, &clusters.stream).await?;
-    let granting = kept.grant(&mut standby, &leases);
+    let granting = keeper.grant(&mut standby, &leases);
     log_if_slow("granting leases", granting).await?;
-    steps.done(format!(
+    steps.detail(format!(
         "granted {}, without keys",
         pluralize(leases.len(), "lease")
     ));
-    steps.done("began to raise revision and raft index: clients still write".to_owned());
+    steps.detail("started raising the revision and raft index; clients can still write");
     let raising = raise_index(clusters, index, INDEX_RAISED_MAX);
     let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
     let (raised, revision) = log_if_slow(
-        "raising revision and raft index",
+        "raising the revision and raft index",
         futures_util::future::join(raising, revision),
     )
     .await;
-    steps.done(raised);
+    steps.detail(raised);
     if let Some(revision) = revision? {
-        steps.done(revision);
+        steps.detail(revision);
     }
     Ok(())
 }
@@ -324,14 +332,14 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
     };
     if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
         let message = message![
-            "somebody else freezes the primary right now, or did not finish that: DO NOT CLEAR ITS \
-             ALARMS. Run this again to see what came of it, or take it back with ",
+            "another command is freezing the primary, or was interrupted while doing so: DO NOT \
+             CLEAR ITS ALARMS; hint: run this command again to see the result, or abort with ",
             Command::syncer("switch --abort")
         ];
         return Err(Fatal::new(Exit::Fenced, message));
     }
     let message = message![
-        "the primary has an alarm ({alarm:?} on member {member}): clear it first, with ",
+        "the primary has an alarm ({alarm:?} on member {member}); hint: clear it first with ",
         Command::etcdctl(Side::Primary, "alarm disarm")
     ];
     Err(Fatal::new(Exit::Failed, message))
@@ -353,8 +361,8 @@ mod tests {
             (vec![full, freezing], Exit::Fenced, false),
         ] {
             let error = check_alarms(&alarms).unwrap_err();
-            let said = error.message.contains("=PRIMARY alarm disarm");
-            assert_eq!((error.exit, said), (exit, clears), "{error}");
+            let suggests_disarm = error.message.contains("=PRIMARY alarm disarm");
+            assert_eq!((error.exit, suggests_disarm), (exit, clears), "{error}");
         }
     }
 }

@@ -28,61 +28,60 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::{self, ReplicaStatus};
 use crate::source::{files, watch};
+use crate::text::without_hints;
 
 /// The remedy for entries that cannot be fetched.
-const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
-                      entries with --accept-loss";
+const REMEDY: &str = "stop that member and pass its data directory with --data-dir, or pass \
+                      --accept-loss to promote without these entries";
 
 /// Writes all recoverable entries to the standby, and returns their number.
 pub(super) async fn recover_entries(
     clusters: &Clusters,
-    known: &Assessment,
+    assessment: &Assessment,
     steps: &mut Steps<'_>,
 ) -> Result<u64, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let (mut held, _) = clusters.checkpoint(&mut standby).await?;
-    let mut brought = 0;
+    let (mut checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+    let mut recovered = 0;
     if !clusters.recovery.data_dirs.is_empty() {
         let from = files::ReplayFrom::DataDirs(clusters.recovery.data_dirs.clone());
-        let report = Box::pin(replay(clusters, from, &held)).await?;
-        steps.done(describe("the disks", &held, &report));
-        brought = entries(&held, &report);
-        held = clusters.checkpoint(&mut standby).await?.0;
+        let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
+        steps.progress(describe("the data directories", &checkpoint, &report));
+        recovered = entries(&checkpoint, &report);
+        checkpoint = clusters.checkpoint(&mut standby).await?.0;
     }
-    let Some((endpoint, status)) = survivor(clusters, known, &held) else {
-        return Ok(brought);
+    let Some((endpoint, status)) = survivor(clusters, assessment, &checkpoint) else {
+        return Ok(recovered);
     };
     let (primary, missing) = (
         clusters.primary.as_ref(),
-        status.ahead_of(&held).unwrap_or_default(),
+        status.ahead_of(&checkpoint).unwrap_or_default(),
     );
     let Some(primary) = primary else {
-        return Ok(brought);
+        return Ok(recovered);
     };
-    let fetched = Box::pin(fetch(primary, endpoint, &held)).await;
+    let fetched = Box::pin(fetch(primary, endpoint, &checkpoint)).await;
     if let Err(error) = &fetched
         && missing == 0
-        && held.is_consistent()
+        && checkpoint.is_consistent()
     {
-        steps.done(format!(
-            "users, and leases without keys, stay as last polled: {error}"
+        steps.warning(format!(
+            "users and leases without keys are as of the last poll: {error}"
         ));
-        return Ok(brought);
+        return Ok(recovered);
     }
     let fetched = fetched.map_err(|error| {
-        let message = format!(
-            "entries are missing that {endpoint} has ({missing}), and it does not give them \
-             ({error}): {REMEDY}"
-        );
+        let (missing, cause) = (pluralize(missing, "entry"), without_hints(&error.message));
+        let message = format!("cannot recover {missing} from {endpoint} ({cause}); hint: {REMEDY}");
         Fatal::new(error.exit, message)
     })?;
     // Without a raft index, there is no position from which to replay.
-    if !held.source.traits().has_raft_index {
+    if !checkpoint.source.traits().has_raft_index {
         let (standby, _) = clusters.standby().await?;
         let replica = Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default()));
         Box::pin(watch::install_saved(replica.await?, fetched.path())).await?;
-        steps.done(format!(
-            "brought users, leases and {} over from {endpoint}",
+        steps.progress(format!(
+            "recovered users, leases and {} from {endpoint}",
             pluralize(missing, "revision")
         ));
         return Ok(missing);
@@ -91,49 +90,50 @@ pub(super) async fn recover_entries(
         file: fetched.path().to_owned(),
         wal: None,
     };
-    let report = Box::pin(replay(clusters, from, &held)).await?;
-    steps.done(describe(endpoint, &held, &report));
-    Ok(brought + entries(&held, &report))
+    let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
+    steps.progress(describe(endpoint, &checkpoint, &report));
+    Ok(recovered + entries(&checkpoint, &report))
 }
 
 /// The member from which to recover missing entries, if there is one.
 fn survivor<'a>(
     clusters: &Clusters,
-    known: &'a Assessment,
-    held: &Checkpoint,
+    assessment: &'a Assessment,
+    checkpoint: &Checkpoint,
 ) -> Option<(&'a str, &'a Status)> {
-    let (endpoint, status) = known.primary.furthest()?;
+    let (endpoint, status) = assessment.primary.furthest()?;
     // Users and leases change without a revision, and a watch has them only as of its last poll.
     let may_lack_polls =
-        held.source.traits().polls_users_and_leases && status.ahead_of(held) == Some(0);
+        checkpoint.source.traits().polls_users_and_leases && status.ahead_of(checkpoint) == Some(0);
     // A primary that accepts writes is always ahead, and the operator has accepted that by --force.
-    if clusters.recovery.accepts_loss || (known.primary.accepts_writes() && !may_lack_polls) {
+    if clusters.recovery.accepts_loss || (assessment.primary.accepts_writes() && !may_lack_polls) {
         return None;
     }
-    let (ahead, completes) = (status.ahead_of(held)?, !held.is_consistent());
+    let (ahead, completes) = (status.ahead_of(checkpoint)?, !checkpoint.is_consistent());
     // After the freeze, the log contains only rejected writes.
-    let has_more = known.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
+    let has_more = assessment.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
     (completes || has_more).then_some((endpoint, status))
 }
 
 /// True if there is a source from which a half-installed snapshot can be completed.
-pub(super) fn can_complete(clusters: &Clusters, known: &Assessment) -> bool {
+pub(super) fn can_complete(clusters: &Clusters, assessment: &Assessment) -> bool {
     !clusters.recovery.data_dirs.is_empty()
-        || survivor(clusters, known, &known.checkpoint).is_some()
+        || survivor(clusters, assessment, &assessment.checkpoint).is_some()
 }
 
 /// Fails before the confirmation prompt if the recovery would fail after it.
-pub(super) fn check_survivor(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
-    match survivor(clusters, known, &known.checkpoint) {
+pub(super) fn check_survivor(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
+    match survivor(clusters, assessment, &assessment.checkpoint) {
         Some((endpoint, status))
             if clusters.recovery.data_dirs.is_empty()
-                && known.checkpoint.source.traits().has_raft_index
+                && assessment.checkpoint.source.traits().has_raft_index
                 && status.version.starts_with("3.4.") =>
         {
-            let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
+            let missing = status.index.0.saturating_sub(assessment.checkpoint.index.0);
+            let missing = pluralize(missing, "entry");
             let message = format!(
-                "entries are missing that {endpoint} has ({missing}), and etcd 3.4 gives them to \
-                 nobody: {REMEDY}"
+                "cannot recover {missing} from {endpoint}, because a snapshot of etcd 3.4 cannot \
+                 be replayed; hint: {REMEDY}"
             );
             Err(Fatal::new(Exit::Failed, message))
         }
@@ -144,22 +144,22 @@ pub(super) fn check_survivor(clusters: &Clusters, known: &Assessment) -> Result<
 async fn replay(
     clusters: &Clusters,
     from: files::ReplayFrom,
-    held: &Checkpoint,
+    checkpoint: &Checkpoint,
 ) -> Result<files::ReplayReport, Fatal> {
-    let releases = held
+    let versions = checkpoint
         .etcd_versions
         .filter(|span| span.lowest == span.highest);
     let options = files::ReplayOptions {
         from,
-        primary_version: releases.map(|span| span.lowest),
-        primary_cluster: Some(held.primary),
+        primary_version: versions.map(|span| span.lowest),
+        primary_cluster: Some(checkpoint.primary),
         include_undetermined: false,
         until_index: None,
         until_revision: None,
         replica: replica::ReplicaOptions {
             // Merge revisions early, because clients are waiting.
             exact_replay_max: replica::ReplayLimit::Fixed(replica::HURRIED_REPLAY_MAX),
-            ..wait_for_stream::options(&clusters.standby, &clusters.stream, held)?
+            ..wait_for_stream::options(&clusters.standby, &clusters.stream, checkpoint)?
         },
         dump_state: None,
     };
@@ -175,11 +175,14 @@ async fn replay(
 async fn fetch(
     primary: &ClusterConfig,
     endpoint: &str,
-    held: &Checkpoint,
+    checkpoint: &Checkpoint,
 ) -> Result<NamedTempFile, Fatal> {
     let failed = |error: std::io::Error| {
-        let folder = std::env::temp_dir();
-        let message = format!("cannot write to {} (see TMPDIR): {error}", folder.display());
+        let directory = std::env::temp_dir();
+        let message = format!(
+            "cannot write to {} (see TMPDIR): {error}",
+            directory.display()
+        );
         Fatal::new(Exit::Failed, message)
     };
     let file = NamedTempFile::with_prefix("etcd-syncer-").map_err(failed)?;
@@ -187,7 +190,7 @@ async fn fetch(
     let member = member.member(endpoint);
     let out = file.as_file().try_clone().map_err(failed)?;
     member.save(out).await?;
-    if held.source.traits().may_have_namespace {
+    if checkpoint.source.traits().may_have_namespace {
         Box::pin(watch::verify_saved(&member, file.as_file())).await?;
     }
     Ok(file)
@@ -195,22 +198,23 @@ async fn fetch(
 
 /// The number of recovered entries. Without a raft index, only entries with a revision can be
 /// counted.
-fn entries(held: &Checkpoint, report: &files::ReplayReport) -> u64 {
-    match held.source.traits().has_raft_index {
-        true => held.index.distance_to(report.to),
-        false => report.revision.0.abs_diff(held.revision.0),
+fn entries(checkpoint: &Checkpoint, report: &files::ReplayReport) -> u64 {
+    match checkpoint.source.traits().has_raft_index {
+        true => checkpoint.index.distance_to(report.to),
+        false => report.revision.0.abs_diff(checkpoint.revision.0),
     }
 }
 
-fn describe(source: &str, held: &Checkpoint, report: &files::ReplayReport) -> String {
-    let (entries, revision) = (entries(held, report), report.revision);
+fn describe(source: &str, checkpoint: &Checkpoint, report: &files::ReplayReport) -> String {
+    let (entries, revision) = (entries(checkpoint, report), report.revision);
     let doubtful: u64 = report.undetermined.iter().map(|tail| tail.count).sum();
-    let left = match doubtful {
+    let skipped = match doubtful {
         0 => String::new(),
         _ => format!(
-            "; left out {doubtful} that may never have been committed, see `etcd-syncer dump wal`"
+            "; skipped {doubtful} that may never have been committed; hint: inspect them with \
+             `etcd-syncer dump wal`"
         ),
     };
     let entries = pluralize(entries, "entry");
-    format!("brought {entries} over from {source}, up to revision {revision}{left}")
+    format!("recovered {entries} from {source}, up to revision {revision}{skipped}")
 }

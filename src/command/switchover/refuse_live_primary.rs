@@ -15,38 +15,40 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 /// has lost its quorum keeps sending heartbeats for up to two election timeouts.
 const MARGIN: Duration = Duration::from_secs(2);
 
-const WRITABLE: &str = "the primary takes writes: clients would write to both clusters. Stop its \
-                        members, or use --force, and what is written there from now on is lost";
+const WRITABLE: &str = "the primary accepts writes, so clients would write to both clusters (split \
+                        brain); hint: stop its members, or pass --force and lose all later writes \
+                        to the primary";
 
 /// Fails if a member accepts writes, or a running instance stays in contact with a leader.
 pub(super) async fn check_primary_is_lost(
     clusters: &Clusters,
-    survey: &PrimaryStatus,
+    primary: &PrimaryStatus,
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
     if clusters.force {
         return Ok(());
     }
-    if survey.accepts_writes() {
+    if primary.accepts_writes() {
         return Err(Fatal::new(Exit::Failed, WRITABLE));
     }
     // A primary with a quorum that rejects writes is frozen, and its leader still sends heartbeats.
-    if survey.has_quorum() || !has_leader_contact(standby, &clusters.stream).await? {
+    if primary.has_quorum() || !has_leader_contact(standby, &clusters.stream).await? {
         return Ok(());
     }
-    let endpoints = match survey.members.is_empty() {
+    let endpoints = match primary.members.is_empty() {
         true => "",
         false => {
-            ", although no member with a quorum responds at --primary-endpoints (are those \
-                  URLs outdated?)"
+            ", although no member with a quorum responds at --primary-endpoints (are those URLs \
+             outdated?)"
         }
     };
     let message = message![
-        "the primary takes writes: a running etcd-syncer is in contact with its leader{endpoints}. \
-         Clients would write to both clusters (split brain). For a planned move use ",
+        "the primary accepts writes: a running etcd-syncer is in contact with its \
+         leader{endpoints}. Clients would write to both clusters (split brain); hint: for a \
+         planned switchover, use ",
         Command::syncer("switch"),
-        ". Otherwise stop the primary's members, or use --force, and later writes to the primary \
-         are lost"
+        "; hint: for a failover, stop the primary's members, or pass --force and lose all later \
+         writes to the primary"
     ];
     Err(Fatal::new(Exit::Failed, message))
 }

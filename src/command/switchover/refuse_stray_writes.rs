@@ -48,9 +48,10 @@ pub(super) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
         }
         if began.elapsed() > REPAIRED_WITHIN {
             let message = format!(
-                "another client wrote to {keys} in the standby, and the repair has not finished \
-                 within {REPAIRED_WITHIN:?}. The primary was not frozen. Stop that client, see \
-                 `etcd-syncer status` for what blocks the repair, and run this again"
+                "another client wrote to {keys} in the standby, and the repair did not finish \
+                 within {REPAIRED_WITHIN:?}, so the primary was not frozen; hint: stop that \
+                 client, check `etcd-syncer status` for what blocks the repair, and run this \
+                 command again"
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
@@ -78,14 +79,14 @@ pub(super) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal>
 /// If some remain unrepaired while clients can still return to the frozen primary.
 pub(super) async fn repair(
     clusters: &Clusters,
-    known: &Assessment,
+    assessment: &Assessment,
     promoting: &mut Promoting<EtcdStandby>,
     since: Option<Watermark>,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     // Skip a lost primary, where each request would wait for its timeout.
     let primary = clusters.primary.as_ref();
-    let primary = primary.filter(|_| known.primary.has_quorum());
+    let primary = primary.filter(|_| assessment.primary.has_quorum());
     let primary = primary.map(|it| MemberClients::new(it.endpoints.clone(), &it.session));
     let path = temporary_stray_file();
     let repairing = Box::pin(promoting.repair_strays(since, primary.as_ref(), &path));
@@ -93,7 +94,7 @@ pub(super) async fn repair(
     let (repaired, left) = (report.repaired.iter(), report.left.iter());
     let (repaired, left, file) = (KeySample::of(repaired), KeySample::of(left), path.display());
     if repaired.count > 0 {
-        steps.done(format!(
+        steps.warning(format!(
             "repaired stray writes to {repaired}; they are saved in {file}"
         ));
     }
@@ -109,7 +110,7 @@ pub(super) async fn repair(
     if is_frozen && primary.is_some() && !clusters.recovery.accepts_loss {
         return Err(Fatal::new(Exit::Failed, message));
     }
-    steps.done(message);
+    steps.warning(message);
     Ok(())
 }
 
@@ -117,14 +118,14 @@ pub(super) async fn repair(
 /// operator's choices.
 pub(super) async fn repair_or_explain(
     clusters: &Clusters,
-    known: &Assessment,
+    assessment: &Assessment,
     promoting: &mut Promoting<EtcdStandby>,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let repaired = repair(clusters, known, promoting, None, steps).await;
+    let repaired = repair(clusters, assessment, promoting, None, steps).await;
     repaired.map_err(|error| match error.exit == Exit::Failed {
         true => error.followed_by(message![
-            ". Return to the primary with ",
+            "; hint: return to the primary with ",
             Command::syncer("switch --abort"),
             ", or open the standby as it is with ",
             Command::syncer("promote --accept-loss")
@@ -152,7 +153,7 @@ pub(super) async fn late_step<S: Standby>(
         Err(_) => format!("no result within {LISTING_TIMEOUT:?}"),
     };
     Some(format!(
-        "other clients wrote to the standby during the promotion, and it is unknown whether to \
-         replicated keys: {why}"
+        "other clients wrote to the standby during the promotion, and it is unknown whether they \
+         changed replicated keys: {why}"
     ))
 }

@@ -35,6 +35,11 @@ pub struct PromotionReport {
     pub user: Option<String>,
     /// True if auth was enabled on the primary and is disabled in this cluster.
     pub is_open_to_anybody: bool,
+    /// These two select the advice for clients in the text report.
+    #[serde(skip)]
+    pub has_auth: bool,
+    #[serde(skip)]
+    pub has_leases: bool,
     pub elevated_user: Option<ElevatedUser>,
     /// False if no member of the primary responded, so that it may still accept writes.
     pub is_primary_checked: bool,

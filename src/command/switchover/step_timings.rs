@@ -3,10 +3,22 @@
 
 use std::time::Instant;
 
+/// Decides whether a step is printed without `--verbose`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StepKind {
+    /// An internal step.
+    Detail,
+    /// A change that matters to the operator, such as the freeze of the primary.
+    Progress,
+    Warning,
+}
+
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct FinishedStep {
     pub what: String,
     pub seconds: f64,
+    #[serde(skip)]
+    pub kind: StepKind,
 }
 
 /// Collects finished steps and times each one from the end of the previous step.
@@ -27,10 +39,26 @@ impl<'a> Steps<'a> {
         }
     }
 
-    pub(super) fn done(&mut self, what: String) {
+    pub(super) fn detail(&mut self, what: impl Into<String>) {
+        self.record(StepKind::Detail, what.into());
+    }
+
+    pub(super) fn progress(&mut self, what: impl Into<String>) {
+        self.record(StepKind::Progress, what.into());
+    }
+
+    pub(super) fn warning(&mut self, what: impl Into<String>) {
+        self.record(StepKind::Warning, what.into());
+    }
+
+    fn record(&mut self, kind: StepKind, what: String) {
         let seconds = self.since.elapsed().as_secs_f64();
         self.since = Instant::now();
-        let done = FinishedStep { what, seconds };
+        let done = FinishedStep {
+            what,
+            seconds,
+            kind,
+        };
         (self.show)(&done);
         self.done.push(done);
     }

@@ -16,12 +16,14 @@ use super::assessment::Assessment;
 use super::clusters::Clusters;
 use super::hold_leases::renew_in_background;
 use super::prepare_switch::{CatchUpMode, INDEX_RAISED_MAX, prepare};
-use super::promote::{concurrent_promotion, finish, raise_index, run_promotion, take_stream};
+use super::promote::{
+    FENCED, concurrent_promotion, finish, raise_index, run_promotion, take_stream,
+};
 use super::refuse_stray_writes;
 use super::report::PromotionReport;
 use super::step_timings::{FinishedStep, Steps};
 use super::thaw_lock::{acquire_thaw_lock, wait_for_thaw};
-use crate::client::Cluster;
+use crate::client::{Cluster, log_if_slow};
 use crate::command::wait_for_stream;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
@@ -30,7 +32,7 @@ use crate::pipeline::freeze;
 use crate::replica::{LeaseKeeper, Replica, Watermark};
 use crate::source::watch::LastPoll;
 use crate::standby::{EtcdStandby, Failure, Leases as _};
-use crate::text::{Command, Message, Side, message};
+use crate::text::{Command, Message, Side, message, without_hints};
 
 /// How long the primary stays frozen while the standby is missing its last entries.
 const FROZEN_MAX: Duration = Duration::from_secs(10);
@@ -56,11 +58,11 @@ enum RemainingFreeze {
 /// aborts it.
 pub async fn switch(
     clusters: &Clusters,
-    known: &Assessment,
-    course: CatchUpMode,
+    assessment: &Assessment,
+    mode: CatchUpMode,
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<PromotionReport, Fatal> {
-    let switching = run_switchover(clusters, known, course, Steps::new(&mut show));
+    let switching = run_switchover(clusters, assessment, mode, Steps::new(&mut show));
     let mut report = match Box::pin(switching).await {
         Err(error) if error.exit == Exit::Fenced => {
             return Err(concurrent_promotion(clusters).await.unwrap_or(error));
@@ -70,50 +72,50 @@ pub async fn switch(
     // Clients may have written more than expected between the preparation and the freeze.
     let mut steps = Steps::new(&mut show);
     let index = RaftIndex(report.index);
-    steps.done(raise_index(clusters, index, INDEX_RAISED_MAX).await);
+    steps.detail(raise_index(clusters, index, INDEX_RAISED_MAX).await);
     report.steps.extend(steps.into_done());
     Ok(report)
 }
 
 async fn run_switchover(
     clusters: &Clusters,
-    known: &Assessment,
-    course: CatchUpMode,
+    assessment: &Assessment,
+    mode: CatchUpMode,
     mut steps: Steps<'_>,
 ) -> Result<PromotionReport, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let promotion = clusters.promotion(&mut standby).await?;
-    if promotion.is_some() != known.promotion.is_some() {
-        let message = "somebody else is promoting this standby, or has done so just now";
+    if promotion.is_some() != assessment.promotion.is_some() {
+        let message = "another command is promoting this standby, or has just promoted it";
         return Err(Fatal::new(Exit::Fenced, message));
     }
     if matches!(&promotion, Some((record, _)) if record.is_open()) {
-        return Box::pin(run_promotion(clusters, known, steps)).await;
+        return Box::pin(run_promotion(clusters, assessment, steps)).await;
     }
     let primary = clusters.connect_primary().await?;
     if promotion.is_some() {
         wait_for_thaw(clusters).await?;
     }
-    let before = clusters.frozen_for(&primary, known.cluster).await?;
+    let before = clusters.frozen_for(&primary, assessment.cluster).await?;
     if let Some((record, _)) = promotion {
         if !ends_with_freeze(&record.checkpoint, &before) {
-            let message = "the standby was fenced, and the primary takes writes that it will never \
-                           get: take that back with --abort, and switch again";
+            let message = "the standby is fenced, but the primary accepts writes that will never \
+                           be replicated; hint: roll back with --abort, then repeat the switchover";
             return Err(Fatal::new(Exit::Failed, message));
         }
-        let promoting = Box::pin(run_promotion(clusters, known, steps));
+        let promoting = Box::pin(run_promotion(clusters, assessment, steps));
         return promoting.await.map_err(stays_frozen);
     }
     let last_poll = Box::pin(prepare_last_poll(clusters, &mut standby)).await?;
-    let kept = LeaseKeeper::default();
-    let _renewing = renew_in_background(clusters, &kept);
+    let keeper = LeaseKeeper::default();
+    let _renewing = renew_in_background(clusters, &keeper);
     let verified = match before.is_empty() {
-        true => Box::pin(prepare(clusters, &primary, course, &kept, &mut steps)).await?,
+        true => Box::pin(prepare(clusters, &primary, mode, &keeper, &mut steps)).await?,
         false => None,
     };
     let began = Instant::now();
-    let prepared = (kept, verified, steps);
-    let opening = freeze_and_open(clusters, &primary, &before, known, last_poll, prepared);
+    let prepared = (keeper, verified, steps);
+    let opening = freeze_and_open(clusters, &primary, &before, assessment, last_poll, prepared);
     let mut report = Box::pin(opening).await?;
     // The hook's time is not downtime: the standby is already open.
     let hook = report.on_open.as_ref().map_or(0.0, |hook| hook.seconds);
@@ -128,15 +130,19 @@ async fn freeze_and_open(
     clusters: &Clusters,
     primary: &Cluster,
     before: &[MemberId],
-    known: &Assessment,
+    assessment: &Assessment,
     last_poll: Option<LastPoll>,
-    (kept, verified, mut steps): (LeaseKeeper, Option<Watermark>, Steps<'_>),
+    (keeper, verified, mut steps): (LeaseKeeper, Option<Watermark>, Steps<'_>),
 ) -> Result<PromotionReport, Fatal> {
-    let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
+    let own = freeze::member(assessment.cluster, &clusters.stream, fastrand::u16(..));
     let members = [before, &[own]].concat();
     let freezing = Box::pin(freeze(
         clusters, primary, own, &members, last_poll, &mut steps,
     ));
+    let freezing = log_if_slow(
+        "waiting for the standby while the primary is frozen",
+        freezing,
+    );
     let frozen = tokio::time::timeout(TAKEOVER_TIMEOUT, freezing).await;
     let replica = match frozen.unwrap_or_else(|_| Err(no_response_error(TAKEOVER_TIMEOUT))) {
         Ok(replica) => replica,
@@ -146,8 +152,8 @@ async fn freeze_and_open(
     let fencing = tokio::time::timeout(FROZEN_MAX, Box::pin(replica.fence())).await;
     let fenced = fencing.map_err(|_| stays_frozen(no_response_error(FROZEN_MAX)))?;
     let mut promoting = fenced.map_err(stays_frozen)?;
-    promoting.set_lease_keeper(kept);
-    steps.done("fenced: no syncer or replay can write any more".to_owned());
+    promoting.set_lease_keeper(keeper);
+    steps.detail(FENCED);
     let frozen_by = async {
         wait_for_thaw(clusters).await?;
         clusters.connect_primary().await?.frozen_by().await
@@ -155,21 +161,30 @@ async fn freeze_and_open(
     let mut frozen_by = Box::pin(frozen_by).await.map_err(stays_frozen)?;
     frozen_by.retain(|member| members.contains(member));
     if !ends_with_freeze(&promoting.record().checkpoint, &frozen_by) {
-        let abandoned = promoting.abort(clusters.user()).await;
-        abandoned.map_err(stays_frozen)?;
-        let message = "somebody let the primary take writes again: the standby was left as it was";
+        let aborted = promoting.abort(clusters.user()).await;
+        aborted.map_err(stays_frozen)?;
+        let message = "another client unfroze the primary, so the standby was not promoted";
         let error = Fatal::new(Exit::Failed, message);
         return Err(Box::pin(thaw_after_error(clusters, own, &error)).await);
     }
     let repairing =
-        refuse_stray_writes::repair(clusters, known, &mut promoting, verified, &mut steps);
+        refuse_stray_writes::repair(clusters, assessment, &mut promoting, verified, &mut steps);
     if let Err(error) = Box::pin(repairing).await {
-        let abandoned = promoting.abort(clusters.user()).await;
-        abandoned.map_err(|why| stays_frozen(Fatal::new(why.exit, message![error, "; ", why])))?;
+        let aborted = promoting.abort(clusters.user()).await;
+        aborted.map_err(|why| {
+            let message = message![without_hints(&error.message), "; the abort failed: ", why];
+            stays_frozen(Fatal::new(why.exit, message))
+        })?;
         return Err(Box::pin(thaw_after_error(clusters, own, &error)).await);
     }
-    let resting = std::future::ready(Ok(()));
-    let finishing = Box::pin(finish(clusters, &mut promoting, known, resting, steps));
+    let primary_check = std::future::ready(Ok(()));
+    let finishing = Box::pin(finish(
+        clusters,
+        &mut promoting,
+        assessment,
+        primary_check,
+        steps,
+    ));
     finishing.await.map_err(stays_frozen)
 }
 
@@ -185,7 +200,7 @@ async fn freeze(
 ) -> Result<Replica<EtcdStandby>, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     primary.freeze(own).await?;
-    steps.done("froze the primary: it takes no writes any more".to_owned());
+    steps.progress("froze the primary: it no longer accepts writes");
     let began = Instant::now();
     let (revision, _) = primary.revision_and_key_count().await?;
     let checkpoint = loop {
@@ -201,7 +216,8 @@ async fn freeze(
             let why = why_late(primary, &mut standby, own).await;
             let index = checkpoint.index;
             let message = message![
-                "the standby is at index {index} and did not get all entries within {FROZEN_MAX:?}: ",
+                "the standby is at index {index} and did not receive all entries within \
+                 {FROZEN_MAX:?}",
                 why
             ];
             return Err(Fatal::new(Exit::Failed, message));
@@ -210,13 +226,14 @@ async fn freeze(
     };
     if Revision(revision) != checkpoint.revision {
         let message = format!(
-            "the primary is at revision {revision}, and the standby holds {}: they differ",
+            "the primary is at revision {revision}, but the standby has replicated up to revision \
+             {}",
             checkpoint.revision
         );
         return Err(Fatal::new(Exit::Failed, message));
     }
-    steps.done(format!(
-        "the standby holds everything, up to revision {revision}"
+    steps.detail(format!(
+        "the standby has replicated every write, up to revision {revision}"
     ));
     match last_poll {
         Some(poll) => Box::pin(finish_last_poll(clusters, poll, own, steps)).await,
@@ -255,30 +272,43 @@ async fn finish_last_poll(
         taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
     }
     let (replica, step) = Box::pin(poll.finish(taken?, frozen)).await?;
-    steps.done(step);
+    steps.progress(step);
     Ok(replica)
 }
 
 /// Clears this run's alarms after an error, unless another run is promoting the standby. Returns
-/// the error, extended with the resulting state of the primary.
+/// the error, preceded by the resulting state of the primary.
 async fn thaw_after_error(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     let abort = Command::syncer("switch --abort");
-    let now = match Box::pin(thaw_own(clusters, own)).await {
-        Ok(RemainingFreeze::Nothing) => {
-            "called off, and the primary takes writes again: see that the syncer still runs".into()
-        }
+    let message = match Box::pin(thaw_own(clusters, own)).await {
+        Ok(RemainingFreeze::Nothing) => message![
+            "aborted the switchover, and the primary accepts writes again: ",
+            error,
+            "; hint: check that etcd-syncer is still running"
+        ],
         Ok(RemainingFreeze::Frozen) => message![
-            "called off, and the primary stays frozen, as somebody else froze it, too: run this \
-             again, or ",
+            "aborted the switchover, but the primary stays frozen because another command also \
+             froze it: ",
+            error,
+            "; hint: run this command again, or run ",
             abort
         ],
         Ok(RemainingFreeze::Promotion) => message![
-            "the primary stays frozen, as somebody else promotes this standby or has done so: run \
-             this again to see what came of it"
+            "the primary stays frozen because another command is promoting or has promoted this \
+             standby: ",
+            error,
+            "; hint: run this command again to see the result"
         ],
-        Err(why) => message!["THE PRIMARY MAY STILL BE FROZEN (", why, "): run ", abort],
+        Err(why) => message![
+            "THE PRIMARY MAY STILL BE FROZEN (",
+            without_hints(&why.message),
+            "): ",
+            error,
+            "; hint: run ",
+            abort
+        ],
     };
-    Fatal::new(error.exit, message![error, "; ", now])
+    Fatal::new(error.exit, message)
 }
 
 async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<RemainingFreeze, Fatal> {
@@ -296,49 +326,55 @@ async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<RemainingFreeze,
         Err(Failure::Unknown(_) | Failure::NotApplied(_)) => return clearing.await,
         Err(failure) => return Err(failure.into()),
     };
-    let looking = async {
+    let checking = async {
         let (mut standby, _) = clusters.standby().await?;
         match clusters.promotion(&mut standby).await? {
             Some(_) => Ok(RemainingFreeze::Promotion),
             None => clearing.await,
         }
     };
-    Box::pin(thaw.finish(looking)).await
+    Box::pin(thaw.finish(checking)).await
 }
 
 /// True if the standby's last entry is the one that froze the primary, for one of these member ids.
 fn ends_with_freeze(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
-    let held = checkpoint.frozen;
-    held.is_some_and(|member| frozen_by.contains(&member))
+    let last_freeze = checkpoint.frozen;
+    last_freeze.is_some_and(|member| frozen_by.contains(&member))
 }
 
-/// Explains why the standby has not received the last entries of the frozen primary.
+/// The end of the error for a standby that has not received the last entries of the frozen primary.
 async fn why_late(primary: &Cluster, standby: &mut EtcdStandby, own: MemberId) -> Message {
     if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
         return message![
-            "somebody cleared the alarms that froze the primary, such as with `etcdctl alarm \
-             disarm`, so it takes writes again: run this again"
+            ", because another client cleared the alarms that froze the primary, for example with \
+             `etcdctl alarm disarm`; hint: run this command again"
         ];
     }
     match standby.alarms().await.as_deref() {
         Ok([(member, alarm), ..]) => message![
-            "it has an alarm ({alarm:?} on member {member}): if it is full, compact and defragment it or \
-             raise --quota-backend-bytes, then clear the alarm there with ",
+            ", because it has an alarm ({alarm:?} on member {member}); hint: if the standby is \
+             full, compact and defragment it or raise --quota-backend-bytes, then clear the alarm \
+             with ",
             Command::etcdctl(Side::Standby, "alarm disarm")
         ],
-        Ok([]) | Err(_) => "see `etcd-syncer status`".into(),
+        Ok([]) | Err(_) => "; hint: see `etcd-syncer status`".into(),
     }
 }
 
 fn no_response_error(within: Duration) -> Fatal {
-    let message = format!("the standby does not answer within {within:?}: has it a quorum?");
+    let message =
+        format!("the standby did not respond within {within:?}; hint: check that it has a quorum");
     Fatal::new(Exit::StandbyRefuses, message)
 }
 
 /// Extends an error that occurred when the standby may already be fenced.
 fn stays_frozen(error: impl Into<Fatal>) -> Fatal {
-    error.into().followed_by(message![
-        "; THE PRIMARY STAYS FROZEN: run the same command again, or take it back with ",
+    let error = error.into();
+    let message = message![
+        "THE PRIMARY STAYS FROZEN: ",
+        error,
+        "; hint: run the same command again, or abort with ",
         Command::syncer("switch --abort")
-    ])
+    ];
+    Fatal::new(error.exit, message)
 }

@@ -42,11 +42,11 @@ pub(super) struct ThawLock {
 pub(super) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, Failure> {
     let (mut standby, _) = clusters.standby().await?;
     let lease = thaw_lease_id(&clusters.stream);
-    let patience = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
+    let deadline = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
     loop {
         let until = Instant::now() + Duration::from_secs(u64::from(TTL)) - MARGIN;
         let lease = match standby.grant(&[(lease, i64::from(TTL))]).await.pop() {
-            Some(Err(Failure::AlreadyDone(_))) if Instant::now() < patience => {
+            Some(Err(Failure::AlreadyDone(_))) if Instant::now() < deadline => {
                 sleep(POLL_EVERY).await;
                 continue;
             }
@@ -66,12 +66,12 @@ pub(super) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, F
 /// may be unfreezing the primary.
 pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     let (mut standby, _) = clusters.standby().await?;
-    let patience = Instant::now() + RETRY_FOR;
+    let deadline = Instant::now() + RETRY_FOR;
     loop {
         match standby.is_granted(thaw_lease_id(&clusters.stream)).await {
             Ok(false) => return Ok(()),
             Ok(true) => {}
-            Err(failure) if failure.is_retryable() && Instant::now() < patience => {
+            Err(failure) if failure.is_retryable() && Instant::now() < deadline => {
                 standby.try_another_endpoint();
             }
             Err(failure) => return Err(failure),
@@ -82,16 +82,16 @@ pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
 
 /// Fails if the primary accepts writes, which may have changed since the preflight checks. The
 /// query starts immediately in the background, because members may hang for several seconds.
-/// Without `is_asked`, the check always passes.
+/// Without `is_checked`, the check always passes.
 pub(super) fn require_no_writes(
     clusters: &Clusters,
-    is_asked: bool,
+    is_checked: bool,
 ) -> impl Future<Output = Result<(), Fatal>> {
-    let primary = clusters.primary.clone().filter(|_| is_asked);
-    let asking = tokio::spawn(async move { PrimaryStatus::query(primary.as_ref()).await });
+    let primary = clusters.primary.clone().filter(|_| is_checked);
+    let querying = tokio::spawn(async move { PrimaryStatus::query(primary.as_ref()).await });
     async {
-        match asking.await {
-            Ok(survey) if !survey.accepts_writes() => Ok(()),
+        match querying.await {
+            Ok(primary) if !primary.accepts_writes() => Ok(()),
             Ok(_) => Err(primary_writable_error()),
             Err(error) => Err(Fatal::new(Exit::Failed, error.to_string())),
         }
@@ -100,10 +100,10 @@ pub(super) fn require_no_writes(
 
 fn primary_writable_error() -> Fatal {
     let message = message![
-        "the primary takes writes again, so the standby is fenced and not opened: clients would \
-         write to both clusters. Take that back with ",
+        "the primary accepts writes again, so the standby was fenced but not opened: clients would \
+         write to both clusters (split brain); hint: roll back with ",
         Command::syncer("promote --abort"),
-        "; or stop the primary's members, and run this again"
+        ", or stop the primary's members and run this command again"
     ];
     Fatal::new(Exit::Failed, message)
 }
@@ -118,10 +118,13 @@ impl ThawLock {
         if let Some(lease) = self.lease
             && let Err(failure) = self.standby.revoke(&[lease]).await
         {
-            tracing::debug!(error = %failure, "the lease of a thaw ends by itself");
+            tracing::debug!(error = %failure, "cannot release the unfreeze lock; its lease will \
+                                               expire");
         }
         done.unwrap_or_else(|_| {
-            let message = format!("it took longer than {TTL} s: run this again");
+            let message = format!(
+                "unfreezing the primary took longer than {TTL} s; hint: run this command again"
+            );
             Err(Fatal::new(Exit::Failed, message))
         })
     }

@@ -35,32 +35,33 @@ pub(super) async fn wait_until_idle(
     let started = Instant::now();
     let is_lost = !primary.members.is_empty() && !primary.accepts_writes();
     let (mut written, mut moved, mut busy) = (0, started, started);
-    let mut quiet_looks = 0;
+    let mut idle_polls = 0;
     loop {
-        quiet_looks += 1;
+        idle_polls += 1;
         if request_merging(standby, stream).await {
-            (busy, quiet_looks) = (Instant::now(), 0);
+            (busy, idle_polls) = (Instant::now(), 0);
         }
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
         if revision != written {
-            (written, moved, quiet_looks) = (revision, Instant::now(), 0);
+            (written, moved, idle_polls) = (revision, Instant::now(), 0);
         }
-        let is_still = moved.max(busy).elapsed() >= IDLE_FOR && quiet_looks >= IDLE_POLLS;
-        if is_still || (force && started.elapsed() >= PROGRESS_MAX) {
+        let is_idle = moved.max(busy).elapsed() >= IDLE_FOR && idle_polls >= IDLE_POLLS;
+        if is_idle || (force && started.elapsed() >= PROGRESS_MAX) {
             return Ok(checkpoint.index);
         }
         if moved.elapsed() >= BUSY_MAX {
             let message = format!(
-                "the syncer has more of the primary, and has written none of it for {BUSY_MAX:?}: see \
-                 `etcd-syncer status` and run this again, or use --force, and the rest is lost"
+                "etcd-syncer has buffered entries of the primary, but has written none for \
+                 {BUSY_MAX:?}; hint: see `etcd-syncer status` and run this command again, or pass \
+                 --force and lose those entries"
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
         if started.elapsed() >= BACKLOG_TIMEOUT || (!is_lost && moved > busy + PROGRESS_MAX) {
-            let message = "the stream is still moving: its primary takes writes, or the syncer still \
-                           writes what it holds. Name the members of a lost primary with \
-                           --primary-endpoints, and that is waited for; or use --force, and what \
-                           comes from now on is lost";
+            let message = "replication has not stopped: the primary accepts writes, or etcd-syncer \
+                           is still writing buffered entries; hint: pass the members of a lost \
+                           primary with --primary-endpoints to wait for those entries, or pass \
+                           --force and lose all later writes";
             return Err(Fatal::new(Exit::Failed, message));
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -87,12 +88,12 @@ pub(super) async fn is_being_completed(
 /// Asks the instance to merge its backlog. Returns true if the instance signals that it has more to
 /// write. A failure does not abort a promotion, because the caller polls again.
 pub(super) async fn request_merging(standby: &mut EtcdStandby, stream: &str) -> bool {
-    let asking = async {
+    let signalling = async {
         Signal::Hurry.raise(standby, stream).await?;
         Signal::Busy.is_raised(standby, stream).await
     };
-    Box::pin(asking).await.unwrap_or_else(|failure| {
-        tracing::warn!(%failure, "cannot ask the syncer to hurry");
+    Box::pin(signalling).await.unwrap_or_else(|failure| {
+        tracing::warn!(%failure, "cannot signal etcd-syncer to merge its backlog");
         false
     })
 }

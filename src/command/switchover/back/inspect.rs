@@ -61,8 +61,8 @@ struct ClusterPair {
     new_id: ClusterId,
 }
 
-const ROLES_HINT: &str = "--standby-endpoints is the old primary, which will be overwritten, and \
-                      --primary-endpoints the cluster that clients use now";
+const ROLES_HINT: &str = "pass the old primary, which will be overwritten, as --standby-endpoints, \
+                          and the cluster that clients use now as --primary-endpoints";
 
 impl OldPrimary {
     /// True if the old primary is already a standby.
@@ -89,8 +89,8 @@ impl RejoinOptions {
             saved: None,
             task: RejoinTask::Install,
         };
-        let begun = self.existing_checkpoint(&mut both).await?;
-        match begun {
+        let existing = self.existing_checkpoint(&mut both).await?;
+        match existing {
             Some(checkpoint) if checkpoint.phase == Phase::Streaming => {
                 found.task = RejoinTask::AlreadyStandby(Box::new(checkpoint));
                 return Ok(found);
@@ -98,42 +98,44 @@ impl RejoinOptions {
             Some(checkpoint) if !checkpoint.is_by_content() => return Ok(found),
             Some(_) | None => {}
         }
-        let is_new = begun.is_none();
-        let was = &record.checkpoint;
-        let scope = self.unclaimed_scope(was, &mut both).await?;
+        let is_new = existing.is_none();
+        let promoted_at = &record.checkpoint;
+        let scope = self.unclaimed_scope(promoted_at, &mut both).await?;
         let wanted = LedgerParts::Everything;
-        let known = state_at(&mut both.new_keys, &self.stream, was, wanted).await?;
+        let recorded = state_at(&mut both.new_keys, &self.stream, promoted_at, wanted).await?;
         let frozen_by = both.old.frozen_by().await?;
         let is_unchanged = is_new
-            && was.frozen.is_some_and(|member| frozen_by.contains(&member))
-            && was.revision.0 == old_revision
-            && !(known.auth().is_enabled() && both.old.alarms_disable_auth_checks().await?);
+            && promoted_at
+                .frozen
+                .is_some_and(|member| frozen_by.contains(&member))
+            && promoted_at.revision.0 == old_revision
+            && !(recorded.auth().is_enabled() && both.old.alarms_disable_auth_checks().await?);
         let old = if is_unchanged {
-            known
+            recorded
         } else {
             if frozen_by.is_empty() && !is_dry && is_new {
                 let member = freeze::member(both.new_id, &self.stream, fastrand::u16(..));
                 both.old.freeze_again(member).await?;
-                steps.done("froze the old primary: nobody can change it any more".to_owned());
+                steps.progress("froze the old primary: it no longer accepts writes");
                 found.old_revision = both.old.revision_and_key_count().await?.0;
             }
-            let (file, old) = Box::pin(self.save(&both.old, &known)).await?;
+            let (file, old) = Box::pin(self.save(&both.old, &recorded)).await?;
             // Client writes made after an earlier run began the rejoin are not saved.
             if is_new {
                 let user = &self.standby.user;
-                let ours = [user.clone(), promoted_user(user)];
-                found.lost_writes = LostWrites::of(&old, &known, &scope, &ours);
+                let own_users = [user.clone(), promoted_user(user)];
+                found.lost_writes = LostWrites::of(&old, &recorded, &scope, &own_users);
             }
             if !found.lost_writes.is_empty() && !is_dry {
                 found.saved = Some(self.persist_database(file, &found)?);
-                steps.done("saved its database, as only it has some of that".to_owned());
+                steps.progress("saved the old primary's database, which has unreplicated writes");
             }
             old
         };
         found.task = RejoinTask::Rejoin(Box::new(standby_state(
             old,
             &found,
-            was,
+            promoted_at,
             &scope,
             is_unchanged,
         )));
@@ -158,15 +160,18 @@ impl RejoinOptions {
             .connect(Role::STANDBY.with_name("old primary"))
             .await?;
         if old_id == new_id {
-            let message = format!("both are cluster {old_id}: {ROLES_HINT}");
+            let message = format!(
+                "--standby-endpoints and --primary-endpoints are both cluster {old_id}; hint: \
+                 {ROLES_HINT}"
+            );
             return Err(Fatal::new(Exit::SameCluster, message));
         }
         let is_ours = |member: &MemberId| freeze::is_member(*member);
         let alarms = old.alarms().await?;
         if let Some((member, alarm)) = alarms.iter().find(|(member, _)| !is_ours(member)) {
             let message = format!(
-                "the old primary has an alarm ({alarm:?} on member {member}): clear that one first, \
-                 with free space if it is about that"
+                "the old primary has an alarm ({alarm:?} on member {member}); hint: free space if \
+                 the member is full, then clear that alarm"
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
@@ -184,36 +189,36 @@ impl RejoinOptions {
     /// one.
     async fn promotion(&self, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
         let (old, new) = (both.old_id, both.new_id);
-        let failed = |what: String| Fatal::new(Exit::Failed, format!("{what}: {ROLES_HINT}"));
+        let failed = |what: String| Fatal::new(Exit::Failed, format!("{what}; hint: {ROLES_HINT}"));
         let record = self
             .as_standby(&self.primary)
             .promotion(&mut both.new_keys)
             .await?;
         let Some((record, _)) = record else {
             return Err(failed(format!(
-                "cluster {new} does not say that it took the place of {old} (stream {:?}). If it has \
-                 forgotten that, give it a new, empty cluster as its standby. Else",
+                "cluster {new} has no record of replacing {old} (stream {:?}); hint: if the record \
+                 was removed with --forget, use a new, empty cluster as the standby",
                 self.stream
             )));
         };
         if record.checkpoint.primary != old {
             let primary = record.checkpoint.primary;
-            let what = format!("cluster {new} took the place of {primary}, and not of {old}");
+            let what = format!("cluster {new} replaced {primary}, not {old}");
             return Err(failed(what));
         }
         if !record.is_open() {
-            let message =
-                "its promotion is not finished: do that first, with the same command again";
+            let message = "the promotion of the new primary is not finished; hint: finish it first \
+                           by repeating the command that started it";
             return Err(Fatal::new(Exit::Failed, message));
         }
         // The clusters may have swapped roles several times; only the latest promotion counts.
-        let theirs = self
+        let reverse = self
             .as_standby(&self.standby)
             .promotion(&mut both.old_keys)
             .await?;
-        let is_later = theirs.is_some_and(|(it, _)| it.fenced_at > record.checkpoint.revision.0);
+        let is_later = reverse.is_some_and(|(it, _)| it.fenced_at > record.checkpoint.revision.0);
         if is_later || !both.new.frozen_by().await?.is_empty() {
-            let what = format!("cluster {old} took the place of {new} later");
+            let what = format!("cluster {old} has since replaced {new}");
             return Err(failed(what));
         }
         Ok(record)
@@ -222,10 +227,10 @@ impl RejoinOptions {
     /// Returns the stream's scope. Fails if another stream writes to that scope in the old primary.
     async fn unclaimed_scope(
         &self,
-        was: &Checkpoint,
+        promoted_at: &Checkpoint,
         both: &mut ClusterPair,
     ) -> Result<Scope, Fatal> {
-        let scope = scope(was)?;
+        let scope = scope(promoted_at)?;
         let claim = Claim {
             stream: &self.stream,
             primary: both.new_id,
@@ -235,8 +240,9 @@ impl RejoinOptions {
             Ok(()) => Ok(scope),
             Err(ContactError::OtherStream { other, .. }) => {
                 let message = format!(
-                    "stream {other:?} writes to the same keys of the old primary {}, which cannot be a \
-                     standby beside it: begin a new stream into an empty cluster instead",
+                    "stream {other:?} writes to the same keys of the old primary {}, so that \
+                     cluster cannot become the standby; hint: start a new stream into an empty \
+                     cluster",
                     both.old_id
                 );
                 Err(Fatal::new(Exit::StandbyNotEmpty, message))
@@ -259,18 +265,18 @@ impl RejoinOptions {
         };
         if checkpoint.primary != both.new_id {
             let (old, primary) = (both.old_id, checkpoint.primary);
-            let message = format!("the old primary {old} is the standby of {primary} by now");
+            let message = format!("the old primary {old} is already the standby of {primary}");
             return Err(Fatal::new(Exit::ForeignCheckpoint, message));
         }
         Ok(Some(checkpoint))
     }
 
     /// Saves the old primary's database and reads its state. Value digests use the digest key of
-    /// `known`, so that the two states can be compared.
+    /// `recorded`, so that the two states can be compared.
     async fn save(
         &self,
         old: &Cluster,
-        known: &PrimaryState,
+        recorded: &PrimaryState,
     ) -> Result<(NamedTempFile, PrimaryState), Fatal> {
         let file = self.temp_file()?;
         let copy = file.reopen().map_err(|error| self.unwritable(&error))?;
@@ -286,11 +292,11 @@ impl RejoinOptions {
             let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
             snapshot::check_hash(&source).map_err(|error| unreadable(&error))?;
             let contents = snapshot::read(&source).map_err(|error| unreadable(&error))?;
-            let digests = snapshot::digests(&source, &contents.keys, known.digest_key());
+            let digests = snapshot::digests(&source, &contents.keys, recorded.digest_key());
             let digests = digests.map_err(|error| unreadable(&error))?;
             let none = Digest::from_bytes([0; 16]);
             let digest = |place: usize| digests.get(place).copied().unwrap_or(none);
-            let settings = known.settings().clone();
+            let settings = recorded.settings().clone();
             Ok::<_, Fatal>(contents.primary_state(settings, |place, _| digest(place)))
         })?;
         Ok((file, state))
@@ -303,8 +309,10 @@ impl RejoinOptions {
     }
 
     fn unwritable(&self, error: &std::io::Error) -> Fatal {
-        let folder = self.dir.display();
-        let message = format!("cannot write to {folder}: {error}; name another folder with --dir");
+        let directory = self.dir.display();
+        let message = format!(
+            "cannot write to {directory}: {error}; hint: specify another directory with --dir"
+        );
         Fatal::new(Exit::Failed, message)
     }
 
@@ -317,18 +325,19 @@ impl RejoinOptions {
     }
 }
 
-fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
-    if !was.scope.rewrite.is_empty() {
+fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
+    if !promoted_at.scope.rewrite.is_empty() {
         let message =
-            "the stream renamed keys (--rewrite-prefix), and there is no way back from that";
+            "failback is not possible, because the stream renamed keys (--rewrite-prefix)";
         return Err(Fatal::new(Exit::ForeignCheckpoint, message));
     }
-    if was.scope.mode.is_shared() {
-        let message = "the stream shared its keys (--shared), and a way back would take those of the \
-                       other writers along: begin a new stream into an empty cluster instead";
+    if promoted_at.scope.mode.is_shared() {
+        let message = "failback is not possible for a shared stream (--shared), because it would \
+                       also replicate the keys of other clients; hint: start a new stream into an \
+                       empty cluster";
         return Err(Fatal::new(Exit::ForeignCheckpoint, message));
     }
-    was.checked_scope()
+    promoted_at.checked_scope()
 }
 
 /// Builds the ledger state and the checkpoint for the old primary. Its revisions are trusted only
@@ -337,14 +346,14 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
 fn standby_state(
     old: PrimaryState,
     found: &OldPrimary,
-    was: &Checkpoint,
+    promoted_at: &Checkpoint,
     scope: &Scope,
     is_unchanged: bool,
 ) -> OldPrimaryState {
     let leases = old.leases().flat_map(|(_, lease)| Lease::keys(lease));
     let leased = leases.filter(|key| scope.contains(key));
     let leased = leased.map(Bytes::copy_from_slice).collect();
-    let aligned = was.is_aligned() && found.old_revision <= found.new_revision;
+    let aligned = promoted_at.is_aligned() && found.old_revision <= found.new_revision;
     let (state, basis) = if is_unchanged && aligned {
         (old, Basis::Revisions)
     } else {

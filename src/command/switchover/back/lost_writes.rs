@@ -21,30 +21,35 @@ pub struct LostWrites {
 }
 
 impl LostWrites {
-    /// `known` is the old primary's state as the new primary's ledger recorded it at the promotion.
-    /// `ours` lists etcd-syncer's own users, which are ignored.
+    /// `recorded` is the old primary's state as the new primary's ledger recorded it at the
+    /// promotion. `own_users` lists etcd-syncer's own users, which are ignored.
     #[must_use]
-    pub fn of(old: &PrimaryState, known: &PrimaryState, scope: &Scope, ours: &[String]) -> Self {
-        let mut surplus = Self::default();
+    pub fn of(
+        old: &PrimaryState,
+        recorded: &PrimaryState,
+        scope: &Scope,
+        own_users: &[String],
+    ) -> Self {
+        let mut lost = Self::default();
         let name = |key: &[u8]| key.escaped();
         for (key, meta) in old.keys().filter(|(key, _)| scope.contains(key)) {
-            if known.key(key).map(|known| known.digest) != Some(meta.digest) {
-                surplus.written.push(name(key));
+            if recorded.key(key).map(|recorded| recorded.digest) != Some(meta.digest) {
+                lost.written.push(name(key));
             }
         }
-        for (key, meta) in known.keys().filter(|(key, _)| scope.contains(key)) {
+        for (key, meta) in recorded.keys().filter(|(key, _)| scope.contains(key)) {
             if old.key(key).is_some() {
                 continue;
             }
-            if known.lease(meta.lease).is_some() {
-                surplus.expired += 1;
+            if recorded.lease(meta.lease).is_some() {
+                lost.expired += 1;
             } else {
-                surplus.deleted.push(name(key));
+                lost.deleted.push(name(key));
             }
         }
-        let digest_key = known.digest_key();
-        surplus.users = changed(old.auth(), known.auth(), digest_key, ours);
-        surplus
+        let digest_key = recorded.digest_key();
+        lost.users = changed(old.auth(), recorded.auth(), digest_key, own_users);
+        lost
     }
 
     /// True if overwriting the old primary loses nothing. Keys whose lease expired do not count.
@@ -54,22 +59,27 @@ impl LostWrites {
     }
 }
 
-fn changed(old: &AuthState, known: &AuthState, key: &DigestKey, ours: &[String]) -> Vec<String> {
+fn changed(
+    old: &AuthState,
+    recorded: &AuthState,
+    key: &DigestKey,
+    own_users: &[String],
+) -> Vec<String> {
     let is_same_user = |one: &User, other: &User| {
         // The ledger keeps nothing of a plaintext password, so such a password cannot be compared.
         let digest = |user: &User| user.password.to_digest("", key);
         one.roles == other.roles && (other.password.was_plaintext() || digest(one) == digest(other))
     };
     let is_same_role = |one: &Role, other: &Role| one.permissions() == other.permissions();
-    let users: BTreeSet<&String> = old.users().keys().chain(known.users().keys()).collect();
-    let roles: BTreeSet<&String> = old.roles().keys().chain(known.roles().keys()).collect();
-    let users = users.into_iter().filter(|name| !ours.contains(*name));
+    let users: BTreeSet<&String> = old.users().keys().chain(recorded.users().keys()).collect();
+    let roles: BTreeSet<&String> = old.roles().keys().chain(recorded.roles().keys()).collect();
+    let users = users.into_iter().filter(|name| !own_users.contains(*name));
     let users = users.filter(|name| {
-        let both = old.users().get(*name).zip(known.users().get(*name));
+        let both = old.users().get(*name).zip(recorded.users().get(*name));
         !both.is_some_and(|(one, other)| is_same_user(one, other))
     });
     let roles = roles.into_iter().filter(|name| {
-        let both = old.roles().get(*name).zip(known.roles().get(*name));
+        let both = old.roles().get(*name).zip(recorded.roles().get(*name));
         !both.is_some_and(|(one, other)| is_same_role(one, other))
     });
     let users = users.map(|name| format!("user {name}"));
@@ -119,16 +129,16 @@ mod tests {
 
     #[test]
     fn unreplicated_writes_are_distinguished_from_expired_keys() {
-        let known = [
+        let recorded = [
             ("a", "1", 0),
             ("b", "1", 0),
             ("c", "1", 0),
             ("held", "1", 5),
         ];
-        let known = state(&known, &[("alice", "r"), ("bob", "r"), ("us", "root")]);
-        let ours = ["us".to_owned()];
-        let of = |old: &PrimaryState| LostWrites::of(old, &known, &Scope::all(), &ours);
-        assert!(of(&known).is_empty());
+        let recorded = state(&recorded, &[("alice", "r"), ("bob", "r"), ("us", "root")]);
+        let own_users = ["us".to_owned()];
+        let of = |old: &PrimaryState| LostWrites::of(old, &recorded, &Scope::all(), &own_users);
+        assert!(of(&recorded).is_empty());
         let old = [
             ("-etcd-syncer-meta-/s/x", "", 0),
             ("a", "1", 0),

@@ -78,7 +78,7 @@ impl RejoinOptions {
         };
         Box::pin(self.release_guards(found.old)).await?;
         if let RejoinTask::AlreadyStandby(checkpoint) = found.task {
-            steps.done("it is a standby already".to_owned());
+            steps.progress("the old primary is already a standby");
             report.set_position(&checkpoint);
             report.steps = steps.into_done();
             return Ok(report);
@@ -86,7 +86,7 @@ impl RejoinOptions {
         // Do the slow step first, so that clients have little time to write to the old primary.
         let (file, target) = Box::pin(self.fetch()).await?;
         let index = target.index;
-        steps.done(format!(
+        steps.progress(format!(
             "fetched the new primary's database, up to index {index}"
         ));
         Box::pin(self.unfreeze_as_standby(found.task, &mut steps)).await?;
@@ -117,8 +117,8 @@ impl RejoinOptions {
     async fn fetch(&self) -> Result<(NamedTempFile, SnapshotFile), Fatal> {
         let (primary, _, _) = self.as_standby(&self.primary).connect_standby().await?;
         let file = self.temp_file()?;
-        let ours = reserved::padding_key(&self.stream);
-        let target = fetch_snapshot::fetch_target(&primary, &file, Some(&ours)).await?;
+        let padding = reserved::padding_key(&self.stream);
+        let target = fetch_snapshot::fetch_target(&primary, &file, Some(&padding)).await?;
         Ok((file, target))
     }
 
@@ -133,27 +133,27 @@ impl RejoinOptions {
             .connect(Role::STANDBY.with_name("old primary"))
             .await?;
         let frozen_by = old.half_frozen_by().await?;
-        let RejoinTask::Rejoin(held) = task else {
+        let RejoinTask::Rejoin(old_state) = task else {
             return old.thaw(&frozen_by).await;
         };
         let OldPrimaryState {
             mut state,
             leased,
             checkpoint,
-        } = *held;
+        } = *old_state;
         let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint).await?;
         old.thaw(&frozen_by).await?;
-        steps.done("opened the old primary: it takes writes again".to_owned());
+        steps.progress("unfroze the old primary");
         let count = leased.len();
         let gone = rejoining.detach(leased).await?;
         let count = count - gone.len();
-        steps.done(format!(
-            "took {} off leases that nobody renews there",
+        steps.detail(format!(
+            "detached {} from the old primary's leases",
             pluralize(count, "key")
         ));
         state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
         rejoining.finish(&state).await?;
-        steps.done("it is a standby now, and knows what it holds".to_owned());
+        steps.detail("wrote the checkpoint and replication metadata to the old primary");
         Ok(())
     }
 
@@ -178,14 +178,14 @@ impl RejoinOptions {
     ) -> Result<(), Fatal> {
         let old = self.as_standby(&self.standby);
         let (standby, _) = old.standby().await?;
-        let shown = ReplicaStatus::default();
-        let mut replica = Box::pin(old.take_over_stream(standby, shown.clone())).await?;
+        let status = ReplicaStatus::default();
+        let mut replica = Box::pin(old.take_over_stream(standby, status.clone())).await?;
         let installed = Box::pin(replica.install(target, Rules::newest())).await;
         installed.map_err(|error| {
             let halt = error.halt();
             Fatal::new(halt.exit, halt.reason)
         })?;
-        let tally = shown.install.borrow().as_ref().map(|it| it.tally);
+        let tally = status.install.borrow().as_ref().map(|it| it.tally);
         let tally = tally.unwrap_or_default();
         let (revisions, puts, deletes) = (tally.revisions, tally.puts, tally.deletes);
         (report.revisions, report.keys_written) = (revisions, puts);
@@ -193,9 +193,9 @@ impl RejoinOptions {
         report.set_position(replica.checkpoint());
         let without = replica.ledger().unreplicated_passwords().iter().cloned();
         report.users_without_password = without.collect();
-        steps.done(format!(
-            "brought it to the new primary's revision {}: {} one by one, then {} written and \
-             {deletes} deleted",
+        steps.progress(format!(
+            "updated the old primary to revision {}: {} replayed, then {} written and {deletes} \
+             deleted",
             report.revision,
             pluralize(revisions, "revision"),
             pluralize(puts, "key")
@@ -205,15 +205,15 @@ impl RejoinOptions {
 
     async fn has_other_writers(&self, keys: &mut EtcdStandby) -> Result<bool, Fatal> {
         let checkpoint = reserved::checkpoint_key(&self.stream);
-        let mut looks = Vec::new();
+        let mut samples = Vec::new();
         for wait in [Duration::ZERO, OTHER_WRITERS_WINDOW] {
             tokio::time::sleep(wait).await;
             let revision = keys.about().await?.revision;
             let stored = keys.read(&checkpoint).await?;
-            looks.push((revision, stored.map(|stored| stored.mod_revision)));
+            samples.push((revision, stored.map(|stored| stored.mod_revision)));
         }
         // If the checkpoint changed too, the writer is an etcd-syncer instance that already runs.
-        Ok(matches!(looks.as_slice(), [before, after] if before.0 < after.0 && before.1 == after.1))
+        Ok(matches!(&samples[..], [before, after] if before.0 < after.0 && before.1 == after.1))
     }
 }
 

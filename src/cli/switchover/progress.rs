@@ -1,0 +1,49 @@
+//! Prints the steps of `promote`, `switch` and `drill` to standard error as they finish.
+
+use std::io::{self, Write};
+
+use crate::command::switchover::step_timings::{FinishedStep, StepKind};
+use crate::text::with_hint_lines;
+
+/// An internal step is printed if nothing was printed for this many seconds. A slow step logs
+/// after 3 s, so a series of steps is never silent for more than 5 s.
+const SILENT_SECONDS_MAX: f64 = 2.0;
+
+pub(super) struct Progress {
+    is_verbose: bool,
+    /// The duration of the steps since the last printed line.
+    seconds: f64,
+}
+
+impl Progress {
+    pub(super) fn new(is_verbose: bool) -> Self {
+        Self {
+            is_verbose,
+            seconds: 0.0,
+        }
+    }
+
+    /// Prints a step with the time since the previous line, unless the step is internal.
+    pub(super) fn print(&mut self, step: &FinishedStep, out: &mut impl Write) -> io::Result<()> {
+        self.seconds += step.seconds;
+        let is_shown = self.is_verbose || self.seconds >= SILENT_SECONDS_MAX;
+        let prefix = match step.kind {
+            StepKind::Detail if !is_shown => return Ok(()),
+            StepKind::Detail | StepKind::Progress => "",
+            StepKind::Warning => "WARNING: ",
+        };
+        let (seconds, what) = (
+            std::mem::take(&mut self.seconds),
+            with_hint_lines(&step.what),
+        );
+        writeln!(out, "{seconds:>7.2} s  {prefix}{what}")
+    }
+}
+
+/// Write errors are ignored, so that a closed terminal does not interrupt a promotion.
+pub(super) fn printer(is_verbose: bool) -> impl FnMut(&FinishedStep) {
+    let mut progress = Progress::new(is_verbose);
+    move |step| {
+        let _ignored = progress.print(step, &mut io::stderr());
+    }
+}

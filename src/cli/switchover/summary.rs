@@ -1,0 +1,241 @@
+//! Formats the summary that `promote` and `switch` print before they prompt for confirmation.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use crate::command::primary_status::MemberResponse;
+use crate::command::switchover::{
+    Assessment, Forecast, Handover, RecoveryOptions, replay_unfinished,
+};
+use crate::etcd::command_hints::Connections;
+use crate::etcd::plural::pluralize;
+use crate::replica::unix_now;
+use crate::text::{Escape as _, printable, with_hint_lines};
+
+pub(super) struct Summary<'a> {
+    pub(super) assessment: &'a Assessment,
+    pub(super) forecast: &'a Forecast,
+    /// The users whose password was not replicated.
+    pub(super) locked_out: &'a BTreeSet<String>,
+    pub(super) recovery: &'a RecoveryOptions,
+    pub(super) handover: &'a Handover,
+    pub(super) connections: &'a Connections,
+    pub(super) is_switchover: bool,
+    /// List every member of the primary, and every effect on clients.
+    pub(super) is_detailed: bool,
+}
+
+/// Prints one row of a summary. A row with an empty label continues the previous row.
+pub(super) fn row(out: &mut impl Write, label: &str, text: impl Display) -> io::Result<()> {
+    let colon = if label.is_empty() { "" } else { ":" };
+    writeln!(out, "{:<12}{text}", format!("{label}{colon}"))
+}
+
+impl Summary<'_> {
+    pub(super) fn print(&self, out: &mut impl Write) -> io::Result<()> {
+        self.print_standby(out)?;
+        self.print_primary(out)?;
+        row(out, "Data loss", self.data_loss())?;
+        if !self.is_switchover && self.assessment.promotion.is_none() {
+            self.print_recovery(out)?;
+        }
+        self.print_clients(out)?;
+        if let Some(hook) = &self.handover.on_open {
+            row(out, "On open", printable(&hook.command))?;
+        }
+        for warning in self.warnings() {
+            writeln!(out, "WARNING: {}", with_hint_lines(&warning))?;
+        }
+        Ok(())
+    }
+
+    fn print_standby(&self, out: &mut impl Write) -> io::Result<()> {
+        let (cluster, checkpoint) = (self.assessment.cluster, &self.assessment.checkpoint);
+        let index = match self.is_detailed && checkpoint.source.traits().has_raft_index {
+            true => format!("index {}, ", checkpoint.index),
+            false => String::new(),
+        };
+        let (revision, written) = (checkpoint.revision, ago(checkpoint.time));
+        let text = format!(
+            "{cluster}, replicated up to revision {revision} ({index}last write {written})"
+        );
+        row(out, "Standby", text)?;
+        let Some((promotion, _)) = &self.assessment.promotion else {
+            return Ok(());
+        };
+        let state = match promotion.is_open() {
+            true => "is complete: the standby accepts writes",
+            false => "is not finished",
+        };
+        row(
+            out,
+            "",
+            format!("its promotion started {} and {state}", ago(promotion.time)),
+        )
+    }
+
+    fn print_primary(&self, out: &mut impl Write) -> io::Result<()> {
+        let primary = &self.assessment.primary;
+        let state = if primary.members.is_empty() {
+            "NOT CHECKED: --primary-endpoints was not set"
+        } else if !primary.has_response() {
+            "NOT CHECKED: no member responds, as in a network partition or with outdated URLs"
+        } else if primary.accepts_writes() && self.is_switchover {
+            "accepts writes; the switchover freezes it"
+        } else if primary.accepts_writes() {
+            "accepts writes"
+        } else if primary.has_quorum() {
+            "frozen"
+        } else {
+            "no quorum"
+        };
+        let cluster = self.assessment.checkpoint.primary;
+        row(out, "Primary", format!("{cluster}, {state}"))?;
+        for (endpoint, response) in &primary.members {
+            match response {
+                Ok(member) if member.status.is_some() && !self.is_detailed => {}
+                Ok(member) => row(out, "", format!("{endpoint}: {}", describe_member(member)))?,
+                Err(error) => row(out, "", format!("{endpoint}: {error}"))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn data_loss(&self) -> String {
+        let Assessment {
+            checkpoint,
+            primary,
+            promotion,
+            ..
+        } = self.assessment;
+        if checkpoint.frozen.is_some() || (self.is_switchover && promotion.is_none()) {
+            return "none".to_owned();
+        }
+        if promotion.is_some() {
+            return match self.assessment.backlog() {
+                Some(backlog) => format!("unknown, at least {}", pluralize(backlog, "entry")),
+                None => "unknown".to_owned(),
+            };
+        }
+        let mut members = primary.members.iter();
+        let refuses_login = |member: &MemberResponse| member.status.is_none();
+        match self.assessment.missing() {
+            Some(0) if !checkpoint.source.traits().has_raft_index => {
+                "no revision that a surviving member knows of".to_owned()
+            }
+            Some(0) => "none that a surviving member knows of".to_owned(),
+            Some(missing) if self.recovery.accepts_loss || primary.accepts_writes() => format!(
+                "at least {} that a surviving member has WILL BE LOST",
+                pluralize(missing, "entry")
+            ),
+            Some(missing) => format!(
+                "none that a surviving member knows of: at least {} will be recovered first, from \
+                 its database of {} bytes (to skip this, pass --accept-loss)",
+                pluralize(missing, "entry"),
+                primary.furthest().map_or(0, |(_, it)| it.database_bytes)
+            ),
+            None if members.any(|(_, it)| it.as_ref().is_ok_and(refuses_login)) => {
+                "unknown: without a quorum, no member accepts a password. Log in with a \
+                 certificate (--primary-cert), or pass data directories of stopped members \
+                 (--data-dir)"
+                    .to_owned()
+            }
+            None => "unknown".to_owned(),
+        }
+    }
+
+    /// Prints the sources from which a failover can recover unreplicated entries.
+    fn print_recovery(&self, out: &mut impl Write) -> io::Result<()> {
+        let checkpoint = &self.assessment.checkpoint;
+        if !self.recovery.data_dirs.is_empty() && checkpoint.frozen.is_none() {
+            row(
+                out,
+                "",
+                "unreplicated entries in --data-dir are recovered first",
+            )?;
+        }
+        let Some(backlog) = self.assessment.backlog() else {
+            return Ok(());
+        };
+        let text = format!(
+            "the primary was at least {} ahead. A running etcd-syncer first writes the entries \
+             that it has buffered; the data directory of a stopped member has all of them \
+             (--data-dir)",
+            pluralize(backlog, "entry")
+        );
+        row(out, "Backlog", text)?;
+        if self.assessment.has_unfinished_snapshot() {
+            let text = format!(
+                "if etcd-syncer has exited or restarted, and the primary was etcd 3.5 or later, \
+                 first run this in etcd-syncer's --data-dir: {}",
+                self.connections
+                    .complete(&replay_unfinished(checkpoint.primary))
+            );
+            row(out, "Snapshot", text)?;
+        }
+        Ok(())
+    }
+
+    fn print_clients(&self, out: &mut impl Write) -> io::Result<()> {
+        let Some(clients) = self.forecast.clients else {
+            return Ok(());
+        };
+        // The effect of a failover depends on entries that are yet to be recovered.
+        let bound = if self.is_switchover { "" } else { "at worst, " };
+        row(out, "Clients", format!("{bound}{}", clients.summary()))?;
+        if self.is_detailed {
+            for line in clients.advice(true, true) {
+                row(out, "", format!("- {line}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let primary = &self.assessment.primary;
+        let is_frozen_later = self.is_switchover || self.handover.fences_primary;
+        let split_brain = if !primary.has_response() {
+            Some("if the primary is still running, both clusters will accept writes (split brain)")
+        } else if primary.accepts_writes() && !is_frozen_later {
+            Some(
+                "both clusters will accept writes (split brain), and later writes to the primary \
+                 are lost",
+            )
+        } else {
+            None
+        };
+        let caveats = self.forecast.caveats.iter().map(|it| it.text.clone());
+        let locked_out = self.locked_out.iter().map(|user| {
+            let user = user.in_quotes();
+            format!("user {user} cannot log in to the standby until it gets a new password")
+        });
+        let split_brain = split_brain.map(str::to_owned).into_iter();
+        split_brain.chain(caveats).chain(locked_out).collect()
+    }
+}
+
+fn describe_member(member: &MemberResponse) -> String {
+    let state = match (member.has_quorum, member.is_frozen()) {
+        (_, true) => "frozen",
+        (true, false) => "accepts writes",
+        (false, false) => "no quorum",
+    };
+    match &member.status {
+        Some(status) => format!(
+            "index {}, revision {}, {state}",
+            status.index, status.revision
+        ),
+        None => format!("refuses the login (--primary-user, --primary-password-file), {state}"),
+    }
+}
+
+/// Formats the age of a Unix timestamp in seconds.
+fn ago(time: u64) -> String {
+    if time == 0 {
+        return "at an unknown time".to_owned();
+    }
+    let age = Duration::from_secs(unix_now().saturating_sub(time));
+    format!("{} ago", humantime::format_duration(age))
+}
