@@ -1,15 +1,18 @@
-# The image: one file, no shell, no root. Build the binary first:
+# The image contains one static binary and runs as an unprivileged user. `make image` builds it from
+# this file without Docker. With BuildKit or buildah:
 #
 #   make dist && docker build -f deploy/Dockerfile -t etcd-syncer .
 #
-# Run it with a read-only root file system, and a volume for /var/lib/etcd-syncer.
+# Docker's legacy builder also needs --build-arg TARGETARCH=amd64.
+# Run the image with a read-only root file system and a volume for /var/lib/etcd-syncer.
 FROM scratch
-ARG TARGETARCH=amd64
+ARG TARGETARCH
 COPY target/dist/etcd-syncer-linux-${TARGETARCH} /usr/local/bin/etcd-syncer
-# Empty, and the user's.
+# An empty directory that the user owns.
 COPY --chown=65532:65532 target/dist/data /var/lib/etcd-syncer
 USER 65532:65532
-ENV ETCD_SYNCER_DATA_DIR=/var/lib/etcd-syncer \
+ENV PATH=/usr/local/bin \
+    ETCD_SYNCER_DATA_DIR=/var/lib/etcd-syncer \
     ETCD_SYNCER_LISTEN_STATUS=0.0.0.0:2391
 VOLUME /var/lib/etcd-syncer
 EXPOSE 2390 2391

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Makes a static binary, a tarball, a Debian package and their checksums in target/dist.
+# Builds a static binary, a tarball, a Debian package and their checksums in target/dist.
 #
 #   deploy/dist.sh [x86_64|aarch64]
 #
-# One after the other makes both, with a sum for each. Linked against musl where rustup has that target
-# (`rustup target add x86_64-unknown-linux-musl`, and Debian's musl-tools for the C in it), else statically
-# against glibc.
+# Run it once per architecture to build both. The binary is linked against musl if rustup has that
+# target (`rustup target add x86_64-unknown-linux-musl`, plus Debian's musl-tools), and otherwise
+# statically against glibc.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,7 +13,7 @@ machine=${1:-$(uname -m)}
 case $machine in
   x86_64) name=amd64 ;;
   aarch64) name=arm64 ;;
-  *) echo "no binary is made for $machine" >&2; exit 1 ;;
+  *) echo "unsupported architecture $machine" >&2; exit 1 ;;
 esac
 target=$machine-unknown-linux-musl
 if ! rustup target list --installed 2> /dev/null | grep -qx "$target"; then
@@ -21,7 +21,7 @@ if ! rustup target list --installed 2> /dev/null | grep -qx "$target"; then
 fi
 
 if [ "$machine" != "$(uname -m)" ]; then
-  # For the C in it, and to link: Debian's gcc-aarch64-linux-gnu and the like.
+  # The cross compiler and linker, such as Debian's gcc-aarch64-linux-gnu.
   compiler=$machine-linux-gnu-gcc
   variable=${target//-/_}
   export "CC_$variable=$compiler" "CARGO_TARGET_${variable^^}_LINKER=$compiler"
@@ -31,10 +31,10 @@ commit=$(git rev-parse --short HEAD)
 git diff --quiet HEAD || commit=$commit-changed
 export ETCD_SYNCER_COMMIT=$commit
 export CARGO_PROFILE_RELEASE_STRIP=symbols
-# It takes long, so it is left out of builds for tests.
+# Link-time optimization is slow, so test builds omit it.
 export CARGO_PROFILE_RELEASE_LTO=thin
 
-# Builds the program and prints its path, which depends on cargo's configuration.
+# Builds the binary and prints its path, which depends on cargo's configuration.
 build() {
   "${CARGO:-cargo}" build --locked --bin etcd-syncer --message-format=json-render-diagnostics "$@" |
     sed -n 's/.*"executable":"\([^"]*\)".*/\1/p'
@@ -43,10 +43,10 @@ built=$(RUSTFLAGS="-C target-feature=+crt-static" build --release --target "$tar
 native=$built
 [ "$machine" = "$(uname -m)" ] || native=$(build)
 
-# Also with CARGO_TARGET_DIR: the Dockerfile looks here.
+# The Dockerfile expects this directory, regardless of CARGO_TARGET_DIR.
 out=target/dist
 binary=$out/etcd-syncer-linux-$name
-# Both binaries are of one commit.
+# Never mix binaries of different commits.
 [ "$(cat "$out/COMMIT" 2> /dev/null)" = "$commit" ] || rm -rf "$out"
 mkdir -p "$out/data"
 echo "$commit" > "$out/COMMIT"
