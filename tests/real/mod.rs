@@ -1,20 +1,20 @@
 //! Tests against real etcd. `e2e` runs the etcd-syncer binary between clusters, and `commands` and
-//! `quick_start` run the documented commands. `histories` compares the evaluation of entries with etcd's,
-//! `offline` and `snapshot` read etcd's files, and `peer` and `tls` test connections. The two
-//! suites check that the fakes behave like etcd.
+//! `manual_steps` run the documented commands. `histories` compares the evaluation of entries with
+//! etcd's, `offline` and `snapshot` read etcd's files, and `peer` and `tls` test connections. The
+//! two suites check that the fakes behave like etcd.
 
 mod auth_suite;
 mod commands;
 mod e2e;
 mod histories;
 mod logins;
+mod manual_steps;
 mod monitoring;
 mod offline;
 mod ordered_proposals;
 mod package;
 mod pagination;
 mod peer;
-mod quick_start;
 mod snapshot;
 mod standby_suite;
 mod tls;

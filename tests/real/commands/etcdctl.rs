@@ -12,6 +12,7 @@ use super::collect::{self, DocumentedCommand};
 use super::shape::SYNCER;
 use super::{Operator, Shape};
 use crate::harness::{Cluster, PASSWORD, Version, eventually};
+use crate::real::manual_steps;
 
 const SOON: Duration = Duration::from_secs(20);
 /// Peer URLs for a learner that is never started.
@@ -65,6 +66,7 @@ impl<'a> Scene<'a> {
             standby: reached.clone(),
             primary: reached,
             stream: "s".to_owned(),
+            is_for_all_streams: false,
             peer_urls: URL.to_owned(),
             config: None,
         };
@@ -75,8 +77,9 @@ impl<'a> Scene<'a> {
     }
 
     async fn keys(&mut self) -> Result<()> {
-        let put = "etcdctl --endpoints $PRIMARY put services/web/1 10.0.3.7:80";
-        self.run(put, &[]).await?;
+        let put = "etcdctl --endpoints $A put greeting hello";
+        let values = [("$A", "$PRIMARY"), ("greeting", "services/web/1")];
+        self.run(put, &values).await?;
         let get = "etcdctl --endpoints \"$PRIMARY\" get \"\" --from-key --keys-only --limit 5";
         let shown = self.run(get, &[]).await?;
         ensure!(shown.contains("services/web/1"), "{shown}");
@@ -233,7 +236,8 @@ impl Scene<'_> {
             "etcdctl --user root user add syncer",
             "etcdctl --user root user grant-role syncer syncer",
             "etcdctl --user root role add haproxy",
-            "etcdctl --user root role grant-permission haproxy read -- -etcd-syncer-meta-/default/open",
+            "etcdctl --user root role grant-permission haproxy read -- \
+             -etcd-syncer-meta-/default/open",
             "etcdctl --user root user add haproxy --no-password",
             "etcdctl --user root user grant-role haproxy haproxy",
         ] {
@@ -289,6 +293,7 @@ async fn administer(release: Version, named: &[DocumentedCommand]) -> Result<()>
         } = &named.shape;
         *program != SYNCER && scene.is_named(subcommand)
     });
+    let expected = expected.filter(|named| !manual_steps::runs(&named.place, &named.text));
     scene.operator.assert_covered(expected)
 }
 

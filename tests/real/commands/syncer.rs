@@ -11,11 +11,12 @@ use super::Operator;
 use super::collect::{self, DocumentedCommand};
 use super::shape::{SYNCER, Shape};
 use crate::harness::{Cluster, Process, STREAM, Version, eventually, free_port};
+use crate::real::manual_steps;
 
 const SOON: Duration = Duration::from_secs(30);
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
-const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 19] = [
     (
         "e2e/zookeeper/deletion_guard.rs",
         "an_empty_tree_or_another_ensemble_deletes_nothing",
@@ -38,10 +39,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     (
         "e2e/attach.rs",
         "a_learner_is_attached_streams_and_is_detached",
-        &[
-            "attach --advertise-peer-url --listen-peer-url",
-            "detach --advertise-peer-url",
-        ],
+        &["detach --advertise-peer-url"],
     ),
     (
         "e2e/attach.rs",
@@ -109,6 +107,21 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
         "e2e/secured.rs",
         "the_status_address_speaks_tls_if_it_has_a_certificate",
         &["status --cacert"],
+    ),
+    (
+        "e2e/watch/many_streams.rs",
+        "status_reads_the_standbys_of_configuration_files",
+        &["status --all-streams"],
+    ),
+    (
+        "e2e/watch/many_streams.rs",
+        "a_failover_names_the_other_streams_or_takes_all",
+        &["promote --all-streams"],
+    ),
+    (
+        "e2e/watch/many_streams.rs",
+        "a_switchover_of_all_streams_loses_no_write",
+        &["switch --all-streams"],
     ),
 ];
 
@@ -257,19 +270,9 @@ impl Scene<'_> {
         ensure!(members.len() == 1, "{members:?}");
         let url = self.peer_url.clone();
         self.primary.add_learner(&url).await?;
-        let run = "etcd-syncer run --primary-peer-urls http://10.0.0.1:2380 \
-                   --primary-endpoints $PRIMARY --standby-endpoints $STANDBY \
-                   --standby-peer-urls http://10.1.0.1:2380 \
-                   --listen-peer-url http://10.1.0.1:2390 --advertise-peer-url http://10.1.0.1:2390 \
-                   --data-dir syncer > syncer.log 2>&1 &";
         let standby_peers = self.standby.peer_urls().join(",");
-        let values = [
-            ("http://10.0.0.1:2380", "$NEW_PEERS"),
-            ("http://10.1.0.1:2380", standby_peers.as_str()),
-            ("http://10.1.0.1:2390", url.as_str()),
-            (" > syncer.log 2>&1 &", ""),
-        ];
-        self.follow(run, &values).await
+        let ordered = format!("run --standby-peer-urls {standby_peers} --data-dir syncer");
+        self.follow("etcd-syncer run", &[("run", &ordered)]).await
     }
 
     /// Promotes the standby while the primary has an unreplicated write.
@@ -282,7 +285,7 @@ impl Scene<'_> {
         let force = ("--accept-loss", "--accept-loss --force");
         let promote = "etcd-syncer promote --accept-loss";
         let shown = self.run(promote, &[force]).await?;
-        ensure!(shown.contains("is open for clients"), "{shown}");
+        ensure!(shown.contains("now accepts writes."), "{shown}");
         let late = self.standby.client().await?.get("late", None).await?;
         ensure!(late.count() == 0, "{shown}");
 
@@ -314,5 +317,6 @@ async fn commands_of_etcd_syncer_are_executed() -> Result<()> {
     let syncer = scene.resync(syncer).await?;
     scene.promote(syncer).await?;
     let expected = named.iter().filter(|named| named.shape.program == SYNCER);
+    let expected = expected.filter(|named| !manual_steps::runs(&named.place, &named.text));
     scene.operator.assert_covered(expected)
 }

@@ -1,0 +1,127 @@
+# shellcheck shell=bash
+# Sets up what docs/production.md assumes, on one host: a CA for each cluster, and a primary with
+# TLS and auth. Shell functions stand in for systemd and for the package's user.
+
+# Every address of the page is local, and every connection comes from etcd-syncer's address.
+ip address add 10.1.0.9/32 dev lo
+ip route add local 10.0.0.0/8 dev lo src 10.1.0.9
+mkdir -p etc var/lib/etcd-syncer members
+top=$PWD
+ROOT_PASSWORD=secret
+
+# Prints the --initial-cluster of the cluster $1, whose addresses start with $2.
+members_of() {
+  echo "${1}1=https://$2.1:2380,${1}2=https://$2.2:2380,${1}3=https://$2.3:2380"
+}
+
+# Creates the CA of the cluster $1, and one certificate for its members at $2.1 to $2.3.
+issue() {
+  local key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
+  openssl req -x509 "${key[@]}" -subj "/CN=$1-ca" -keyout "$1-ca.key" -out "$1-ca.crt"
+  openssl req -x509 "${key[@]}" -subj "/CN=$1-member" -CA "$1-ca.crt" -CAkey "$1-ca.key" \
+    -addext basicConstraints=CA:FALSE \
+    -addext "subjectAltName=IP:$2.1,IP:$2.2,IP:$2.3,IP:10.1.0.9" \
+    -keyout "members/$1.key" -out "members/$1.crt"
+}
+
+# Starts member $3 of the cluster $1, whose addresses start with $2. Further arguments go to etcd.
+start_member() {
+  local name=$1$3 host=https://$2.$3 ca=$top/$1-ca.crt own=$top/members/$1
+  etcd --name "$name" --initial-cluster "$(members_of "$1" "$2")" \
+    --listen-client-urls "$host:2379" --advertise-client-urls "$host:2379" \
+    --listen-peer-urls "$host:2380" --initial-advertise-peer-urls "$host:2380" \
+    --client-cert-auth --trusted-ca-file "$ca" --cert-file "$own.crt" --key-file "$own.key" \
+    --peer-client-cert-auth --peer-trusted-ca-file "$ca" \
+    --peer-cert-file "$own.crt" --peer-key-file "$own.key" \
+    --unsafe-no-fsync --bcrypt-cost 4 "${@:4}" > "$top/$name.log" 2>&1 &
+}
+
+# Runs etcdctl on the cluster $1, whose addresses start with $2, whatever the page has exported.
+admin() {
+  env -i "$(command -v etcdctl)" --endpoints "https://$2.1:2379" --cacert "$top/$1-ca.crt" \
+    --cert "$top/members/$1.crt" --key "$top/members/$1.key" "${@:3}"
+}
+
+# Starts the members of A. The arguments go to etcd.
+start_primary() {
+  local number
+  primary_pids=()
+  for number in 1 2 3; do
+    start_member a 10.0.0 "$number" --data-dir "$top/members/a$number" "$@"
+    primary_pids+=("$!")
+  done
+}
+
+# The page restores b1, and tells the reader to do the same for b2 and b3.
+start_standby() {
+  local number limit=(--max-request-bytes 3211264)
+  start_member b 10.1.0 1 --data-dir "$top/var/lib/etcd" "${limit[@]}"
+  for number in 2 3; do
+    etcdutl snapshot restore seed.db --data-dir "$top/members/b$number" --name "b$number" \
+      --initial-cluster "$(members_of b 10.1.0)" --initial-cluster-token b \
+      --initial-advertise-peer-urls "https://10.1.0.$number:2380"
+    start_member b 10.1.0 "$number" --data-dir "$top/members/b$number" "${limit[@]}"
+  done
+  until admin b 10.1.0 endpoint health --cluster; do sleep 0.1; done
+}
+
+start_service() {
+  env -i "$(command -v etcd-syncer)" run --config "$top/etc/etcd-syncer.yaml" \
+    --after-promotion stay >> "$top/etcd-syncer.log" 2>&1 &
+  service=$!
+}
+
+stop_service() {
+  kill "$service"
+  wait "$service"
+}
+
+# Verifies the last section of the page: switches to B, and fails back with the changes that the
+# section lists.
+after_page() {
+  local config=$top/etc/etcd-syncer.yaml root=(--user "root:$ROOT_PASSWORD")
+  etcd-syncer switch --yes
+  admin b 10.1.0 "${root[@]}" user get etcd-syncer-promoted
+  sed -i -E -e 's/10\.0\.0\.([123])/A\1/g; s/10\.1\.0\.([123])/10.0.0.\1/g' \
+    -e 's/A([123]):/10.1.0.\1:/g; s/:2390/:2392/' \
+    -e 's,/a(-ca)?\.(crt|key),/b\1.\2,; t; s,/b(-ca)?\.(crt|key),/a\1.\2,' "$config"
+  admin a 10.0.0 "${root[@]}" user add "etcd-syncer:$(cat etc/etcd-syncer/standby-password)"
+  admin a 10.0.0 "${root[@]}" user grant-role etcd-syncer root
+  etcd-syncer switch --back --yes
+  stop_service
+  kill -9 "${primary_pids[@]}"
+  wait "${primary_pids[@]}" || true
+  start_primary --max-request-bytes 3211264
+  until admin a 10.0.0 "${root[@]}" get greeting; do sleep 0.1; done
+  etcd-syncer attach --yes
+  start_service
+  until etcd-syncer status; do sleep 0.2; done
+  etcd-syncer switch --yes
+  admin a 10.0.0 "${root[@]}" put greeting again
+}
+
+systemctl() {
+  case "$*" in
+    "start etcd") start_standby ;;
+    "enable --now etcd-syncer" | "start etcd-syncer") start_service ;;
+    "stop etcd-syncer") stop_service ;;
+    *) return 1 ;;
+  esac
+}
+
+chown() {
+  test -e "${*: -1}"
+}
+
+issue a 10.0.0
+issue b 10.1.0
+start_primary
+until admin a 10.0.0 put greeting hello; do sleep 0.1; done
+# etcd rejects a new member until the others have been connected for 5 s.
+until admin a 10.0.0 member add probe --learner --peer-urls https://10.0.0.4:2380; do
+  sleep 0.2
+done
+admin a 10.0.0 member remove "$(admin a 10.0.0 member list | grep unstarted | cut -d , -f 1)"
+admin a 10.0.0 user add "root:$ROOT_PASSWORD"
+admin a 10.0.0 user grant-role root root
+admin a 10.0.0 auth enable
