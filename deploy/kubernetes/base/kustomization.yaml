@@ -5,6 +5,8 @@ resources:
   - network-policy.yaml
   - service.yaml
   - stateful-set.yaml
+configurations:
+  - name-reference.yaml
 labels:
   - pairs:
       app.kubernetes.io/name: etcd-syncer

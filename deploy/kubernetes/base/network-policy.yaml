@@ -1,5 +1,5 @@
-# The members of the primary come from outside of the cluster as a rule: name their addresses under
-# `from` (ipBlock) where certificates do not keep others away. The status address is for pods here.
+# The peer port is open to everyone, because the primary is usually outside the cluster. Without peer
+# TLS, list its members under `from` (ipBlock). The status port is open to all pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,5 +1,5 @@
-# Gives each replica a name. The members of the primary look for the one that has its port open,
-# which is not for a probe to say.
+# Gives each instance a DNS name, whether or not it is ready. The primary's members find the active
+# instance by trying both.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# Two replicas: one writes, the other one waits for its end. Their peer URLs both belong to the learner.
+# An active and a passive instance. The learner has the peer URLs of both.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -14,6 +14,11 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: etcd-syncer
+        # Becomes the `stream` label of the metrics.
+        etcd-syncer/stream: default
+      annotations:
+        # Follows namePrefix and nameSuffix; see name-reference.yaml.
+        etcd-syncer-service: etcd-syncer
     spec:
       affinity:
         podAntiAffinity:
@@ -23,7 +28,7 @@ spec:
                 matchLabels:
                   app.kubernetes.io/name: etcd-syncer
       automountServiceAccountToken: false
-      # Variables of services are not needed, and look like options: both begin with ETCD_SYNCER_.
+      # The Service's variables would start with ETCD_SYNCER_, like options.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -32,12 +37,12 @@ spec:
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
-      # A batch in flight may take 10 s to settle.
+      # A batch in flight may take 10 s to complete.
       terminationGracePeriodSeconds: 30
       containers:
         - name: etcd-syncer
           image: etcd-syncer
-          args: [run, --config, /etc/etcd-syncer/etcd-syncer.yaml, --after-promotion, stay]
+          args: [run, --after-promotion, stay]
           env:
             - name: POD_NAME
               valueFrom:
@@ -47,8 +52,20 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            - name: SERVICE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.annotations['etcd-syncer-service']
+            - name: DOMAIN
+              value: $(SERVICE).$(POD_NAMESPACE).svc.cluster.local
             - name: ETCD_SYNCER_ADVERTISE_PEER_URL
-              value: http://$(POD_NAME).etcd-syncer.$(POD_NAMESPACE).svc.cluster.local:2390
+              value: http://$(POD_NAME).$(DOMAIN):2390
+            - name: ETCD_SYNCER_REPLICA_PEER_URLS
+              value: http://$(SERVICE)-0.$(DOMAIN):2390,http://$(SERVICE)-1.$(DOMAIN):2390
+            - name: ETCD_SYNCER_ADVERTISE_STATUS
+              value: $(SERVICE)-0.$(DOMAIN):2391,$(SERVICE)-1.$(DOMAIN):2391
+            - name: ETCD_SYNCER_CONFIG
+              value: /etc/etcd-syncer/etcd-syncer.yaml
             - name: ETCD_SYNCER_DATA_DIR
               value: /var/lib/etcd-syncer
             - name: ETCD_SYNCER_LISTEN_STATUS
@@ -71,10 +88,11 @@ spec:
               port: status
             periodSeconds: 5
             timeoutSeconds: 5
+          # Enough for a small stream at rest. For a large database, see docs/sizing.md.
           resources:
             requests:
-              cpu: 100m
-              memory: 512Mi
+              cpu: 10m
+              memory: 64Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -95,7 +113,7 @@ spec:
         - name: config
           configMap:
             name: etcd-syncer
-        # Passwords and certificates for the two clusters: any files that the configuration names.
+        # Passwords and certificates for the two clusters, for use in the configuration file.
         - name: primary
           secret:
             secretName: etcd-syncer-primary
@@ -106,7 +124,6 @@ spec:
             secretName: etcd-syncer-standby
             defaultMode: 0440
             optional: true
-        # Snapshots of the primary pass through here: as large as its database. All that must last is
-        # in the standby.
+        # Receives snapshots, so it needs as much space as the primary's database. It need not persist.
         - name: data
           emptyDir: {}

@@ -82,7 +82,7 @@ async fn start_api_server(machine: &mut Machine) -> Result<()> {
 }
 
 /// Runs the first container of the applied StatefulSet, as this node's kubelet would.
-fn run_replica(machine: &mut Machine) -> Result<()> {
+fn run_instance(machine: &mut Machine) -> Result<()> {
     let get = "kubectl -n kube-system get -o json";
     let set: Value =
         serde_json::from_str(&machine.shell(&format!("{get} statefulset etcd-syncer"))?)?;
@@ -108,7 +108,8 @@ fn run_replica(machine: &mut Machine) -> Result<()> {
             Some("status.hostIP") => NODES[0].to_owned(),
             Some("metadata.name") => "etcd-syncer-0".to_owned(),
             Some("metadata.namespace") => "kube-system".to_owned(),
-            Some(other) => anyhow::bail!("what is {other}?"),
+            Some("metadata.annotations['etcd-syncer-service']") => "etcd-syncer".to_owned(),
+            Some(other) => anyhow::bail!("unsupported field {other}"),
             // As in Kubernetes, a value can refer only to variables defined before it.
             None => variables.iter().fold(
                 variable["value"].as_str().context("a value")?.to_owned(),
@@ -143,11 +144,12 @@ async fn the_guide_for_kubernetes_leads_to_a_new_control_plane() -> Result<()> {
     b1.shell(&on_b1[0].replace(KUBELET, ""))?;
     b1.run_static_pod("etcd")?;
     a1.shell(&on_a1[1])?;
-    run_replica(&mut a1)?;
+    run_instance(&mut a1)?;
     a1.shell("kubectl create configmap late --from-literal=a=b")?;
     let follows = eventually("the standby has the last object", SOON, async || {
         let get = "etcdctl --cacert=/etc/kubernetes/pki/etcd/ca.crt \
-                   --cert=/etc/kubernetes/pki/etcd/peer.crt --key=/etc/kubernetes/pki/etcd/peer.key \
+                   --cert=/etc/kubernetes/pki/etcd/peer.crt \
+                   --key=/etc/kubernetes/pki/etcd/peer.key \
                    get --keys-only /registry/configmaps/default/late";
         let found = b1.shell(get)?;
         ensure!(

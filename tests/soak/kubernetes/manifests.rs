@@ -14,7 +14,7 @@ const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/kubernetes");
 /// Minimal versions of the Prometheus operator's custom resource definitions.
 const DEFINITIONS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/tests/soak/kubernetes/monitoring.yaml"
+    "/tests/kubernetes/prometheus-operator.yaml"
 );
 
 /// Checks that an object with a pod selector selects etcd-syncer's pods.
@@ -26,7 +26,9 @@ fn check_selector(object: &Value) -> Result<()> {
         Some("NetworkPolicy") => &spec["podSelector"]["matchLabels"],
         Some("StatefulSet") => {
             let labels = &spec["template"]["metadata"]["labels"];
-            ensure!(*labels == ours, "{labels}");
+            let mut expected = ours.clone();
+            expected["etcd-syncer/stream"] = json!("default");
+            ensure!(*labels == expected, "{labels}");
             &spec["selector"]["matchLabels"]
         }
         Some("PodDisruptionBudget" | "ServiceMonitor") => &spec["selector"]["matchLabels"],

@@ -1,10 +1,10 @@
-# For a primary whose members cannot resolve or reach pods: the replicas have the addresses of their
-# nodes. The learner then needs a URL for each node on which a replica may run.
+# For a primary whose members cannot resolve or reach pods. The instances use their nodes' addresses,
+# so the learner needs a URL for every eligible node: list them in the option replica-peer-urls.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
   - path: stateful-set.yaml
-  # It says nothing about pods that have the network of their node.
+  # A NetworkPolicy does not apply to pods in the host's network.
   - patch: |-
       $patch: delete
       apiVersion: networking.k8s.io/v1

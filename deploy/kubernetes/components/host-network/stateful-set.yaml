@@ -14,6 +14,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
-            # The program puts an IPv6 address in brackets.
+            - name: ETCD_SYNCER_REPLICA_PEER_URLS
+              $patch: delete
+            # An IPv6 address is put in brackets by etcd-syncer.
+            - name: ETCD_SYNCER_ADVERTISE_STATUS
+              value: $(NODE_ADDRESS):2391
             - name: ETCD_SYNCER_ADVERTISE_PEER_URL
               value: http://$(NODE_ADDRESS):2390

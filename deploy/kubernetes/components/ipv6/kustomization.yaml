@@ -1,5 +1,5 @@
-# For pods or nodes with IPv6 addresses, at which the kubelet probes the status port. Also put [::] in
-# place of 0.0.0.0 in listen-peer-url of the overlay's etcd-syncer.yaml.
+# For pods or nodes with IPv6 addresses. Also replace 0.0.0.0 with [::] in listen-peer-url of the
+# overlay's etcd-syncer.yaml.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,4 +1,4 @@
-# All options: deploy/etcd-syncer.yaml
+# All options: docs/options.md
 primary-peer-urls: https://10.0.0.1:2380,https://10.0.0.2:2380,https://10.0.0.3:2380
 listen-peer-url: https://0.0.0.0:2390
 peer-trusted-ca-file: /etc/kubernetes/pki/etcd/ca.crt
@@ -11,7 +11,7 @@ primary-cacert: /etc/kubernetes/pki/etcd/ca.crt
 primary-cert: /etc/kubernetes/pki/etcd/healthcheck-client.crt
 primary-key: /etc/kubernetes/pki/etcd/healthcheck-client.key
 
-# Its certificates are of the same CA.
+# The standby's certificates are signed by the same CA.
 standby-endpoints: https://10.1.0.1:2379
 standby-cacert: /etc/kubernetes/pki/etcd/ca.crt
 standby-cert: /etc/kubernetes/pki/etcd/healthcheck-client.crt

@@ -1,5 +1,5 @@
-# The primary is the etcd of this very cluster, made by kubeadm: the replicas run on its control plane
-# nodes, with the certificates that kubeadm put there.
+# Replicates the etcd of this kubeadm cluster. The instances run on the control plane nodes and use
+# kubeadm's certificates. See docs/kubeadm.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kube-system

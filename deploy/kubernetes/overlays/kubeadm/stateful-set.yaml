@@ -20,8 +20,9 @@ spec:
       containers:
         - name: etcd-syncer
           env:
-            # In this order: a variable can only name those before it.
+            # Keeps the order: a value can refer only to variables before it.
             - name: NODE_ADDRESS
+            - name: ETCD_SYNCER_ADVERTISE_STATUS
             - name: ETCD_SYNCER_ADVERTISE_PEER_URL
               value: https://$(NODE_ADDRESS):2390
           volumeMounts:

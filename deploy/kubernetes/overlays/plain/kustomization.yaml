@@ -1,6 +1,5 @@
-# A primary without TLS, whose members can resolve and reach the pods: they run in this cluster, or
-# its DNS and network are open to them. Else add ../../components/host-network, and its namespace must
-# allow that.
+# For a primary without TLS whose members can resolve and reach the pods. Otherwise add
+# ../../components/host-network and relax the policy in namespace.yaml. See docs/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: etcd-syncer
