@@ -1,0 +1,92 @@
+{{/* Takes a stream and an address with $(POD_NAME), and lists that address for each instance. */}}
+{{- define "etcd-syncer.everyInstance" -}}
+  {{- $s := first . -}}
+  {{- $address := last . -}}
+  {{- $all := list -}}
+  {{- range until (int $s.instances) -}}
+    {{- $all = append $all (replace "$(POD_NAME)" (printf "%s-%d" $s.name .) $address) -}}
+  {{- end -}}
+  {{- uniq $all | join "," | quote -}}
+{{- end -}}
+
+{{/* The environment of an instance, or with .job set, of a Job that acts as instance 0. */}}
+{{- define "etcd-syncer.env" -}}
+{{- $host := .advertiseHost | default (.hostNetwork | ternary "$(NODE_ADDRESS)" (printf "$(POD_NAME).%s" .domain)) -}}
+{{- $listen := contains ":" .listenAddress | ternary (printf "[%s]" .listenAddress) .listenAddress -}}
+- name: POD_NAME
+  {{- if .job }}
+  value: {{ .name }}-0
+  {{- else }}
+  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+  {{- end }}
+{{- if .hostNetwork }}
+- name: NODE_ADDRESS
+  valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+{{- end }}
+- {name: ETCD_SYNCER_CONFIG, value: /etc/etcd-syncer/etcd-syncer.yaml}
+- {name: ETCD_SYNCER_DATA_DIR, value: /var/lib/etcd-syncer}
+- {name: ETCD_SYNCER_LISTEN_STATUS, value: "{{ $listen }}:{{ int .ports.status }}"}
+- name: ETCD_SYNCER_ADVERTISE_STATUS
+  value: {{ include "etcd-syncer.everyInstance" (list . (printf "%s:%d" $host (int .ports.status))) }}
+{{- if eq .source "raft" }}
+{{- $scheme := get .config "peer-cert-file" | empty | ternary "http" "https" }}
+{{- $url := printf "%s://%s:%d" $scheme $host (int .ports.peer) }}
+- {name: ETCD_SYNCER_LISTEN_PEER_URL, value: "{{ $scheme }}://{{ $listen }}:{{ int .ports.peer }}"}
+- {name: ETCD_SYNCER_ADVERTISE_PEER_URL, value: {{ quote $url }}}
+{{- if and (eq (int .instances) 2) (not (get .config "replica-peer-urls")) }}
+- name: ETCD_SYNCER_REPLICA_PEER_URLS
+  value: {{ include "etcd-syncer.everyInstance" (list . $url) }}
+{{- end }}
+{{- end }}
+{{- with .env }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{/* The container fields that instances and Jobs share. */}}
+{{- define "etcd-syncer.container" -}}
+name: etcd-syncer
+image: "{{ .image.repository }}:{{ .image.tag }}"
+{{- with .image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+env:
+  {{- include "etcd-syncer.env" . | nindent 2 }}
+resources: {{ toJson .resources }}
+securityContext: {{ toJson .securityContext }}
+volumeMounts:
+  - {name: config, mountPath: /etc/etcd-syncer}
+  - {name: data, mountPath: /var/lib/etcd-syncer}
+  {{- range $name, $_ := .secrets }}
+  - {name: {{ $name }}, mountPath: /etc/etcd-syncer-{{ $name }}, readOnly: true}
+  {{- end }}
+  {{- range .volumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end -}}
+
+{{/* The pod fields that instances and Jobs share. */}}
+{{- define "etcd-syncer.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{ toJson .podSecurityContext }}
+terminationGracePeriodSeconds: 30
+{{- if .hostNetwork }}
+hostNetwork: true
+dnsPolicy: ClusterFirstWithHostNet
+{{- end }}
+{{- range $field, $value := pick . "affinity" "imagePullSecrets" "nodeSelector" "priorityClassName" "tolerations" }}
+{{- if $value }}
+{{ $field }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+volumes:
+  - {name: config, configMap: {name: {{ .name }}}}
+  - {{ set (.dataVolume | default (dict "emptyDir" dict) | deepCopy) "name" "data" | toJson }}
+  {{- range $name, $secret := .secrets }}
+  - {name: {{ $name }}, secret: {{ set (deepCopy $secret) "defaultMode" 0440 | toJson }}}
+  {{- end }}
+  {{- range .volumes }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end -}}

@@ -1,0 +1,119 @@
+{{/*
+Merges .from into .into. Unlike Helm's merge functions, it treats false, 0, "" and [] as values,
+and removes a key for null.
+*/}}
+{{- define "etcd-syncer.merge" -}}
+  {{- range $key, $value := .from -}}
+    {{- if kindIs "invalid" $value -}}
+      {{- $_ := unset $.into $key -}}
+    {{- else if kindIs "map" $value -}}
+      {{- if not (kindIs "map" (get $.into $key)) -}}
+        {{- $_ := set $.into $key dict -}}
+      {{- end -}}
+      {{- include "etcd-syncer.merge" (dict "into" (get $.into $key) "from" $value) -}}
+    {{- else -}}
+      {{- $_ := set $.into $key $value -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{/*
+The settings of the stream .key as JSON: its values over the defaults, and these derived fields.
+
+  key      the name in `streams`
+  name     the name of its Kubernetes objects
+  source   raft, watch or zookeeper
+  domain   the DNS domain of its pods
+  labels   the labels of its objects, which select its instances and its Jobs' pods
+  secrets  the Secrets in use, by the name of their volume
+*/}}
+{{- define "etcd-syncer.stream" -}}
+  {{- $root := .root -}}
+  {{- $s := dict -}}
+  {{- range list $root.Values.defaults (get $root.Values.streams .key) -}}
+    {{- include "etcd-syncer.merge" (dict "into" $s "from" (. | default dict)) -}}
+  {{- end -}}
+  {{- $s = toJson $s | replace "{stream}" .key | fromJson -}}
+  {{- $config := $s.config | default dict -}}
+  {{- $_ := set $config "stream" ($config.stream | default .key) -}}
+  {{- $_ := set $s "config" $config -}}
+  {{- $_ := set $s "key" .key -}}
+  {{- $_ := set $s "name" (printf "%s-%s" $root.Release.Name .key) -}}
+  {{- $_ := set $s "domain" (printf "%s.%s.svc.%s" $s.name $root.Release.Namespace $root.Values.clusterDomain) -}}
+  {{- $_ := set $s "labels" (set (include "etcd-syncer.labels" $root | fromJson) "etcd-syncer/stream" .key) -}}
+  {{- $_ := set $s "source" (get $config "zookeeper-servers" | empty | ternary ($config.source | default "raft") "zookeeper") -}}
+  {{- include "etcd-syncer.secrets" $s -}}
+  {{- include "etcd-syncer.validate" $s -}}
+  {{- toJson $s -}}
+{{- end -}}
+
+{{- define "etcd-syncer.labels" -}}
+  {{- dict "app.kubernetes.io/name" "etcd-syncer" "app.kubernetes.io/instance" .Release.Name | toJson -}}
+{{- end -}}
+
+{{/* Sets .secrets, and adds the options for their files unless .config already has them. */}}
+{{- define "etcd-syncer.secrets" -}}
+  {{- $s := . -}}
+  {{- $_ := set $s "secrets" dict -}}
+  {{- $inUse := dict
+    "peer" (eq .source "raft")
+    "primary" (get .config "primary-endpoints")
+    "standby" true
+    "standby-peer" (get .config "standby-peer-urls")
+    "zookeeper" (eq .source "zookeeper")
+    "status" true -}}
+  {{- $options := dict -}}
+  {{- range $name, $tls := .tls -}}
+    {{- if and $tls.secret (get $inUse $name) -}}
+      {{- $_ := set $s.secrets $name (dict "secretName" $tls.secret) -}}
+      {{- $files := dict "cacert" "ca.crt" "cert" "tls.crt" "key" "tls.key" -}}
+      {{- if $tls.caOnly -}}
+        {{- $files = dict "cacert" "ca.crt" -}}
+      {{- else if hasSuffix "peer" $name -}}
+        {{- $files = dict "trusted-ca-file" "ca.crt" "cert-file" "tls.crt" "key-file" "tls.key" -}}
+      {{- else if eq $name "status" -}}
+        {{- /* The kubelet's probes have no client certificate. */ -}}
+        {{- $files = dict "cert-file" "tls.crt" "key-file" "tls.key" -}}
+      {{- end -}}
+      {{- range $option, $file := $files -}}
+        {{- $_ := set $options (printf "%s-%s" $name $option) (printf "/etc/etcd-syncer-%s/%s" $name $file) -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range $name, $password := .passwords -}}
+    {{- if and $password.secret (get $inUse $name) -}}
+      {{- $items := list (dict "key" ($password.key | default "password") "path" "password") -}}
+      {{- $_ := set $s.secrets (printf "%s-password" $name) (dict "secretName" $password.secret "items" $items) -}}
+      {{- $_ := set $options (printf "%s-password-file" $name) (printf "/etc/etcd-syncer-%s-password/password" $name) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range $option, $path := $options -}}
+    {{- if not (hasKey $s.config $option) -}}
+      {{- $_ := set $s.config $option $path -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{/* The rules that apply after merging, which values.schema.json cannot express. */}}
+{{- define "etcd-syncer.validate" -}}
+  {{- $s := . -}}
+  {{- /* Kubernetes appends 11 characters to a StatefulSet's name in a label of at most 63. */ -}}
+  {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" .name) -}}
+    {{- fail (printf "streams.%s: the object name %q must start with a letter and have at most 52 letters, digits and hyphens; hint: rename the stream or the release" .key .name) -}}
+  {{- end -}}
+  {{- $needs := dict "raft" "primary-peer-urls" "watch" "primary-endpoints" "zookeeper" "zookeeper-servers" -}}
+  {{- range list "standby-endpoints" (get $needs .source) -}}
+    {{- if not (get $s.config .) -}}
+      {{- fail (printf "streams.%s: a %s stream needs config.%s; hint: set it in the stream or in defaults" $s.key $s.source .) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if eq (int .ports.peer) (int .ports.status) -}}
+    {{- fail (printf "streams.%s: ports.peer and ports.status are equal" .key) -}}
+  {{- end -}}
+  {{- if and (eq (int .instances) 2) .advertiseHost (not (contains "$(" .advertiseHost)) -}}
+    {{- fail (printf "streams.%s: both instances would advertise %q; hint: use $(POD_NAME) in advertiseHost, or set instances to 1" .key .advertiseHost) -}}
+  {{- end -}}
+  {{- if and (eq .source "raft") .hostNetwork (not .advertiseHost) (not (get .config "replica-peer-urls")) -}}
+    {{- fail (printf "streams.%s: hostNetwork needs config.replica-peer-urls; hint: list the peer URL of every node that can run the stream" .key) -}}
+  {{- end -}}
+{{- end -}}
