@@ -1,86 +1,174 @@
-//! The clients that generate load on the demo's primary.
+//! The demo's application: a worker that holds a lock and watches orders, and a producer that
+//! writes them. Both use etcd's ordinary API, and reconnect after any error.
 
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use anyhow::{Context, Result};
-use etcd_client::Client;
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, Compare, CompareOp, KeyValue, LockOptions, Txn, TxnOp, WatchOptions};
+use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
-use crate::harness::{Workload, connect};
+use crate::harness::connect;
 
-/// The number of clients that run a random workload on a small set of keys.
-pub(crate) const MIXED: usize = 8;
-/// The number of clients that put new keys.
-pub(crate) const STEADY: usize = 4;
-pub(crate) const CLIENTS: usize = MIXED + STEADY;
+pub(crate) const LOCK: &str = "locks/worker";
+pub(crate) const ORDERS: &str = "orders/";
+pub(crate) const LEASE_TTL: i64 = 10;
 
-const VALUE_BYTES: usize = 200;
-/// The delay before retrying a failed put.
-const PAUSE: Duration = Duration::from_millis(50);
+const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
+const ORDER_PERIOD: Duration = Duration::from_millis(10);
+const RETRY_PERIOD: Duration = Duration::from_millis(50);
+
+/// The key of an order, and the revision that created the key.
+pub(crate) type Order = (String, i64);
+
+/// The responses that the clients have received.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// The producer's acknowledged writes.
+    pub(crate) written: Vec<Order>,
+    /// The events of the worker's watch.
+    pub(crate) watched: Vec<Order>,
+    /// The watch resumes after this revision.
+    pub(crate) watched_up_to: i64,
+    /// The reason, if etcd cancelled the watch.
+    pub(crate) cancelled: Option<String>,
+    /// The id of the cluster that last renewed the worker's lease.
+    pub(crate) renewed_by: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Shared(Arc<Mutex<Progress>>);
+
+impl Shared {
+    fn get(&self) -> MutexGuard<'_, Progress> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The running clients, which are aborted on drop.
-pub(crate) struct Working(JoinSet<Result<u64>>);
+pub(crate) struct Clients {
+    /// The worker's lock key, as the primary stored it.
+    pub(crate) lock: KeyValue,
+    progress: Shared,
+    endpoints: Sender<Vec<String>>,
+    watch_endpoints: Sender<Vec<String>>,
+    _tasks: JoinSet<()>,
+}
 
-impl Working {
-    /// Starts clients that run for the duration `until`.
-    pub(crate) fn start(endpoints: &[String], until: Duration) -> Self {
-        let mut clients = JoinSet::new();
-        let until = Instant::now() + until;
-        for client in 0..MIXED {
-            let mut endpoints = endpoints.to_vec();
-            let first = client % endpoints.len().max(1);
-            endpoints.rotate_left(first);
-            clients.spawn(mixed(endpoints, client as u64, until));
-        }
-        for client in 0..STEADY {
-            clients.spawn(steady(endpoints.to_vec(), client, until));
-        }
-        Self(clients)
+impl Clients {
+    pub(crate) async fn start(urls: Vec<String>) -> Result<Self> {
+        let lock = acquire_lock(connect(&urls).await?).await?;
+        let (lease, progress) = (lock.lease(), Shared::default());
+        progress.get().watched_up_to = lock.create_revision();
+        let (endpoints, watch_endpoints) = (Sender::new(urls.clone()), Sender::new(urls));
+        let (mut tasks, all) = (JoinSet::new(), || progress.clone());
+        let renew = move |client, progress| renew(client, progress, lease);
+        tasks.spawn(reconnect(endpoints.subscribe(), all(), renew));
+        tasks.spawn(reconnect(endpoints.subscribe(), all(), produce));
+        tasks.spawn(reconnect(watch_endpoints.subscribe(), all(), watch));
+        Ok(Self {
+            lock,
+            progress,
+            endpoints,
+            watch_endpoints,
+            _tasks: tasks,
+        })
     }
 
-    /// Waits for the clients to finish, and returns their number of operations. Fails if the
-    /// primary rejected a request unexpectedly.
-    pub(crate) async fn end(mut self) -> Result<u64> {
-        let mut total = 0;
-        while let Some(done) = self.0.join_next().await {
-            total += done.context("a client panicked")??;
-        }
-        Ok(total)
+    pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.get()
+    }
+
+    /// Closes the watch's connection until [`Self::move_to`].
+    pub(crate) fn disconnect_watch(&self) {
+        self.watch_endpoints.send_replace(Vec::new());
+    }
+
+    /// Closes all connections and opens new ones to `urls`, as a load balancer would.
+    pub(crate) fn move_to(&self, urls: Vec<String>) {
+        self.endpoints.send_replace(urls.clone());
+        self.watch_endpoints.send_replace(urls);
     }
 }
 
-async fn mixed(endpoints: Vec<String>, client: u64, until: Instant) -> Result<u64> {
-    let mut total = 0;
-    for round in 0.. {
-        if Instant::now() >= until {
-            break;
-        }
-        let work = Workload::new(client << 32 | round)
-            .clients(1)
-            .keys(2000)
-            .operations(50);
-        total += work.run_on(endpoints.clone()).await?.total();
-    }
-    Ok(total)
+/// Waits for the lock with a new lease, and returns the lock key.
+pub(crate) async fn acquire_lock(mut client: Client) -> Result<KeyValue> {
+    let lease = client.lease_grant(LEASE_TTL, None).await?.id();
+    let options = LockOptions::new().with_lease(lease);
+    let lock = client.lock(LOCK, Some(options)).await?;
+    read_key(&client, lock.key()).await
 }
 
-async fn steady(endpoints: Vec<String>, client: usize, until: Instant) -> Result<u64> {
-    let kv = connect(&endpoints).await?;
-    let mut done = 0;
-    while Instant::now() < until {
-        // A put without a response may have been applied, but repeating it is harmless.
-        match put(&kv, &format!("new/{client}/{done:06}")).await {
-            Ok(()) => done += 1,
-            Err(_) => tokio::time::sleep(PAUSE).await,
-        }
-    }
-    Ok(done)
+pub(crate) async fn read_key(client: &Client, key: &[u8]) -> Result<KeyValue> {
+    let found = client.kv_client().get(key, None).await?.take_kvs().pop();
+    found.with_context(|| format!("key {} does not exist", key.escape_ascii()))
 }
 
-async fn put(client: &Client, key: &str) -> Result<(), etcd_client::Error> {
-    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..))
-        .take(VALUE_BYTES)
-        .collect();
-    let mut kv = client.kv_client();
-    kv.put(key, value, None).await.map(drop)
+/// Runs `session` on a new connection whenever it fails or the endpoints change.
+async fn reconnect<F: Future<Output = Result<()>>>(
+    mut endpoints: Receiver<Vec<String>>,
+    progress: Shared,
+    session: impl Fn(Client, Shared) -> F,
+) {
+    loop {
+        let urls = endpoints.borrow_and_update().clone();
+        if let Ok(client) = connect(&urls).await {
+            tokio::select! {
+                _ = session(client, progress.clone()) => {}
+                _ = endpoints.changed() => {}
+            }
+        }
+        sleep(RETRY_PERIOD).await;
+    }
+}
+
+async fn renew(mut client: Client, progress: Shared, lease: i64) -> Result<()> {
+    let (mut keeper, mut responses) = client.lease_keep_alive(lease).await?;
+    loop {
+        keeper.keep_alive().await?;
+        let response = timeout(RESPONSE_WITHIN, responses.message()).await??;
+        let response = response.context("the connection was closed")?;
+        ensure!(response.ttl() > 0, "the lease has expired");
+        progress.get().renewed_by = response.header().context("no header")?.cluster_id();
+        sleep(RENEWAL_PERIOD).await;
+    }
+}
+
+async fn produce(mut client: Client, progress: Shared) -> Result<()> {
+    loop {
+        let key = format!("{ORDERS}{:06}", progress.get().written.len() + 1);
+        // A write without a response may have been applied, so a retry must not write again.
+        let create = Txn::new()
+            .when([Compare::version(key.as_str(), CompareOp::Equal, 0)])
+            .and_then([TxnOp::put(key.as_str(), "new", None)]);
+        let response = timeout(RESPONSE_WITHIN, client.txn(create)).await??;
+        let revision = match response.succeeded() {
+            true => response.header().context("no header")?.revision(),
+            false => read_key(&client, key.as_bytes()).await?.create_revision(),
+        };
+        progress.get().written.push((key, revision));
+        sleep(ORDER_PERIOD).await;
+    }
+}
+
+async fn watch(mut client: Client, progress: Shared) -> Result<()> {
+    let next = progress.get().watched_up_to + 1;
+    let options = WatchOptions::new().with_prefix().with_start_revision(next);
+    let mut stream = client.watch(ORDERS, Some(options)).await?;
+    while let Some(response) = stream.message().await? {
+        let mut progress = progress.get();
+        if response.canceled() {
+            let (reason, compacted) = (response.cancel_reason(), response.compact_revision());
+            progress.cancelled = Some(format!("{reason:?}, compact revision {compacted}"));
+        }
+        for kv in response.events().iter().filter_map(|event| event.kv()) {
+            let order = (kv.key_str()?.to_owned(), kv.mod_revision());
+            progress.watched.push(order);
+            progress.watched_up_to = kv.mod_revision();
+        }
+    }
+    Ok(())
 }

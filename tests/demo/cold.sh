@@ -7,7 +7,7 @@ scratch=$(mktemp -d)
 trap 'chmod -R u+w "$scratch"; rm -rf "$scratch"' EXIT
 git clone --quiet . "$scratch/clone"
 mkdir "$scratch/cargo"
-# It may name a mirror.
+# Keep cargo's configuration, which may specify a mirror.
 config=${CARGO_HOME:-$HOME/.cargo}/config.toml
 [ ! -f "$config" ] || cp "$config" "$scratch/cargo/"
 export CARGO_HOME=$scratch/cargo CARGO_TARGET_DIR=$scratch/target ETCD_SYNCER_TEST_CACHE=$scratch/cache

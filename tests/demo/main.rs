@@ -1,37 +1,38 @@
-//! `make demo`: starts two real etcd clusters with etcd-syncer between them, runs a load on the
-//! primary, kills its leader midway, compares every key, and promotes the standby. `steps` contains
-//! the sequence.
+//! `make demo`: replicates a real etcd cluster to a seeded standby, kills the primary's leader
+//! under load, switches over, and checks that a client kept its watch and its lock. `steps`
+//! contains the sequence.
 //!
-//! Exits with 0 if all keys are equal, with 1 if they differ or a step fails, and with 130 if
-//! interrupted. One future owns everything that is started, so dropping it kills the processes and
-//! deletes their directories.
+//! Exits with 0 on success, with 1 if a step or a check fails, and with 130 if interrupted. One
+//! future owns everything that is started, so dropping it kills the processes and deletes their
+//! directories.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "for a person")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "terminal output")]
 
 #[path = "../harness/mod.rs"]
 mod harness;
 
 mod clients;
-mod failover;
-mod live_status;
+mod commands;
+mod load;
 mod screen;
 mod steps;
+mod switchover;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Shows etcd-syncer at work between two real etcd clusters on this machine.
+/// Demonstrates replication and a switchover between two real etcd clusters on this machine.
 #[derive(Debug, Parser)]
 #[command(name = "demo")]
 struct Args {
-    /// Release of etcd, from 3.4 to 3.7; the newest at hand unless given.
+    /// The etcd version, from 3.4 to 3.7. The default is the newest available.
     #[arg(long, value_name = "X.Y")]
     etcd: Option<String>,
-    /// How long to work on the primary, in seconds.
-    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(6..))]
+    /// How long to run the load on the primary, in seconds.
+    #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u64).range(6..))]
     seconds: u64,
-    /// Members of the standby.
+    /// The number of standby members.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
     standby_members: u8,
 }
@@ -41,17 +42,16 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("can't start: {error}");
+            eprintln!("cannot start: {error}");
             return ExitCode::FAILURE;
         }
     };
     let done = runtime.block_on(harness::unless_interrupted(steps::run(&args)));
     runtime.shutdown_background();
     match done {
-        Ok(Some(true)) => ExitCode::SUCCESS,
-        Ok(Some(false)) => ExitCode::FAILURE,
+        Ok(Some(())) => ExitCode::SUCCESS,
         Ok(None) => {
-            println!("\nInterrupted: all processes are ended and their folders removed.");
+            println!("\nInterrupted: all processes were stopped and their directories deleted.");
             ExitCode::from(130)
         }
         Err(error) => {

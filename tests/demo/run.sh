@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# `make demo`: gets one etcd while cargo compiles, then runs the demo with these arguments.
-# ETCD=3.6 chooses the release.
+# `make demo`: installs etcd while cargo compiles, then runs the demo with these arguments.
+# ETCD=3.6 selects the version.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 demo=("${CARGO:-cargo}" test --locked --profile demo --test demo)
 
-echo "Building etcd-syncer without optimisation, and getting one etcd meanwhile."
-echo "The first time this takes about 3 minutes on two cores."
+echo "Building etcd-syncer without optimisation, and installing etcd meanwhile."
+echo "The first build takes about 3 minutes on two cores."
 exec 3< <(tests/etcd/install.sh "${ETCD:-any}")
 "${demo[@]}" --no-run
-# The installer has said why.
-read -r version folder <&3 || exit 1
+# On failure, the installer has already printed the cause.
+read -r version directory <&3 || exit 1
 echo "Ready after $SECONDS s."
 
 minor=${version%.*}
-export "ETCD_SYNCER_ETCD_${minor/./_}=$folder"
+export "ETCD_SYNCER_ETCD_${minor/./_}=$directory"
 exec "${demo[@]}" --quiet -- --etcd "$minor" "$@"

@@ -1,4 +1,4 @@
-//! The demo's terminal output and number formatting.
+//! The demo's terminal output.
 
 use std::io::{IsTerminal, Write, stdout};
 use std::time::{Duration, Instant};
@@ -33,8 +33,15 @@ impl Screen {
         println!("{}", text.as_ref());
     }
 
+    /// Prints the contents of a file, or the output of a command.
+    pub(crate) fn quote(&mut self, text: &str) {
+        for line in text.trim().lines() {
+            self.say(format!("   | {line}").trim_end());
+        }
+    }
+
     /// Whether the live line is due for an update.
-    pub(crate) fn is_due(&self) -> bool {
+    fn is_due(&self) -> bool {
         let period = if self.is_terminal {
             TERMINAL_PERIOD
         } else {
@@ -43,8 +50,11 @@ impl Screen {
         self.shown.is_none_or(|at| at.elapsed() >= period)
     }
 
-    /// Updates the live line.
+    /// Updates the live line, if it is due.
     pub(crate) fn live(&mut self, text: &str) {
+        if !self.is_due() {
+            return;
+        }
         self.shown = Some(Instant::now());
         if !self.is_terminal {
             println!("{text}");
@@ -63,22 +73,4 @@ impl Screen {
             self.is_live = false;
         }
     }
-}
-
-/// Formats a number with thousands separators, such as `12,345`.
-pub(crate) fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (i, digit) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// Formats seconds with one decimal place, such as `1.4 s`.
-pub(crate) fn seconds(time: Duration) -> String {
-    format!("{:.1} s", time.as_secs_f64())
 }

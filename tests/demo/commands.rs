@@ -1,0 +1,52 @@
+//! Runs etcd-syncer's commands as an operator would, with one configuration file.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use tempfile::TempDir;
+
+use crate::screen::Screen;
+
+pub(crate) const CONFIG_VARIABLE: &str = "ETCD_SYNCER_CONFIG";
+const CONFIG: &str = "etcd-syncer.yaml";
+
+/// The working directory of the commands, which is deleted on drop.
+pub(crate) struct Commands(TempDir);
+
+impl Commands {
+    pub(crate) fn new(config: &str) -> Result<Self> {
+        let commands = Self(tempfile::tempdir()?);
+        std::fs::write(commands.config(), config)?;
+        Ok(commands)
+    }
+
+    pub(crate) fn config(&self) -> PathBuf {
+        self.path(CONFIG)
+    }
+
+    pub(crate) fn path(&self, file: &str) -> PathBuf {
+        self.0.path().join(file)
+    }
+
+    /// Runs a command, and returns its stdout. Fails unless it exits with code 0.
+    pub(crate) async fn run(&self, args: &str) -> Result<String> {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        command.args(args.split(' ')).current_dir(self.0.path());
+        command.env(CONFIG_VARIABLE, CONFIG).kill_on_drop(true);
+        let output = command.output().await.context("cannot run etcd-syncer")?;
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|s| String::from_utf8_lossy(s));
+        let status = output.status;
+        ensure!(
+            status.success(),
+            "`etcd-syncer {args}`: {status}\n{stderr}{stdout}"
+        );
+        Ok(stdout.into_owned())
+    }
+
+    /// Prints a command, runs it, and prints its stdout.
+    pub(crate) async fn show(&self, screen: &mut Screen, args: &str) -> Result<()> {
+        screen.say(format!("   $ etcd-syncer {args}"));
+        screen.quote(&self.run(args).await?);
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! The demo's final steps: a switchover, and the checks that the worker kept its watch and lock.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use etcd_client::GetOptions;
+use tokio::time::{sleep, timeout};
+
+use crate::clients::{Clients, LOCK, ORDERS, acquire_lock, read_key};
+use crate::commands::Commands;
+use crate::harness::{Cluster, Fatal, eventually};
+use crate::screen::Screen;
+
+const MOVED_WITHIN: Duration = Duration::from_secs(15);
+/// How long the watch is disconnected before the switchover starts.
+const DISCONNECTED_FOR: Duration = Duration::from_secs(1);
+const RIVAL_WAITS: Duration = Duration::from_secs(2);
+
+/// Switches over, moves the clients, and checks the worker's watch and lock.
+pub(crate) async fn run(
+    screen: &mut Screen,
+    commands: &Commands,
+    clients: &Clients,
+    standby: &Cluster,
+) -> Result<()> {
+    screen.say(
+        "\n7. Switch over while the producer keeps writing. The worker's watch is disconnected \
+         first, so\n   that it falls behind and has to resume from the standby's history.",
+    );
+    clients.disconnect_watch();
+    sleep(DISCONNECTED_FOR).await;
+    commands.show(screen, "switch --yes").await?;
+    let (written, watched, revision) = {
+        let now = clients.progress();
+        (now.written.len(), now.watched.len(), now.watched_up_to)
+    };
+    screen.say(
+        "\n8. Reconnect the clients to the promoted standby. In production, a load balancer does \
+         this.",
+    );
+    clients.move_to(standby.client_endpoints());
+    let total = check_watch(clients, written).await?;
+    let (pending, new) = (written - watched, total - written);
+    for line in [
+        format!("Watch  resumed after revision {revision}, its last event from the old primary"),
+        format!("       {watched:>4} events arrived before it was disconnected"),
+        format!("       {pending:>4} were written meanwhile, and came from the standby's history"),
+        format!("       {new:>4} were written after the move"),
+        format!("       {total:>4} in total, matching the producer: none missed, none repeated"),
+    ] {
+        screen.say(format!("   {line}"));
+    }
+    let options = GetOptions::new().with_prefix().with_count_only();
+    let stored = standby
+        .client()
+        .await?
+        .get(ORDERS, Some(options))
+        .await?
+        .count();
+    ensure!(
+        usize::try_from(stored)? >= total,
+        "the standby has only {stored} orders"
+    );
+    check_lock(screen, clients, standby).await
+}
+
+/// Waits until the producer has written more than `before` orders, and checks that the watch
+/// delivers exactly the producer's writes. Returns their number.
+async fn check_watch(clients: &Clients, before: usize) -> Result<usize> {
+    let total = before + 50;
+    eventually("the watch has caught up", MOVED_WITHIN, async || {
+        let now = clients.progress();
+        if let Some(reason) = &now.cancelled {
+            let error = anyhow::anyhow!("etcd cancelled the watch: {reason}");
+            return Err(Fatal::because(&error));
+        }
+        let (written, watched) = (now.written.len(), now.watched.len());
+        let is_done = written.min(watched) >= total;
+        ensure!(is_done, "{written} orders written, {watched} watched");
+        Ok(())
+    })
+    .await?;
+    let now = clients.progress();
+    for (written, watched) in now.written.iter().zip(&now.watched) {
+        ensure!(written == watched, "wrote {written:?}, watched {watched:?}");
+    }
+    Ok(now.written.len().min(now.watched.len()))
+}
+
+async fn check_lock(screen: &mut Screen, clients: &Clients, standby: &Cluster) -> Result<()> {
+    let (mut client, before) = (standby.client().await?, &clients.lock);
+    let after = read_key(&client, before.key()).await?;
+    let (revision, lease) = (after.create_revision(), after.lease());
+    ensure!(
+        (revision, lease) == (before.create_revision(), before.lease()),
+        "the lock key changed from {before:?} to {after:?}"
+    );
+    let id = standby.cluster_id().await?;
+    eventually("the standby renews the lease", MOVED_WITHIN, async || {
+        ensure!(clients.progress().renewed_by == id, "no renewal yet");
+        Ok(())
+    })
+    .await?;
+    screen.say(format!(
+        "   Lock   same key as in step 4: {}\n          same create revision ({revision}) and \
+         lease ({lease:x}), now renewed on the standby",
+        after.key_str()?
+    ));
+    let mut rival = Box::pin(acquire_lock(standby.client().await?));
+    if let Ok(result) = timeout(RIVAL_WAITS, &mut rival).await {
+        result.context("the rival's request failed")?;
+        bail!("a rival acquired {LOCK} while the worker held it");
+    }
+    screen.say(format!(
+        "          a rival requested the lock, and was still blocked after {} s",
+        RIVAL_WAITS.as_secs()
+    ));
+    client.unlock(before.key()).await?;
+    rival.await.context("the rival did not get the free lock")?;
+    screen.say("          the worker released the lock, and only then did the rival acquire it");
+    Ok(())
+}
