@@ -20,6 +20,8 @@ impl<S> Replica<S> {
 
     pub(super) fn publish_progress(&self) {
         let state = self.pipeline.state();
+        // A primary that was a standby before has keys of etcd-syncer itself.
+        let own_keys = state.keys_in(&crate::pipeline::reserved::range()).count();
         let mut parts = self.options.scope.parts();
         let has_scope_keys = parts.any(|(range, _)| state.keys_in(range).next().is_some());
         self.status.follow.send_modify(|view| {
@@ -28,11 +30,12 @@ impl<S> Replica<S> {
             view.primary_revision = self.checkpoint.revision;
             view.standby_revision = self.aligner.standby_revision();
             view.is_aligned = self.checkpoint.is_aligned();
+            view.may_defer = !self.aligner.needs_every_revision(&self.checkpoint);
             view.merged = self.checkpoint.merged();
             view.misaligned_leased_keys = self.aligner.misaligned_leased_keys();
             view.compact_revision = self.checkpoint.compact_revision;
             view.queued = self.pipeline.queued();
-            view.keys = state.keys().len();
+            view.keys = state.keys().len() - own_keys;
             view.has_scope_keys = has_scope_keys;
             view.leases = state.leases().len();
             view.ledger_bytes = self.ledger.bytes();

@@ -60,6 +60,12 @@ impl Aligner {
         self.standby_revision
     }
 
+    /// True if the standby needs a transaction for each revision of the primary: it is aligned, and
+    /// no other stream or client has put it ahead.
+    pub(in crate::replica) fn needs_every_revision(&self, checkpoint: &Checkpoint) -> bool {
+        checkpoint.is_aligned() && self.foreign_revisions <= 0
+    }
+
     pub(in crate::replica) fn misaligned_leased_keys(&self) -> usize {
         self.misaligned_leased_keys
     }

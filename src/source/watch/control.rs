@@ -2,7 +2,7 @@
 //! commands put into the primary's raft log. IO.
 
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::session::WatchSession;
 use crate::ledger::checkpoint::{RecordedSource, SourceTraits};
@@ -10,6 +10,8 @@ use crate::replica::Signal;
 use crate::standby::{EtcdStandby, Failure, Standby as _};
 
 const CHECK_EVERY: Duration = Duration::from_millis(300);
+/// How long after a command's signal no update is deferred.
+const AWAITED_FOR: Duration = Duration::from_secs(30);
 
 /// The traits of a running source that has signalled that it is not yet in the checkpoint.
 pub(crate) async fn announced_traits(
@@ -61,7 +63,11 @@ impl WatchSession<'_> {
         let (stream, progress) = (&self.cx.config.replica.stream, &self.primary.progress);
         if !is_polling {
             let is_requested = Signal::Poll.is_raised(standby, stream).await?;
-            progress.send_modify(|progress| progress.is_poll_requested = is_requested);
+            let awaited_until = is_requested.then(|| Instant::now() + AWAITED_FOR);
+            progress.send_modify(|progress| {
+                progress.is_poll_requested = is_requested;
+                progress.awaited_until = progress.awaited_until.max(awaited_until);
+            });
             return Ok(is_requested);
         }
         if progress.borrow().is_poll_requested || self.lacks_users(&progress.borrow()) {

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::events::RevisionEvents;
 use super::leases::{self, Ttls};
-use super::{Interruption, Mirror, Reader, UserPoller, WatchedPrimary};
+use super::{IdleScope, Interruption, Mirror, Reader, UserPoller, WatchedPrimary};
 use crate::config::WatchSettings;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::Revision;
@@ -25,6 +25,7 @@ const RESEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// `CATCH_UP_KEYS_PER_REVISION` for each revision that `--watch-catch-up-max` allows.
 const CATCH_UP_KEYS: usize = 100_000;
 const CATCH_UP_KEYS_PER_REVISION: usize = 10;
+const FLUSH_CHECK_EVERY: Duration = Duration::from_millis(100);
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
@@ -32,6 +33,7 @@ pub struct Follower<'a> {
     pub(super) primary: &'a WatchedPrimary,
     pub(super) options: WatchSettings,
     mirror: Mutex<Mirror>,
+    idle: Mutex<IdleScope>,
     updates: mpsc::UnboundedSender<Vec<Update>>,
 }
 
@@ -41,12 +43,14 @@ impl<'a> Follower<'a> {
         primary: &'a WatchedPrimary,
         options: WatchSettings,
         mirror: Mirror,
+        idle: IdleScope,
         updates: mpsc::UnboundedSender<Vec<Update>>,
     ) -> Self {
         Self {
             primary,
             options,
             mirror: Mutex::new(mirror),
+            idle: Mutex::new(idle),
             updates,
         }
     }
@@ -54,10 +58,34 @@ impl<'a> Follower<'a> {
     /// Replicates until an error that reopening the watch cannot fix. `reader` is the watch that
     /// was open during a copy, if any.
     pub async fn run(self, reader: Option<Reader>, users: &mut UserPoller) -> Interruption {
-        tokio::select! {
+        self.flush();
+        let end = tokio::select! {
             end = Box::pin(self.watch(reader)) => end,
             end = Box::pin(self.poll(users)) => end,
+            never = self.flush_when_due() => match never {},
+        };
+        self.flush();
+        end
+    }
+
+    fn idle(&self) -> MutexGuard<'_, IdleScope> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn flush_when_due(&self) -> Infallible {
+        loop {
+            sleep(FLUSH_CHECK_EVERY).await;
+            let progress = &self.primary.progress;
+            if self.idle().is_due(&progress.borrow(), Instant::now()) {
+                self.flush();
+            }
         }
+    }
+
+    /// Sends the deferred updates.
+    fn flush(&self) {
+        let updates = self.idle().release(Vec::new());
+        self.forward(updates);
     }
 
     pub(super) fn mirror(&self) -> MutexGuard<'_, Mirror> {
@@ -67,13 +95,23 @@ impl<'a> Follower<'a> {
 
     pub(super) fn send(&self, updates: impl FnOnce(&mut Mirror) -> Vec<Update>) {
         let updates = updates(&mut self.mirror());
+        if !updates.is_empty() {
+            let updates = self.idle().release(updates);
+            self.forward(updates);
+        }
+    }
+
+    fn forward(&self, updates: Vec<Update>) {
+        let (progress, deferred) = (&self.primary.progress, self.idle().range());
+        progress.send_modify(|progress| progress.deferred = deferred);
+        if updates.is_empty() {
+            return;
+        }
         if let Some(last) = updates
             .iter()
             .rfind(|update| update.change.has_auth_changes())
         {
-            self.primary
-                .progress
-                .send_modify(|progress| progress.users_changed = last.position.index);
+            progress.send_modify(|progress| progress.users_changed = last.position.index);
         }
         // A replica that has stopped reports the reason itself.
         let _ended = self.updates.send(updates);
@@ -174,6 +212,7 @@ impl<'a> Follower<'a> {
         primary
             .progress
             .send_modify(|progress| progress.verified = Some(head));
+        self.flush();
         if self.mirror().position().index.0 == 0 {
             // Send an empty update, so that the stream of an empty primary also counts as started.
             self.send(|mirror| vec![mirror.update(Change::default())]);
@@ -246,12 +285,14 @@ impl<'a> Follower<'a> {
         revisions.retain(|revised| revised.revision > held);
         let ttls = self.ttls(&revisions).await;
         let sees_all_keys = self.primary.sees_all_keys();
-        self.send(|mirror| {
-            revisions
-                .iter()
-                .map(|revised| mirror.advance(revised, &ttls, sees_all_keys))
-                .collect()
-        });
+        let advance = |events| self.mirror().advance(events, &ttls, sees_all_keys);
+        let updates = revisions.iter().map(advance).collect();
+        let bytes = revisions.iter().map(RevisionEvents::bytes).sum();
+        let updates = match self.primary.progress.borrow().may_defer {
+            true => self.idle().push(updates, bytes, Instant::now()),
+            false => self.idle().release(updates),
+        };
+        self.forward(updates);
     }
 
     /// Returns no TTLs if the primary does not respond in time. The keys are replicated anyway, as

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::mirror::index_lead;
 use super::session::WatchSession;
-use super::{CopyAttempt, Follower, Interruption, Mirror, Reader, UserPoller, target};
+use super::{CopyAttempt, Follower, IdleScope, Interruption, Mirror, Reader, UserPoller, target};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Halt};
@@ -122,7 +122,9 @@ impl WatchSession<'_> {
         replica.clear_freeze();
         let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
         let (updates, entries) = mpsc::unbounded_channel();
-        let follower = Follower::new(&self.primary, self.settings, mirror, updates);
+        let scope = Arc::clone(&self.cx.config.replica.scope);
+        let idle = IdleScope::new(scope, mirror.revision(), self.settings.catch_up_max);
+        let follower = Follower::new(&self.primary, self.settings, mirror, idle, updates);
         let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(Rules::newest())));
         let input = Input {
             entries,

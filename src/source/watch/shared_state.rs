@@ -27,6 +27,12 @@ pub struct Progress {
     pub verified: Option<Revision>,
     /// A command is waiting for the next poll of users and roles.
     pub is_poll_requested: bool,
+    /// Until this time, a command may be waiting for the checkpoint to reach the primary.
+    pub awaited_until: Option<Instant>,
+    /// False while the standby needs a transaction for each revision.
+    pub(super) may_defer: bool,
+    /// The revisions between which updates are deferred, because no key in scope changed.
+    pub(super) deferred: Option<(Revision, Revision)>,
     /// A lower bound of the primary's raft index minus its revision.
     pub index_lead: Option<i64>,
     pub is_frozen: bool,
@@ -62,6 +68,12 @@ impl Progress {
         self.last_contact = Some(now);
         self.buffered.push_back((revision, now, bytes));
         self.held_bytes += bytes;
+    }
+
+    /// The last revision at which the primary had the keys that the standby has at `durable`.
+    pub(super) fn covered(&self, durable: Revision) -> Revision {
+        let deferred = self.deferred.filter(|(from, _)| *from <= durable);
+        deferred.map_or(durable, |(_, to)| to.max(durable))
     }
 
     /// Records that the revisions up to `revision` are no longer buffered.

@@ -42,7 +42,7 @@ impl LastPoll {
             LedgerParts::Leases,
         ))
         .await?;
-        let mut users = UserPoller::new(std::env::temp_dir());
+        let mut users = UserPoller::new(tempfile::env::temp_dir());
         let reading = Box::pin(users.read(&primary, recorded.state.auth()));
         let auth = log_if_slow("reading the primary's users", reading).await;
         let auth = auth.map_err(|failure| primary.cluster.fatal("read the users of", &failure))?;
