@@ -22,6 +22,7 @@ mod lock_supervisor;
 mod old_primary_guard;
 mod outage_timer;
 mod promotion_watch;
+mod return_memory;
 mod sigterm;
 mod waiting_signal;
 
@@ -93,6 +94,7 @@ pub async fn run(
     };
     let result = tokio::select! {
         result = Box::pin(instance.run()) => result,
+        never = return_memory::while_idle(&instance.env.board) => match never {},
         Some(fatal) = Box::pin(zookeeper::name_clash(&instance.env.config)) => Err(fatal),
     };
     result.map_err(|fatal| fatal.completed(&instance.env.board.connections))
