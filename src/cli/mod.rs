@@ -30,7 +30,7 @@ mod terminal;
 mod version;
 mod zookeeper;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 
@@ -112,12 +112,24 @@ pub fn main() -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     };
     signals_and_logging::note_retired(given.retired);
+    if let Some(data_dir) = &given.sources.data_dir {
+        use_for_temporary_files(data_dir);
+    }
     execute(given.options.command, &given.sources).map_err(|fatal| {
         match given.sources.file.locate(&fatal.message) {
             Some(place) if fatal.exit == Exit::Usage => fatal.with_detail(&place),
             Some(_) | None => fatal,
         }
     })
+}
+
+/// The container image has no `/tmp`, and the data directory is sized for a snapshot. `TMPDIR`
+/// takes precedence, and so does `/tmp` if this user cannot write to the data directory.
+fn use_for_temporary_files(data_dir: &Path) {
+    let has_tmpdir = std::env::var_os("TMPDIR").is_some_and(|it| !it.is_empty());
+    if !has_tmpdir && tempfile::tempfile_in(data_dir).is_ok() {
+        let _is_first = tempfile::env::override_temp_dir(data_dir);
+    }
 }
 
 fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {

@@ -1,30 +1,27 @@
-//! The arguments, prompts and control flow of `etcd-syncer promote`, `switch` and `drill`. The
-//! submodules handle `switch --back`, and format the summary, the progress and the result.
+//! The arguments of `etcd-syncer promote`, `switch` and `drill`. The submodules run a failover, a
+//! switchover or `switch --back`, and format the summary, the progress and the result.
 
 mod back;
+mod move_clients;
 mod progress;
 mod report_text;
+mod several;
 mod summary;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use self::move_clients::{Move, run};
 use self::progress::printer;
-use self::summary::Summary;
 use super::confirm::confirm;
 use super::output::{self, output_error};
 use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
-use crate::command::switchover::{
-    self, Assessment, CatchUpMode, Caveat, Clusters, Forecast, Handover, PromotionSignal,
-    RecoveryOptions,
-};
+use crate::command::switchover::{self, Clusters, Handover, RecoveryOptions};
 use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 
 /// The options that `promote` and `switch` share.
@@ -36,6 +33,10 @@ struct Common {
     primary: PrimaryArgs,
     #[command(flatten)]
     stream: StreamName,
+    /// Move all streams of the standby together, instead of --stream. For `switch`, these are the
+    /// streams of the primary at --primary-endpoints.
+    #[arg(long)]
+    all_streams: bool,
     /// Roll back an unfinished failover or switchover. Not possible once the standby accepts
     /// writes.
     #[arg(long)]
@@ -71,7 +72,7 @@ pub(super) struct Promote {
     accept_loss: bool,
     /// Remove etcd-syncer's keys and user from a promoted cluster. Failback with `switch --back` is
     /// then no longer possible.
-    #[arg(long, conflicts_with = "abort")]
+    #[arg(long, conflicts_with_all = ["abort", "all_streams"])]
     forget: bool,
     /// Freeze the old primary if it accepts writes, now or when it returns. Freezing it later
     /// requires a running etcd-syncer whose --primary-user has role root. Can also be set by
@@ -88,7 +89,7 @@ pub(super) struct Switch {
     /// Start a failback: make the old primary (--standby-endpoints) the standby of the cluster that
     /// replaced it (--primary-endpoints), by writing only the differences. Unreplicated writes on
     /// the old primary are listed and saved first.
-    #[arg(long, conflicts_with_all = ["abort", "hold"])]
+    #[arg(long, conflicts_with_all = ["abort", "hold", "all_streams"])]
     back: bool,
     /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
     /// old primary if it has unreplicated writes.
@@ -113,8 +114,9 @@ pub(super) struct Drill {
     #[arg(long, value_name = "DIR")]
     etcd_dir: Option<PathBuf>,
     /// Directory for the temporary copy. Needs twice the size of the standby's database.
-    #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
-    dir: PathBuf,
+    /// [default: TMPDIR, the data directory, or /tmp]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
@@ -130,7 +132,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
     };
     let drill_options = DrillOptions {
         etcd_dir: args.etcd_dir,
-        dir: args.dir,
+        dir: args.dir.unwrap_or_else(tempfile::env::temp_dir),
     };
     let drilling = switchover::drill(&options, &drill_options, printer(args.verbose));
     let drilling = log_if_slow("running the drill", drilling);
@@ -216,182 +218,4 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         forgetting,
     ))?;
     Ok(Exit::Ok)
-}
-
-async fn hold(options: &Clusters, time: Duration) -> Result<(), Fatal> {
-    let mut err = io::stderr();
-    // Continue even if the terminal is closed.
-    let text = humantime::format_duration(time);
-    let _gone = writeln!(err, "\nRenewing leases for {text}: move the clients now.");
-    let left = switchover::hold_leases(options, time).await?;
-    let _gone = writeln!(err, "Stopped renewing {}.", pluralize(left, "lease"));
-    Ok(())
-}
-
-#[derive(Clone, Copy)]
-enum Move {
-    Failover,
-    Switchover { hold: Option<Duration> },
-}
-
-fn run(args: &Common, options: Clusters, kind: Move, file: Option<PathBuf>) -> Result<Exit, Fatal> {
-    let mut connections = options.connections();
-    connections.config = file;
-    check_and_execute(args, options, kind).map_err(|fatal| fatal.completed(&connections))
-}
-
-/// Runs the preflight checks and prints their summary.
-async fn preflight(
-    args: &Common,
-    options: &Clusters,
-    kind: Move,
-) -> Result<(Assessment, CatchUpMode), Fatal> {
-    let is_switchover = matches!(kind, Move::Switchover { .. });
-    let assessing = Box::pin(switchover::assess(options));
-    let assessment = log_if_slow("querying both clusters", assessing).await?;
-    let mut mode = CatchUpMode::Exact;
-    if is_switchover {
-        let waiting = Box::pin(switchover::ready_to_switch(options, &assessment));
-        mode = log_if_slow("waiting for the standby to catch up", waiting).await?;
-    }
-    let forecasting = Box::pin(forecast(
-        options,
-        &assessment,
-        is_switchover.then_some(mode),
-    ));
-    let (forecast, locked_out) = log_if_slow("checking the effect on clients", forecasting).await?;
-    let summary = Summary {
-        assessment: &assessment,
-        forecast: &forecast,
-        locked_out: &locked_out,
-        recovery: &options.recovery,
-        handover: &options.handover,
-        connections: &options.connections(),
-        is_switchover,
-        is_detailed: args.dry_run || args.verbose,
-    };
-    summary.print(&mut io::stderr()).map_err(output_error)?;
-    if args.dry_run {
-        crate::source::files::check_data_dirs(&options.recovery.data_dirs)?;
-        if args.json {
-            output::print_json(&forecast)?;
-        }
-        let verdict = match forecast.is_primary_checked || assessment.promotion.is_some() {
-            true => "all checks passed, and nothing was changed.",
-            false => "nothing was changed. Make sure that the primary is stopped.",
-        };
-        writeln!(io::stderr(), "Dry run: {verdict}").map_err(output_error)?;
-    }
-    Ok((assessment, mode))
-}
-
-fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> {
-    let runtime = super::runtime()?;
-    runtime.block_on(log_if_slow(
-        "querying both clusters",
-        options.order_endpoints(),
-    ));
-    if args.abort {
-        let aborting = switchover::abort_promotion(&options, printer(args.verbose));
-        runtime.block_on(log_if_slow("aborting", aborting))?;
-        return Ok(Exit::Ok);
-    }
-    let (assessment, mode) = runtime.block_on(preflight(args, &options, kind))?;
-    if args.dry_run {
-        return Ok(Exit::Ok);
-    }
-    if !args.yes {
-        let (question, refusal) = match kind {
-            Move::Failover => (
-                "Fail over to this standby?",
-                "failover cancelled: nothing was changed",
-            ),
-            Move::Switchover { .. } => (
-                "Switch over to this standby?",
-                "switchover cancelled: nothing was changed",
-            ),
-        };
-        confirm(question, refusal)?;
-    }
-    let signal = runtime.block_on(log_if_slow(
-        "contacting the standby",
-        PromotionSignal::begin(&options),
-    ));
-    let moving = Box::pin(execute(args, &options, &assessment, (kind, mode)));
-    let moved = runtime.block_on(async {
-        if options.handover.on_open.is_none() {
-            return moving.await;
-        }
-        // The hook runs in its own process group, which a signal to this command does not reach.
-        let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
-        let interrupted = "interrupted, and the --on-open command was killed if it was running; \
-                           hint: run this command again";
-        let moved = stop.run_until_cancelled(moving).await;
-        moved.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
-    });
-    runtime.block_on(signal.end());
-    moved
-}
-
-async fn execute(
-    args: &Common,
-    options: &Clusters,
-    assessment: &Assessment,
-    (kind, mode): (Move, CatchUpMode),
-) -> Result<Exit, Fatal> {
-    let show = printer(args.verbose);
-    let report = match kind {
-        Move::Failover => Box::pin(switchover::promote(options, assessment, show)).await?,
-        Move::Switchover { .. } => {
-            Box::pin(switchover::switch(options, assessment, mode, show)).await?
-        }
-    };
-    output::print(&report, args.json, |report, out| {
-        report_text::print_headline(report, out)?;
-        report_text::print_outcome(report, &options.standby.connection_flags, args.verbose, out)
-    })?;
-    if let Move::Switchover { hold: Some(time) } = kind {
-        Box::pin(hold(options, time)).await?;
-    }
-    let Some(error) = report.on_open.and_then(|hook| hook.error) else {
-        return Ok(Exit::Ok);
-    };
-    let message = format!(
-        "the standby accepts writes, but --on-open {error}; hint: move the clients manually, or \
-         run this command again to repeat --on-open"
-    );
-    Err(Fatal::new(Exit::Failed, message))
-}
-
-/// Determines the caveats, the missing entries and the impact on clients, and lists the users that
-/// will be locked out. `mode` is set only for a switchover.
-async fn forecast(
-    clusters: &Clusters,
-    assessment: &Assessment,
-    mode: Option<CatchUpMode>,
-) -> Result<(Forecast, BTreeSet<String>), Fatal> {
-    let mut caveats = Box::pin(switchover::caveats(clusters, assessment, mode.is_some())).await?;
-    let elevated = Box::pin(switchover::elevated_user(clusters, assessment)).await?;
-    caveats.extend(elevated.map(|user| Caveat {
-        subject: "users",
-        text: user.warning(),
-    }));
-    let (clients, locked_out) = match mode {
-        _ if assessment.promotion.is_some() => (None, None),
-        Some(mode) => {
-            Some(switchover::switchover_impact(clusters, assessment, mode).await?).unzip()
-        }
-        None => (
-            Some(switchover::failover_impact(clusters, assessment).await?),
-            None,
-        ),
-    };
-    let forecast = Forecast {
-        clients,
-        missing_at_least: assessment.missing().filter(|_| mode.is_none()),
-        missing_about: assessment.backlog().filter(|_| mode.is_none()),
-        caveats,
-        is_primary_checked: assessment.primary.has_response(),
-    };
-    Ok((forecast, locked_out.unwrap_or_default()))
 }

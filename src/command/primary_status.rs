@@ -124,9 +124,9 @@ impl PrimaryStatus {
 
     /// True if the primary is frozen for a different standby or stream.
     #[must_use]
-    pub fn is_frozen_for_another(&self, standby: ClusterId, stream: &str) -> bool {
+    pub fn is_frozen_for_another(&self, is_own: impl Fn(MemberId) -> bool) -> bool {
         let mut members = self.statuses().flat_map(|status| &status.frozen_by);
-        members.any(|by| freeze::is_member(*by) && !freeze::is_for(*by, standby, stream))
+        members.any(|by| freeze::is_member(*by) && !is_own(*by))
     }
 
     /// The highest commit index that any member reports.
@@ -339,8 +339,8 @@ mod tests {
         assert!(!by(&[response(5, other, &FROZEN)]));
         let members = vec![response(5, ours, &FROZEN)];
         let primary = PrimaryStatus { members };
-        assert!(!primary.is_frozen_for_another(ClusterId(1), "s"));
-        assert!(primary.is_frozen_for_another(ClusterId(2), "s"));
+        assert!(!primary.is_frozen_for_another(|by| freeze::is_for(by, ClusterId(1), "s")));
+        assert!(primary.is_frozen_for_another(|by| freeze::is_for(by, ClusterId(2), "s")));
         assert!(!by(&[]));
     }
 }

@@ -73,6 +73,31 @@ pub(crate) async fn request_poll(
     Ok(None)
 }
 
+/// Asks a watch source to write its checkpoint, which it defers while no key in scope changes.
+pub(crate) struct CheckpointRequest<'a> {
+    stream: &'a str,
+    next: Instant,
+}
+
+impl<'a> CheckpointRequest<'a> {
+    /// The first request is delayed, because a checkpoint that is not deferred arrives by itself.
+    pub(crate) fn new(stream: &'a str) -> Self {
+        let next = Instant::now() + SIGNAL_CHECK_EVERY;
+        Self { stream, next }
+    }
+
+    /// Sends the request if it is due. The caller's time limit reports a failing standby.
+    pub(crate) async fn repeat(&mut self, standby: &mut EtcdStandby, checkpoint: &Checkpoint) {
+        if Instant::now() < self.next || !checkpoint.source.traits().polls_users_and_leases {
+            return;
+        }
+        self.next = Instant::now() + STALL_TIMEOUT / 2;
+        if let Err(failure) = Signal::Poll.raise(standby, self.stream).await {
+            tracing::warn!(%failure, "cannot ask etcd-syncer to write its checkpoint");
+        }
+    }
+}
+
 /// A position in the primary's history that the standby must reach.
 #[derive(Clone, Copy)]
 pub(crate) enum Goal {
@@ -101,7 +126,7 @@ pub(crate) async fn wait_for_goal(
     goal: Goal,
 ) -> Result<Option<String>, Fatal> {
     let began = Instant::now();
-    let mut written = (0, began);
+    let (mut written, mut request) = ((0, began), CheckpointRequest::new(stream));
     loop {
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
         let is_reached = match goal {
@@ -123,6 +148,7 @@ pub(crate) async fn wait_for_goal(
         if written.1.elapsed() > STALL_TIMEOUT || began.elapsed() > BEHIND_MAX {
             return Ok(Some(lag_message(&checkpoint, goal)));
         }
+        request.repeat(standby, &checkpoint).await;
         tokio::time::sleep(POLL_EVERY).await;
     }
 }

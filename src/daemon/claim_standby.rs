@@ -88,6 +88,7 @@ impl ActiveInstance {
         self.check_primary_endpoints(primary, timeout).await?;
         let mut status = board.replica.clone();
         status.metrics = Some(self.metrics.clone());
+        status.addresses = config.status_addresses();
         self.measure_outages(found.checkpoint());
         if let Some(port) = config.standby.peer_port.clone() {
             tokio::spawn(async move { port.probe(standby).await });

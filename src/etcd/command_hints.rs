@@ -29,6 +29,8 @@ pub struct Connections {
     pub standby: ConnectionFlags,
     pub primary: ConnectionFlags,
     pub stream: String,
+    /// Suggest `promote` and `switch` for all streams.
+    pub is_for_all_streams: bool,
     /// The learner's peer URLs, separated by commas.
     pub peer_urls: String,
     /// The configuration file, which may also set `on-open`.
@@ -168,6 +170,10 @@ impl Connections {
             Some(Target::Stream) => command.connected(stream()),
             Some(Target::StreamAndPrimary) => {
                 let mut options = stream();
+                if self.is_for_all_streams && command.is_promotion() {
+                    options.retain(|option| !option.starts_with("--stream="));
+                    options.push("--all-streams".to_owned());
+                }
                 if !self.primary.endpoints.is_empty() {
                     options.extend(primary());
                 }
@@ -208,6 +214,7 @@ mod tests {
                 ..ConnectionFlags::default()
             },
             stream: "s".to_owned(),
+            is_for_all_streams: false,
             peer_urls: "http://us:2390".to_owned(),
             config: Some("/c.yaml".into()),
         }

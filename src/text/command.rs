@@ -75,6 +75,13 @@ impl Command {
         Self::new("etcd-syncer", words, target)
     }
 
+    /// True for `etcd-syncer promote` and `switch`, except for a failback.
+    #[must_use]
+    pub fn is_promotion(&self) -> bool {
+        let has = |word: &str| self.args.iter().any(|arg| arg == word);
+        (has("promote") || has("switch")) && !has("--back")
+    }
+
     /// Makes an etcdctl command log in as root, even if etcd-syncer logs in with a certificate.
     #[must_use]
     pub fn as_root(mut self) -> Self {

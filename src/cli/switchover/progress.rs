@@ -1,9 +1,11 @@
 //! Prints the steps of `promote`, `switch` and `drill` to standard error as they finish.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::time::Instant;
 
 use crate::command::switchover::step_timings::{FinishedStep, StepKind};
-use crate::text::with_hint_lines;
+use crate::text::{Escape as _, with_hint_lines};
 
 /// An internal step is printed if nothing was printed for this many seconds. A slow step logs
 /// after 3 s, so a series of steps is never silent for more than 5 s.
@@ -37,6 +39,42 @@ impl Progress {
             with_hint_lines(&step.what),
         );
         writeln!(out, "{seconds:>7.2} s  {prefix}{what}")
+    }
+}
+
+/// The progress of all streams of a command.
+pub(super) struct SharedProgress {
+    progress: Progress,
+    /// With `--all-streams`: when the last step was shown, and the steps shown so far.
+    several: Option<(Instant, BTreeSet<String>)>,
+}
+
+impl SharedProgress {
+    pub(super) fn new(is_verbose: bool, has_several: bool) -> Self {
+        Self {
+            progress: Progress::new(is_verbose),
+            several: has_several.then(|| (Instant::now(), BTreeSet::new())),
+        }
+    }
+
+    /// Of several streams, only the first that finishes a step prints it, unless with `--verbose`.
+    /// Steps that differ only in their figures count as the same, except for warnings.
+    pub(super) fn show(&mut self, stream: &str, step: &FinishedStep) {
+        let mut step = step.clone();
+        if let Some((since, shown)) = &mut self.several {
+            let key = match step.kind {
+                StepKind::Warning => step.what.clone(),
+                StepKind::Detail | StepKind::Progress => step.what.replace(char::is_numeric, ""),
+            };
+            if !shown.insert(key) {
+                step.kind = StepKind::Detail;
+            }
+            step.what = format!("stream {}: {}", stream.in_quotes(), step.what);
+            step.seconds = std::mem::replace(since, Instant::now())
+                .elapsed()
+                .as_secs_f64();
+        }
+        let _ignored = self.progress.print(&step, &mut io::stderr());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use crate::command::switchover::{ClientImpact, PromotionReport};
+use crate::command::switchover::{ClientImpact, PromotionReport, list_of_streams};
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::plural::pluralize;
 use crate::text::{
@@ -23,15 +23,34 @@ const KEEP_STOPPED: &str = "keep the old primary stopped, or unreachable for cli
 const NOT_FENCED: &str = "the old primary accepts writes whenever it runs (split brain): to have a \
                           running etcd-syncer freeze it, run this command again with \
                           --fence-primary";
-const NOT_GUARDED: &str = "etcd-syncer no longer guards the old primary";
+const NOT_GUARDED: &str = "the old primary is no longer guarded";
 
-pub(super) fn print_headline(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
+/// `others` is the warning about streams that still write to the cluster.
+pub(super) fn print_headline(
+    reports: &[PromotionReport],
+    others: Option<&str>,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let Some(first) = reports.first() else {
+        return Ok(());
+    };
+    let (cluster, contents) = match reports.len() {
+        1 => (first.standby, contents(first)),
+        count => (first.standby, format!("the data of {count} streams")),
+    };
+    let Some(others) = others else {
+        return writeln!(
+            out,
+            "\nCluster {cluster} now accepts writes. It contains {contents}."
+        );
+    };
+    let names: Vec<_> = reports.iter().map(|report| &report.stream).collect();
+    let names = list_of_streams(&names);
     writeln!(
         out,
-        "\nCluster {} now accepts writes. It contains {}.",
-        report.standby,
-        contents(report)
-    )
+        "\nOnly the keys of {names} were promoted in cluster {cluster}: {contents}."
+    )?;
+    writeln!(out, "WARNING: {}", with_hint_lines(others))
 }
 
 /// Prints everything below the headline: the data loss, the warnings and the next steps.

@@ -25,6 +25,8 @@ pub(super) struct Summary<'a> {
     pub(super) is_switchover: bool,
     /// List every member of the primary, and every effect on clients.
     pub(super) is_detailed: bool,
+    /// Leave out the position, which differs between the streams of `--all-streams`.
+    pub(super) is_one_of_several: bool,
 }
 
 /// Prints one row of a summary. A row with an empty label continues the previous row.
@@ -53,6 +55,14 @@ impl Summary<'_> {
 
     fn print_standby(&self, out: &mut impl Write) -> io::Result<()> {
         let (cluster, checkpoint) = (self.assessment.cluster, &self.assessment.checkpoint);
+        if self.is_one_of_several {
+            row(out, "Standby", cluster)?;
+            return match &self.assessment.promotion {
+                Some((promotion, _)) if promotion.is_open() => row(out, "", "already promoted"),
+                Some(_) => row(out, "", "promotion not finished"),
+                None => Ok(()),
+            };
+        }
         let index = match self.is_detailed && checkpoint.source.traits().has_raft_index {
             true => format!("index {}, ", checkpoint.index),
             false => String::new(),

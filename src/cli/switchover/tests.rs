@@ -69,6 +69,7 @@ fn summary(
         recovery: &RecoveryOptions::default(),
         handover: &Handover::default(),
         connections: &Connections::default(),
+        is_one_of_several: false,
         is_switchover,
         is_detailed,
     };
@@ -108,7 +109,7 @@ fn switchover_report() -> PromotionReport {
 
 fn result(report: &PromotionReport) -> String {
     text(|out| {
-        print_headline(report, out)?;
+        print_headline(std::slice::from_ref(report), None, out)?;
         print_outcome(report, &ConnectionFlags::default(), false, out)
     })
 }

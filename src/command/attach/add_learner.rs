@@ -3,8 +3,6 @@
 
 use std::time::Instant;
 
-use itertools::Itertools as _;
-
 use super::primary::RESPONSE_TIMEOUT;
 use super::{AttachOptions, Preflight};
 use crate::etcd::ids::{MemberId, as_text};
@@ -25,8 +23,7 @@ impl AttachOptions {
     /// The learner's peer URLs: those of this instance and of all other instances of the stream.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        let urls = std::iter::once(&self.peers.advertise).chain(&self.replicas);
-        urls.unique().cloned().collect()
+        self.peers.learner_urls.clone()
     }
 
     /// Adds the learner to the primary, and waits a few seconds for the members to connect.
@@ -35,7 +32,10 @@ impl AttachOptions {
     /// If the primary rejects the request, or its outcome cannot be determined.
     pub async fn add(&self, known: &Preflight) -> Result<Added, Fatal> {
         let (Some(primary), Some(open)) = (&known.primary, &known.connection) else {
-            return Err(Fatal::new(Exit::Failed, "the primary cannot be changed"));
+            return Err(Fatal::new(
+                Exit::Failed,
+                "cannot add a learner: no client connection to the primary",
+            ));
         };
         let (urls, since) = (self.urls(), Instant::now());
         let member = match open.cluster.add_learner(&urls).await {

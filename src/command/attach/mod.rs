@@ -39,8 +39,6 @@ pub struct AttachOptions {
     /// The configuration of `run`.
     pub config: Config,
     pub peers: RaftSettings,
-    /// The advertised peer URLs of the stream's other instances.
-    pub replicas: Vec<String>,
 }
 
 pub struct Preflight {
@@ -57,7 +55,7 @@ impl AttachOptions {
             &self.config,
             Checklist::new(self.config.connections(), show),
         );
-        for url in &self.replicas {
+        for url in self.urls().iter().skip(1) {
             if let Some(why) = check_rules::malformed(url) {
                 let found = format!("--replica-peer-urls {url}: {why}");
                 report.error("our URL", found, None);

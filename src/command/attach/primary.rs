@@ -257,7 +257,12 @@ impl PrimaryConnection {
                  --primary-cert to the certificate of a user with that role";
             return Err(refused(fatal, Some(remedy.into())));
         }
-        report.ok("client URLs", format!("connected as {}", client.user));
+        let user = cluster.session().user();
+        let login = user.map(|user| format!(" as {}", user.escaped()));
+        report.ok(
+            "client URLs",
+            format!("connected{}", login.unwrap_or_default()),
+        );
         let status = cluster.status().await;
         let status = status.map_err(|fatal| refused(fatal, None))?;
         let open = Self {

@@ -24,7 +24,7 @@ pub async fn abort_promotion(
     // After any failure in the standby, the operator still needs a way to unfreeze the primary.
     let in_standby = |error: Fatal| with_unfreeze_hint(clusters, &error);
     loop {
-        let undone = Box::pin(undo_in_standby(clusters, &mut steps)).await;
+        let undone = Box::pin(undo_all(clusters, &mut steps)).await;
         let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
             let message = "cannot abort: the standby already accepts writes, and clients may have \
                            written to it";
@@ -45,6 +45,24 @@ pub async fn abort_promotion(
             return Ok(());
         }
     }
+}
+
+/// Like `undo_in_standby`, for all streams of the command. Changes none if one is already open.
+async fn undo_all(
+    clusters: &Clusters,
+    steps: &mut Steps<'_>,
+) -> Result<Option<(ClusterId, bool)>, Fatal> {
+    if clusters.promotions().await?.iter().any(Promotion::is_open) {
+        return Ok(None);
+    }
+    let mut undone = None;
+    for member in clusters.members() {
+        let Some((cluster, was_frozen)) = Box::pin(undo_in_standby(&member, steps)).await? else {
+            return Ok(None);
+        };
+        undone = Some((cluster, was_frozen || undone.is_some_and(|(_, was)| was)));
+    }
+    Ok(undone)
 }
 
 /// Restores the checkpoint from before the promotion. Returns the standby's cluster id and whether
@@ -74,14 +92,10 @@ async fn thaw_unless_fenced(
     cluster: ClusterId,
     steps: &mut Steps<'_>,
 ) -> Result<bool, Fatal> {
-    let reading = async {
-        let (mut standby, _) = clusters.standby().await?;
-        clusters.promotion(&mut standby).await
-    };
-    let promotion = reading.await;
-    if promotion
+    let promotions = clusters.promotions().await;
+    if !promotions
         .map_err(|error| with_unfreeze_hint(clusters, &error))?
-        .is_some()
+        .is_empty()
     {
         return Ok(false);
     }
@@ -112,7 +126,7 @@ async fn roll_back(
 async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) -> Result<(), Fatal> {
     let primary = clusters.connect_primary().await?;
     let members = primary.half_frozen_by().await?.into_iter();
-    let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &clusters.stream);
+    let is_ours = |member: &MemberId| freeze::is_for(*member, standby, clusters.freeze_owner());
     let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
     primary.thaw(&ours).await?;
     if !others.is_empty() {

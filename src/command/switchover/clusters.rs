@@ -1,7 +1,8 @@
 //! `Clusters`, the input of `promote`, `switch` and `drill`: the primary, the standby and the
 //! options, with helpers to log in, read the stream's record and take over the stream.
 
-use crate::client::{Cluster, Role};
+use super::group::{Group, Stage};
+use crate::client::{Cluster, Role, log_if_slow};
 use crate::command::primary_status::sort_endpoints;
 use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
@@ -16,6 +17,7 @@ use crate::standby::{EtcdStandby, Failure, Guard};
 use crate::text::{Command, Message, Side, message};
 use futures_util::future;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -30,6 +32,8 @@ pub struct Clusters {
     /// Continue even if the primary accepts writes.
     pub force: bool,
     pub handover: Handover,
+    /// The streams that are promoted together.
+    pub group: Arc<Group>,
 }
 
 /// The actions that accompany the opening of the standby.
@@ -49,6 +53,9 @@ pub struct RecoveryOptions {
     pub accepts_loss: bool,
 }
 
+/// No stream has this name.
+const ALL_STREAMS: &str = "\0all";
+
 /// The timeout for the first writes to the standby when a command takes over the stream.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -63,6 +70,7 @@ impl Clusters {
             recovery: RecoveryOptions::default(),
             force: false,
             handover: Handover::default(),
+            group: Group::of(Vec::new(), Vec::new()),
         }
     }
 
@@ -90,7 +98,7 @@ impl Clusters {
         let mut first = None;
         for name in [user.clone(), promoted_user(user)] {
             let client = ClusterConfig {
-                session: self.standby.session.as_user(&name),
+                session: self.group.session(&self.standby.session, &name),
                 ..self.standby.clone()
             };
             let standby = client.open();
@@ -163,6 +171,54 @@ impl Clusters {
         primary.connect(Role::PRIMARY).await
     }
 
+    /// Waits until all streams of the command have reached this stage.
+    pub(super) async fn reach(&self, stage: Stage) -> Result<(), Fatal> {
+        let reaching = self.group.reach(&self.stream, stage);
+        log_if_slow("waiting for the other streams", reaching).await
+    }
+
+    /// The name under which the primary is frozen and unfrozen. A freeze for all streams belongs to
+    /// none of them, so that a command for one stream cannot end it.
+    pub(super) fn freeze_owner(&self) -> &str {
+        match self.group.names() {
+            [] => &self.stream,
+            _ => ALL_STREAMS,
+        }
+    }
+
+    /// The member id for this command's freeze.
+    pub(super) fn own_freeze(&self, standby: ClusterId) -> MemberId {
+        freeze::member(standby, self.freeze_owner(), self.group.nonce)
+    }
+
+    /// True if the command may rely on this freeze.
+    pub(super) fn owns_freeze(&self, member: MemberId, standby: ClusterId) -> bool {
+        let promoted = self.group.promoted.iter().map(String::as_str);
+        let mut owners = promoted.chain([self.freeze_owner()]);
+        owners.any(|owner| freeze::is_for(member, standby, owner))
+    }
+
+    /// The options of every stream of the command, with this stream's primary.
+    pub(super) fn members(&self) -> Vec<Self> {
+        let members = self.group.names().iter().map(|stream| Self {
+            stream: stream.clone(),
+            ..self.clone()
+        });
+        match self.group.names() {
+            [] => vec![self.clone()],
+            _ => members.collect(),
+        }
+    }
+
+    /// The promotion records of all streams of the command.
+    pub(super) async fn promotions(&self) -> Result<Vec<Promotion>, Fatal> {
+        let ((mut standby, _), mut records) = (self.standby().await?, Vec::new());
+        for member in self.members() {
+            records.extend(member.promotion(&mut standby).await?.map(|it| it.0));
+        }
+        Ok(records)
+    }
+
     /// The member ids of the alarms that freeze the primary for this standby.
     ///
     /// # Errors
@@ -173,7 +229,7 @@ impl Clusters {
         standby: ClusterId,
     ) -> Result<Vec<MemberId>, Fatal> {
         let members = primary.frozen_by().await?;
-        let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &self.stream);
+        let is_ours = |member: &MemberId| self.owns_freeze(*member, standby);
         match members.iter().all(is_ours) {
             true => Ok(members),
             false => Err(Self::frozen_for_another()),
@@ -185,8 +241,8 @@ impl Clusters {
     pub(super) fn frozen_for_another() -> Fatal {
         let message = message![
             "the primary is frozen for another standby, which clients may already be using; hint: \
-             continue with the --standby-endpoints and --stream of that standby; hint: ONLY IF NO \
-             STANDBY WAS EVER OPEN for writes, ",
+             continue with the --standby-endpoints and the --stream or --all-streams of that \
+             switchover; hint: ONLY IF NO STANDBY WAS EVER OPEN for writes, ",
             disarm_hint()
         ];
         Fatal::new(Exit::Failed, message)

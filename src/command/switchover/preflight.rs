@@ -159,7 +159,7 @@ fn check(clusters: &Clusters, assessment: &Assessment, will_be_whole: bool) -> R
     }
     let is_for_another = assessment
         .primary
-        .is_frozen_for_another(assessment.cluster, &clusters.stream);
+        .is_frozen_for_another(|by| clusters.owns_freeze(by, assessment.cluster));
     if is_for_another && !clusters.force {
         let error = Clusters::frozen_for_another();
         return Err(error.followed_by("; hint: if that standby is also lost, pass --force"));

@@ -281,6 +281,7 @@ async fn prepare_at(
     keeper: &LeaseKeeper,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
+    let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
     let (mut standby, _) = clusters.standby().await?;
     let leases = leases_of(&mut standby, &clusters.stream).await?;
     let granting = keeper.grant(&mut standby, &leases);

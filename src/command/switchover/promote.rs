@@ -10,8 +10,10 @@ use super::assessment::{
 use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
 use super::elevated_user::ElevatedUser;
+use super::group::Stage;
 use super::hold_leases::renew_in_background;
 use super::hook::{self, HookReport};
+use super::open_in_step::{enable_auth_in_step, open_in_step};
 use super::recover_entries::recover_entries;
 use super::refuse_live_primary::check_primary_is_lost;
 use super::report::PromotionReport;
@@ -23,7 +25,6 @@ use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::freeze;
 use crate::replica::{self, PADDING_MAX, Promoting, ReplicaStatus};
 use crate::source::watch;
 use crate::standby::{Auth as _, EtcdStandby, Leases, Standby};
@@ -144,15 +145,15 @@ pub(super) async fn run_promotion(
 /// Freezes a primary that accepts writes. A failover never waits for the primary, so a failure is
 /// only reported.
 async fn freeze_primary(clusters: &Clusters, assessment: &Assessment, steps: &mut Steps<'_>) {
-    let member = freeze::member(assessment.cluster, &clusters.stream, fastrand::u16(..));
-    let freezing = async {
+    let member = clusters.own_freeze(assessment.cluster);
+    let freezing = clusters.group.freeze.get_or_try_init(async || {
         // Other endpoints may lead to any cluster by now; preflight has verified this one.
         let endpoint = assessment.primary.furthest().map(|(endpoint, _)| endpoint);
         let denied = || Fatal::new(Exit::Failed, "no member accepts --primary-user");
         let endpoint = endpoint.ok_or_else(denied)?;
         let primary = clusters.connect_primary().await?.member(endpoint);
         primary.freeze_again(member).await
-    };
+    });
     match log_if_slow("freezing the primary", freezing).await {
         Ok(()) => steps.progress("froze the primary: it no longer accepts writes"),
         Err(error) => steps.warning(format!(
@@ -187,6 +188,7 @@ async fn recover_and_take_stream(
         recovering,
     )
     .await?;
+    clusters.reach(Stage::Replicated).await?;
     let mut replica = Box::pin(take_stream(clusters, standby, steps)).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
     replica.record_backlog_to(Revision(assessment.primary.revision().unwrap_or_default()));
@@ -310,7 +312,10 @@ pub(super) async fn finish(
     let primary = outgoing_primary(clusters, assessment, checkpoint);
     // A client with a password login only waits until the raft index reaches that of its token, so
     // the index can be raised after the opening. A switchover has raised it before the freeze.
-    let mut raising = (!is_planned).then(|| raise_index(clusters, index, INDEX_RAISED_MAX));
+    let mut raising = (!is_planned).then_some(async {
+        let _turn = clusters.group.turn().await;
+        raise_index(clusters, index, INDEX_RAISED_MAX).await
+    });
     let has_auth = promoting.standby().is_auth_enabled().await?;
     let wants_auth = promoting.state().auth().is_enabled();
     // Raise it now if auth is about to be enabled: without a login, that would fail afterwards.
@@ -318,15 +323,14 @@ pub(super) async fn finish(
         steps.detail(log_if_slow("raising the raft index", raising).await);
     }
     let renewing = renew_in_background(clusters, promoting.lease_keeper());
-    let user = clusters.user();
-    let opened = open_standby::open(promoting, user, primary, primary_check, &mut steps);
+    let opened = open_in_step(clusters, promoting, primary, primary_check, &mut steps);
     let opened = Box::pin(opened).await?;
     let record = promoting.record().clone();
     let checkpoint = &record.checkpoint;
     let alarms = promoting.standby().alarms().await?;
     let about = promoting.standby().about().await?;
     let is_primary_fenced = promoting.is_primary_fenced().await?;
-    let is_open_to_anybody = promoting.enable_auth().await?;
+    let is_open_to_anybody = Box::pin(enable_auth_in_step(clusters, promoting)).await?;
     let moving = Box::pin(move_clients(clusters, assessment, checkpoint));
     let raising = log_if_slow("raising the raft index", OptionFuture::from(raising));
     let (on_open, raised) = future::join(moving, Box::pin(raising)).await;
@@ -383,7 +387,9 @@ async fn move_clients(
     assessment: &Assessment,
     checkpoint: &Checkpoint,
 ) -> Option<HookReport> {
-    let on_open = clusters.handover.on_open.as_ref()?;
+    let on_open = clusters.handover.on_open.as_ref();
+    let on_open = on_open.filter(|_| clusters.group.is_first(&clusters.stream))?;
+    let streams = clusters.members().into_iter().map(|it| it.stream);
     let kind = match checkpoint.frozen {
         Some(_) => "switchover",
         None => "failover",
@@ -391,7 +397,7 @@ async fn move_clients(
     let primary = clusters.primary.iter().flat_map(|it| &it.endpoints);
     let variables = [
         ("ON_OPEN_KIND", kind.to_owned()),
-        ("ON_OPEN_STREAM", clusters.stream.clone()),
+        ("ON_OPEN_STREAM", itertools::join(streams, ",")),
         (
             "ON_OPEN_STANDBY_ENDPOINTS",
             clusters.standby.endpoints.join(","),

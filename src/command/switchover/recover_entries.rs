@@ -60,7 +60,7 @@ pub(super) async fn recover_entries(
     let Some(primary) = primary else {
         return Ok(recovered);
     };
-    let fetched = Box::pin(fetch(primary, endpoint, &checkpoint)).await;
+    let fetched = Box::pin(fetch(clusters, primary, endpoint, &checkpoint)).await;
     if let Err(error) = &fetched
         && missing == 0
         && checkpoint.is_consistent()
@@ -171,25 +171,31 @@ async fn replay(
     .await
 }
 
-/// Saves a snapshot from a member that may have no quorum.
-async fn fetch(
+/// Saves a snapshot from a member that may have no quorum, once for all streams.
+async fn fetch<'a>(
+    clusters: &'a Clusters,
     primary: &ClusterConfig,
     endpoint: &str,
     checkpoint: &Checkpoint,
-) -> Result<NamedTempFile, Fatal> {
+) -> Result<&'a NamedTempFile, Fatal> {
     let failed = |error: std::io::Error| {
-        let directory = std::env::temp_dir();
+        let directory = tempfile::env::temp_dir();
         let message = format!(
-            "cannot write to {} (see TMPDIR): {error}",
+            "cannot write to {} (set TMPDIR to another directory): {error}",
             directory.display()
         );
         Fatal::new(Exit::Failed, message)
     };
-    let file = NamedTempFile::with_prefix("etcd-syncer-").map_err(failed)?;
     let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let member = member.member(endpoint);
-    let out = file.as_file().try_clone().map_err(failed)?;
-    member.save(out).await?;
+    let saving = clusters.group.snapshot.get_or_try_init(async || {
+        let file = NamedTempFile::with_prefix("etcd-syncer-").map_err(failed)?;
+        member
+            .save(file.as_file().try_clone().map_err(failed)?)
+            .await?;
+        Ok::<_, Fatal>(file)
+    });
+    let file = Box::pin(saving).await?;
     if checkpoint.source.traits().may_have_namespace {
         Box::pin(watch::verify_saved(&member, file.as_file())).await?;
     }

@@ -102,7 +102,7 @@ pub(super) async fn repair(
         return Ok(());
     }
     let why = match report.save_error {
-        Some(error) => format!("they cannot be saved ({error}; see TMPDIR)"),
+        Some(error) => format!("they cannot be saved ({error}; set TMPDIR)"),
         None => format!("the primary's values are not available; they are saved in {file}"),
     };
     let message = format!("STRAY WRITES ARE NOT REPAIRED in {left}: {why}");
@@ -153,7 +153,7 @@ pub(super) async fn late_step<S: Standby>(
         Err(_) => format!("no result within {LISTING_TIMEOUT:?}"),
     };
     Some(format!(
-        "other clients wrote to the standby during the promotion, and it is unknown whether they \
-         changed replicated keys: {why}"
+        "other clients or streams wrote to the standby during the promotion, and it is unknown \
+         whether they changed replicated keys: {why}"
     ))
 }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
+use super::group::Stage;
 use super::hold_leases::renew_in_background;
 use super::prepare_switch::{CatchUpMode, INDEX_RAISED_MAX, prepare};
 use super::promote::{
@@ -24,12 +25,11 @@ use super::report::PromotionReport;
 use super::step_timings::{FinishedStep, Steps};
 use super::thaw_lock::{acquire_thaw_lock, wait_for_thaw};
 use crate::client::{Cluster, log_if_slow};
-use crate::command::wait_for_stream;
+use crate::command::wait_for_stream::{self, CheckpointRequest};
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::pipeline::freeze;
-use crate::replica::{LeaseKeeper, Replica, Watermark};
+use crate::replica::{LeaseKeeper, Promoting, Replica, Watermark};
 use crate::source::watch::LastPoll;
 use crate::standby::{EtcdStandby, Failure, Leases as _};
 use crate::text::{Command, Message, Side, message, without_hints};
@@ -72,6 +72,7 @@ pub async fn switch(
     // Clients may have written more than expected between the preparation and the freeze.
     let mut steps = Steps::new(&mut show);
     let index = RaftIndex(report.index);
+    let _turn = clusters.group.turn().await;
     steps.detail(raise_index(clusters, index, INDEX_RAISED_MAX).await);
     report.steps.extend(steps.into_done());
     Ok(report)
@@ -113,6 +114,7 @@ async fn run_switchover(
         true => Box::pin(prepare(clusters, &primary, mode, &keeper, &mut steps)).await?,
         false => None,
     };
+    clusters.reach(Stage::Prepared).await?;
     let began = Instant::now();
     let prepared = (keeper, verified, steps);
     let opening = freeze_and_open(clusters, &primary, &before, assessment, last_poll, prepared);
@@ -134,7 +136,7 @@ async fn freeze_and_open(
     last_poll: Option<LastPoll>,
     (keeper, verified, mut steps): (LeaseKeeper, Option<Watermark>, Steps<'_>),
 ) -> Result<PromotionReport, Fatal> {
-    let own = freeze::member(assessment.cluster, &clusters.stream, fastrand::u16(..));
+    let own = clusters.own_freeze(assessment.cluster);
     let members = [before, &[own]].concat();
     let freezing = Box::pin(freeze(
         clusters, primary, own, &members, last_poll, &mut steps,
@@ -144,7 +146,8 @@ async fn freeze_and_open(
         freezing,
     );
     let frozen = tokio::time::timeout(TAKEOVER_TIMEOUT, freezing).await;
-    let replica = match frozen.unwrap_or_else(|_| Err(no_response_error(TAKEOVER_TIMEOUT))) {
+    let taken = frozen.unwrap_or_else(|_| Err(no_response_error(TAKEOVER_TIMEOUT)));
+    let replica = match with_all_streams(clusters, taken, Stage::Replicated).await {
         Ok(replica) => replica,
         Err(error) => return Err(Box::pin(thaw_after_error(clusters, own, &error)).await),
     };
@@ -161,7 +164,7 @@ async fn freeze_and_open(
     let mut frozen_by = Box::pin(frozen_by).await.map_err(stays_frozen)?;
     frozen_by.retain(|member| members.contains(member));
     if !ends_with_freeze(&promoting.record().checkpoint, &frozen_by) {
-        let aborted = promoting.abort(clusters.user()).await;
+        let aborted = Box::pin(abort(clusters, promoting)).await;
         aborted.map_err(stays_frozen)?;
         let message = "another client unfroze the primary, so the standby was not promoted";
         let error = Fatal::new(Exit::Failed, message);
@@ -169,8 +172,9 @@ async fn freeze_and_open(
     }
     let repairing =
         refuse_stray_writes::repair(clusters, assessment, &mut promoting, verified, &mut steps);
-    if let Err(error) = Box::pin(repairing).await {
-        let aborted = promoting.abort(clusters.user()).await;
+    let repaired = Box::pin(repairing).await;
+    if let Err(error) = with_all_streams(clusters, repaired, Stage::Repaired).await {
+        let aborted = Box::pin(abort(clusters, promoting)).await;
         aborted.map_err(|why| {
             let message = message![without_hints(&error.message), "; the abort failed: ", why];
             stays_frozen(Fatal::new(why.exit, message))
@@ -188,6 +192,21 @@ async fn freeze_and_open(
     finishing.await.map_err(stays_frozen)
 }
 
+/// Passes on a success only once all streams have reached the stage.
+async fn with_all_streams<T>(
+    clusters: &Clusters,
+    result: Result<T, Fatal>,
+    stage: Stage,
+) -> Result<T, Fatal> {
+    let done = result?;
+    clusters.reach(stage).await.map(|()| done)
+}
+
+async fn abort(clusters: &Clusters, promoting: Promoting<EtcdStandby>) -> Result<bool, Fatal> {
+    let _turn = clusters.group.turn().await;
+    promoting.abort(clusters.user()).await
+}
+
 /// Freezes the primary with alarms for `own`, waits until the standby has every write, and takes
 /// over the stream.
 async fn freeze(
@@ -199,10 +218,12 @@ async fn freeze(
     steps: &mut Steps<'_>,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    primary.freeze(own).await?;
+    let once = &clusters.group.freeze;
+    once.get_or_try_init(|| primary.freeze(own)).await?;
     steps.progress("froze the primary: it no longer accepts writes");
     let began = Instant::now();
     let (revision, _) = primary.revision_and_key_count().await?;
+    let mut request = CheckpointRequest::new(&clusters.stream);
     let checkpoint = loop {
         let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
         let has_all = match last_poll {
@@ -222,6 +243,7 @@ async fn freeze(
             ];
             return Err(Fatal::new(Exit::Failed, message));
         }
+        request.repeat(&mut standby, &checkpoint).await;
         tokio::time::sleep(POLL_EVERY).await;
     };
     if Revision(revision) != checkpoint.revision {
@@ -279,6 +301,11 @@ async fn finish_last_poll(
 /// Clears this run's alarms after an error, unless another run is promoting the standby. Returns
 /// the error, preceded by the resulting state of the primary.
 async fn thaw_after_error(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
+    // The stream that failed first unfreezes the primary, after the others have rolled back.
+    if !clusters.group.fail(&clusters.stream) {
+        return Fatal::new(error.exit, error);
+    }
+    clusters.group.until_stopped().await;
     let abort = Command::syncer("switch --abort");
     let message = match Box::pin(thaw_own(clusters, own)).await {
         Ok(RemainingFreeze::Nothing) => message![
@@ -327,10 +354,9 @@ async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<RemainingFreeze,
         Err(failure) => return Err(failure.into()),
     };
     let checking = async {
-        let (mut standby, _) = clusters.standby().await?;
-        match clusters.promotion(&mut standby).await? {
-            Some(_) => Ok(RemainingFreeze::Promotion),
-            None => clearing.await,
+        match clusters.promotions().await?.is_empty() {
+            true => clearing.await,
+            false => Ok(RemainingFreeze::Promotion),
         }
     };
     Box::pin(thaw.finish(checking)).await

@@ -41,7 +41,7 @@ pub(super) struct ThawLock {
 /// whether the standby is already fenced.
 pub(super) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, Failure> {
     let (mut standby, _) = clusters.standby().await?;
-    let lease = thaw_lease_id(&clusters.stream);
+    let lease = thaw_lease_id(clusters.freeze_owner());
     let deadline = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
     loop {
         let until = Instant::now() + Duration::from_secs(u64::from(TTL)) - MARGIN;
@@ -68,7 +68,10 @@ pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     let (mut standby, _) = clusters.standby().await?;
     let deadline = Instant::now() + RETRY_FOR;
     loop {
-        match standby.is_granted(thaw_lease_id(&clusters.stream)).await {
+        match standby
+            .is_granted(thaw_lease_id(clusters.freeze_owner()))
+            .await
+        {
             Ok(false) => return Ok(()),
             Ok(true) => {}
             Err(failure) if failure.is_retryable() && Instant::now() < deadline => {

@@ -51,7 +51,7 @@ pub(super) async fn wait_until_idle(
         }
         if moved.elapsed() >= BUSY_MAX {
             let message = format!(
-                "etcd-syncer has buffered entries of the primary, but has written none for \
+                "an instance has buffered entries of the primary, but has written none for \
                  {BUSY_MAX:?}; hint: see `etcd-syncer status` and run this command again, or pass \
                  --force and lose those entries"
             );

@@ -203,7 +203,9 @@ async fn freeze_again(
     // Read the policy after seeing the thaw: `switch --back` deletes the key before it thaws.
     let policy = read_guard_policy(new, context.stream).await?;
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
-    if policy != Some(GuardPolicy::Freeze) || !Signal::Freezing.claim(new, context.stream).await? {
+    // The signal is named after the old primary, which several streams may guard.
+    let name = context.old_id.to_string();
+    if policy != Some(GuardPolicy::Freeze) || !Signal::Freezing.claim(new, &name).await? {
         return Ok(());
     }
     let member = freeze::member(context.new_id, context.stream, fastrand::u16(..));
@@ -221,6 +223,6 @@ async fn freeze_again(
             "froze the old primary: writes that it accepted since the promotion are not replicated"
         );
     }
-    Signal::Freezing.lower(new, context.stream).await?;
+    Signal::Freezing.lower(new, &name).await?;
     frozen
 }

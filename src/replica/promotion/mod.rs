@@ -320,6 +320,12 @@ impl<S: Standby + Auth> Promoting<S> {
             .await
     }
 
+    /// Switches to the user that another stream's promotion has created.
+    pub fn adopt_user(&mut self, name: &str) {
+        self.writer.standby().log_in_as_user(name);
+        name.clone_into(&mut self.record.user);
+    }
+
     async fn try_change_user(&mut self, ours: &str) -> Result<Option<String>, Failure> {
         let standby = self.writer.standby();
         if self.scope.is_shared() || !is_replaceable(standby, ours).await? {

@@ -23,12 +23,12 @@ pub fn stray_file_in(data_dir: &Path) -> PathBuf {
     data_dir.join("stray-writes.jsonl")
 }
 
-/// The file's path for a command, which has no data directory. The file is created only when
-/// needed.
+/// The file's path for a command, which must not append to an instance's file. The file is created
+/// only when needed.
 #[must_use]
 pub fn temporary_stray_file() -> PathBuf {
     let name = format!("etcd-syncer-stray-writes-{:016x}.jsonl", fastrand::u64(..));
-    std::env::temp_dir().join(name)
+    tempfile::env::temp_dir().join(name)
 }
 
 /// Appends all writes durably, or none.

@@ -1,0 +1,181 @@
+//! Selects the streams that `promote` and `switch` act on, and runs a step for each of them.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+
+use super::clusters::Clusters;
+use super::group::Group;
+use crate::command::primary_status::PrimaryStatus;
+use crate::etcd::plural::pluralize;
+use crate::exit::{Exit, Fatal};
+use crate::status::{StoredState, StoredStream, stored_streams};
+use crate::text::{Escape as _, message};
+
+/// More names than this are counted instead of listed.
+const NAMES_MAX: usize = 50;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// The stream of `--stream`.
+    One,
+    /// Every stream from etcd.
+    All,
+    /// Every stream from the cluster at `--primary-endpoints`.
+    AllOfPrimary,
+}
+
+#[derive(Debug)]
+pub struct Streams {
+    /// Never empty.
+    pub selected: Vec<Clusters>,
+    /// The streams that are not selected and still replicate into the standby.
+    pub others: Vec<String>,
+}
+
+impl Streams {
+    pub async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
+        let (standby, cluster) = base.standby().await?;
+        let stored = Box::pin(stored_streams(standby.cluster())).await;
+        let (selected, stored) = match stored {
+            Ok(stored) if wanted == Wanted::One => (vec![base.clone()], stored),
+            // The list is only for a warning, which must not block a failover.
+            Err(failure) if wanted == Wanted::One => {
+                tracing::warn!(%failure, "cannot list the standby's other streams");
+                (vec![base.clone()], Vec::new())
+            }
+            Ok(stored) => (Box::pin(group(base, &stored, wanted)).await?, stored),
+            Err(failure) => return Err(failure.into()),
+        };
+        if selected.is_empty() {
+            let message = format!(
+                "cluster {cluster} has no stream from etcd; hint: pass the standby's client URLs \
+                 with --standby-endpoints"
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        let others = stored.into_iter();
+        let others = others.filter(|it| it.state != StoredState::Promoted);
+        let others = others.filter(|it| selected.iter().all(|own| own.stream != it.name));
+        Ok(Self {
+            others: others.map(|it| it.name).collect(),
+            selected,
+        })
+    }
+
+    /// Runs a check for all streams at once, and fails with the first stream's error.
+    pub async fn check<'a, T>(
+        &'a self,
+        check: impl AsyncFn(&'a Clusters) -> Result<T, Fatal>,
+    ) -> Result<Vec<T>, Fatal> {
+        let checks = self
+            .selected
+            .iter()
+            .map(|clusters| Box::pin(check(clusters)));
+        let results = self.selected.iter().zip(join_all(checks).await);
+        results
+            .map(|(clusters, result)| result.map_err(|error| naming(clusters, error)))
+            .collect()
+    }
+
+    /// Promotes all streams in step. `inputs` has an item for each stream. Fails with the error
+    /// that stopped the others.
+    pub async fn promote<'a, I, T>(
+        &'a self,
+        inputs: &'a [I],
+        promote: impl AsyncFn(&'a Clusters, &'a I) -> Result<T, Fatal>,
+    ) -> Result<Vec<T>, Fatal> {
+        let runs = self.selected.iter().zip(inputs);
+        let runs = runs.map(async |(clusters, input)| {
+            let (group, result) = (&clusters.group, promote(clusters, input).await);
+            match result {
+                Ok(done) => {
+                    group.finish(&clusters.stream);
+                    Some(Ok(done))
+                }
+                Err(error) => {
+                    let is_first = group.fail(&clusters.stream);
+                    is_first.then(|| Err(naming(clusters, error)))
+                }
+            }
+        });
+        let results = join_all(runs.map(Box::pin)).await;
+        results.into_iter().flatten().collect()
+    }
+
+    /// The warning about the streams that still write to the standby, if there are any.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        (!self.others.is_empty()).then(|| {
+            format!(
+                "the standby has {} that will keep writing to it: {}; hint: keep clients away \
+                 from those keys, or move all streams with --all-streams",
+                pluralize(self.others.len(), "other stream"),
+                list_of_streams(&self.others)
+            )
+        })
+    }
+}
+
+#[must_use]
+pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
+    let mut shown = names.iter().take(NAMES_MAX).map(|it| it.as_ref().escaped());
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+fn naming(clusters: &Clusters, error: Fatal) -> Fatal {
+    if clusters.group.names().is_empty() {
+        return error;
+    }
+    let stream = clusters.stream.in_quotes();
+    Fatal::new(error.exit, message!["stream {stream}: ", error])
+}
+
+/// The options for each stream of `--all-streams`.
+async fn group(
+    base: &Clusters,
+    stored: &[StoredStream],
+    wanted: Wanted,
+) -> Result<Vec<Clusters>, Fatal> {
+    let primary_of = |it: &StoredStream| Some(it.checkpoint.as_ref()?.primary_cluster_id.clone());
+    let is_foreign = |it: &StoredStream| {
+        let checkpoint = it.checkpoint.as_ref();
+        checkpoint.is_some_and(|it| it.foreign_primary.is_some())
+    };
+    let mut streams: Vec<_> = stored.iter().filter(|it| !is_foreign(it)).collect();
+    let primaries: Vec<_> = streams
+        .iter()
+        .filter_map(|it| primary_of(it))
+        .unique()
+        .collect();
+    let mut given = None;
+    if primaries.len() > 1 {
+        let status = PrimaryStatus::query(base.primary.as_ref()).await;
+        let mut ids = status.statuses().map(|it| it.cluster.to_string());
+        given = ids.find(|id| primaries.contains(id));
+    }
+    let is_of_another = |it: &StoredStream| given.is_some() && primary_of(it) != given;
+    if wanted == Wanted::AllOfPrimary {
+        streams.retain(|it| !is_of_another(it));
+    } else if primaries.len() > 1 && !base.recovery.data_dirs.is_empty() {
+        let message = "--data-dir cannot be combined with --all-streams, because the streams have \
+                       different primaries; hint: run `etcd-syncer replay` for the streams of that \
+                       primary first";
+        return Err(Fatal::new(Exit::Usage, message));
+    }
+    let is_promoted = |it: &&&StoredStream| it.state == StoredState::Promoted;
+    let promoted = streams.iter().filter(is_promoted).map(|it| it.name.clone());
+    let names = streams.iter().map(|it| it.name.clone());
+    let group = Group::of(names.collect(), promoted.collect());
+    let members = streams.into_iter().map(|stream| Clusters {
+        stream: stream.name.clone(),
+        group: Arc::clone(&group),
+        primary: base.primary.clone().filter(|_| !is_of_another(stream)),
+        ..base.clone()
+    });
+    Ok(members.collect())
+}
