@@ -10,7 +10,7 @@ use crate::command::attach::{
     Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight,
     look_for_watch,
 };
-use crate::config::{self, ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
+use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 use crate::text::with_hint_lines;
@@ -20,16 +20,6 @@ use crate::text::with_hint_lines;
 pub(super) struct Attach {
     #[command(flatten)]
     verb: ChangeFlags,
-    /// Advertised peer URLs of the stream's other instances. They are registered for the learner
-    /// too.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_REPLICA_PEER_URLS",
-        value_delimiter = ',',
-        value_parser = config::REPLICA_URLS,
-        value_name = "URL,.."
-    )]
-    replica_peer_urls: Vec<config::Urls>,
     #[command(flatten)]
     run: RunArgs,
 }
@@ -94,11 +84,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
             "this source needs no learner; hint: start `etcd-syncer run`",
         ));
     };
-    let attaching = AttachOptions {
-        config,
-        peers,
-        replicas: args.replica_peer_urls.concat(),
-    };
+    let attaching = AttachOptions { config, peers };
     let (verb, runtime) = (args.verb, super::runtime()?);
     let mut show = rows(&verb);
     let looking = Box::pin(attaching.preflight(&mut show));
@@ -217,6 +203,7 @@ fn label(check: &Check) -> &'static str {
     match check.what {
         "our URL" => "advertised URL",
         "members reach us" => "reachability",
+        "release" => "version",
         what => what,
     }
 }

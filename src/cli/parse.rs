@@ -23,6 +23,8 @@ pub(super) struct Parsed<P> {
 pub(super) struct Sources {
     pub(super) matches: ArgMatches,
     pub(super) file: File,
+    /// The data directory of `run`, according to the environment or the file.
+    pub(super) data_dir: Option<PathBuf>,
 }
 
 /// Returns `None` if only the help or the version was requested.
@@ -39,12 +41,14 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>
     };
     config::check_variables(&command, &matches)?;
     let mut file = File::default();
+    let mut data_dir = std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|it| !it.is_empty());
     if let Some(path) = matches.get_one::<PathBuf>("config")
         && let Some((verb, given)) = matches.subcommand()
     {
         let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
         // `config` has every option that the file may set.
         file = File::read(path, &find("config"))?;
+        data_dir = data_dir.or_else(|| file.value("data-dir").map(OsString::from));
         file = file.in_effect(&find(verb), given);
         let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
         // The flags and variables were valid, so any error now comes from the file.
@@ -53,7 +57,11 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>
     let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
     let retired = Retired::given(&matches).collect();
     let (_, matches) = matches.remove_subcommand().unwrap_or_default();
-    let sources = Sources { matches, file };
+    let sources = Sources {
+        matches,
+        file,
+        data_dir: data_dir.map(PathBuf::from),
+    };
     Ok(Some(Parsed {
         options,
         retired,

@@ -131,6 +131,12 @@ impl Failure {
             .any(|text| self.reason().contains(text))
     }
 
+    /// True if the cluster rejected the credentials, or requires some and got none.
+    #[must_use]
+    pub fn is_login_rejected(&self) -> bool {
+        self.reason().contains("authentication failed") || self.requires_login()
+    }
+
     /// True if the user is authenticated but does not have the required permission.
     #[must_use]
     pub fn is_permission_denied(&self) -> bool {

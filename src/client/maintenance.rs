@@ -10,7 +10,7 @@ use etcd_client::{
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, StreamExt};
 
-use super::{Cluster, Failure};
+use super::{Cluster, Failure, RetryTimer};
 use crate::etcd::auth_session::Connection;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
@@ -20,6 +20,9 @@ use crate::exit::{Exit, Fatal};
 const IN_FLIGHT_MAX: usize = 64;
 /// Hashing a database of 8 GB takes about a minute.
 const HASH_KV_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// etcd adds a member only after all members have been connected for 5 s.
+const HEALTHY_WITHIN: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Returns the status of the member at the current endpoint.
@@ -137,12 +140,20 @@ impl Cluster {
     /// retried: after a lost response the result is an error, although the learner may have been
     /// added.
     pub async fn add_learner(&self, urls: &[String]) -> Result<Option<MemberId>, Fatal> {
-        let asked = self.call(|to| async move {
-            let mut client = to.client.cluster_client();
-            let options = MemberAddOptions::new().with_is_learner();
-            client.member_add(urls, Some(options)).await
-        });
-        let added = asked.await;
+        let mut retry = RetryTimer::new(HEALTHY_WITHIN);
+        let added = loop {
+            let adding = self.call(|to| async move {
+                let mut client = to.client.cluster_client();
+                let options = MemberAddOptions::new().with_is_learner();
+                client.member_add(urls, Some(options)).await
+            });
+            match adding.await {
+                Err(failure)
+                    if failure.reason().contains("unhealthy cluster")
+                        && retry.wait_for_retry("a healthy primary", &failure).await => {}
+                added => break added,
+            }
+        };
         let added = added.map_err(|failure| self.fatal("add a learner to", &failure))?;
         Ok(added.member().map(|member| MemberId(member.id())))
     }

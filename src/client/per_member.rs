@@ -75,7 +75,7 @@ impl MemberClients {
     /// belong to another cluster.
     ///
     /// # Errors
-    /// If no status could be read and a member responded with "permission denied".
+    /// If no status could be read and a member denied the permission or rejected the login.
     pub fn read(&self, expected: ClusterId) -> BoxFuture<'_, Result<Vec<StatusReading>, Failure>> {
         Box::pin(async move {
             let asked = self.0.iter().map(|member| async move {
@@ -89,6 +89,10 @@ impl MemberClients {
                             %cluster,
                             "an endpoint in --primary-endpoints belongs to another cluster"
                         );
+                    }
+                    Ok(Err(failure)) if failure.is_login_rejected() => {
+                        member.switch_endpoint();
+                        return Some(Err(failure));
                     }
                     Ok(Err(failure)) if failure.is_permission_denied() => {
                         return Some(Err(failure));

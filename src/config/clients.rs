@@ -199,6 +199,7 @@ impl ClusterConfig {
                 .map(|it| it.connection_flags.clone())
                 .unwrap_or_default(),
             stream: stream.to_owned(),
+            is_for_all_streams: false,
             peer_urls: "URL".to_owned(),
             config: None,
         }

@@ -68,6 +68,13 @@ impl File {
         }
     }
 
+    /// The value of a single-valued option.
+    #[must_use]
+    pub fn value(&self, name: &str) -> Option<&str> {
+        let entry = self.entries.iter().find(|entry| entry.name == name)?;
+        entry.values.first().map(String::as_str)
+    }
+
     /// Drops the options that `command` does not have, or that a flag or variable overrides.
     #[must_use]
     pub fn in_effect(mut self, command: &Command, given: &ArgMatches) -> Self {

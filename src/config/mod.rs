@@ -36,7 +36,7 @@ pub use retired::Retired;
 pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
 pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
-pub use url::{ADVERTISED as advertised_url, REPLICAS as REPLICA_URLS, STATUS as STATUS_URL, Urls};
+pub use url::{ADVERTISED as advertised_url, STATUS as STATUS_URL, Urls};
 pub use values::{is_unset, lenient};
 pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
@@ -94,6 +94,17 @@ struct ProcessArgs {
         value_name = "ADDR"
     )]
     listen_status: SocketAddr,
+
+    /// Addresses at which `etcd-syncer status` on other hosts reaches the stream's instances. They
+    /// are published in the standby. [default: --listen-status, with the host name for 0.0.0.0]
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ADVERTISE_STATUS",
+        value_delimiter = ',',
+        value_parser = url::STATUS,
+        value_name = "ADDR,.."
+    )]
+    advertise_status: Vec<String>,
 
     /// Time after the active instance fails until a passive instance takes over the stream.
     #[arg(
@@ -236,6 +247,7 @@ pub struct Config {
     /// In whole seconds.
     pub lock_ttl: Duration,
     pub listen_status: SocketAddr,
+    pub advertise_status: Vec<String>,
     /// TLS for the status address, if any.
     pub status_tls: Option<Tls>,
     pub log_format: LogFormat,
@@ -271,16 +283,37 @@ impl Config {
             return peers.advertise.clone();
         }
         let scheme = self.status_tls.as_ref().map_or("http", |_| "https");
+        format!("{scheme}://{}", self.status_on_host_name())
+    }
+
+    fn status_on_host_name(&self) -> String {
         let system = rustix::system::uname();
         let host = system.nodename().to_string_lossy();
-        format!("{scheme}://{host}:{}", self.listen_status.port())
+        format!("{host}:{}", self.listen_status.port())
+    }
+
+    /// The status addresses to publish in the standby.
+    #[must_use]
+    pub fn status_addresses(&self) -> Vec<String> {
+        match self.listen_status {
+            _ if !self.advertise_status.is_empty() => self.advertise_status.clone(),
+            listen if listen.ip().is_unspecified() => vec![self.status_on_host_name()],
+            listen => vec![listen.to_string()],
+        }
+    }
+
+    /// The peer URLs with which the learner is to be added, separated by commas.
+    #[must_use]
+    pub fn learner_urls(&self) -> String {
+        let learner = self.source.learner();
+        learner.map_or_else(|| self.url(), |peers| peers.learner_urls.join(","))
     }
 
     /// The connection options for the commands that messages suggest.
     #[must_use]
     pub fn connections(&self) -> Connections {
         Connections {
-            peer_urls: self.url(),
+            peer_urls: self.learner_urls(),
             ..self
                 .standby
                 .connections(self.primary.as_ref(), &self.replica.stream)
@@ -360,6 +393,7 @@ impl RunArgs {
             standby,
             lock_ttl: process.lock_ttl,
             listen_status: process.listen_status,
+            advertise_status: process.advertise_status,
             log_format: process.log_format,
             log_level: process.log_level,
             receive_bytes_max: process.receive_bytes_max,

@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use itertools::Itertools as _;
+
 use super::ConfigError;
 use super::tls_options::TlsOptions;
 use super::url::Listen;
@@ -45,6 +47,17 @@ pub struct PeerArgs {
         value_name = "URL"
     )]
     advertise_peer_url: Option<String>,
+
+    /// Advertised peer URLs of the stream's other instances; this instance's may be among them.
+    /// `attach` registers all of them for the learner.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_REPLICA_PEER_URLS",
+        value_delimiter = ',',
+        value_parser = url::REPLICAS,
+        value_name = "URL,.."
+    )]
+    replica_peer_urls: Vec<Urls>,
 
     /// Peer certificate of etcd-syncer, for incoming and outgoing connections. It needs serverAuth
     /// and clientAuth, and must include the host of --advertise-peer-url and the source address
@@ -105,6 +118,8 @@ pub struct RaftSettings {
     pub listens_with_tls: bool,
     /// The peer URL that identifies the learner in the primary's member list, in canonical form.
     pub advertise: String,
+    /// The advertised URLs of all instances, starting with this one.
+    pub learner_urls: Vec<String>,
     /// None if no URL begins with `https://`.
     pub tls: Option<Tls>,
 }
@@ -141,7 +156,9 @@ impl PeerArgs {
             advertised_host: Target::parse(&advertise).ok().map(|ours| ours.host),
             ..settings
         })?;
+        let learner_urls = [vec![advertise.clone()], self.replica_peer_urls.concat()];
         Ok(RaftSettings {
+            learner_urls: learner_urls.into_iter().flatten().unique().collect(),
             urls,
             listen: listen.address,
             listens_with_tls: listen.is_tls,

@@ -221,7 +221,7 @@ fn invalid_scope_error_mentions_the_option() {
     for (options, expected) in [
         (
             &["--include-prefix= a/"][..],
-            "--include-prefix \" a/\": blanks",
+            "--include-prefix \" a/\": leading or trailing whitespace",
         ),
         (
             &["--include-prefix=a\\q"],
@@ -229,11 +229,11 @@ fn invalid_scope_error_mentions_the_option() {
         ),
         (
             &["--include-prefix=a", "--exclude-prefix=b"],
-            "--exclude-prefix b: no key",
+            "--exclude-prefix b: no included key",
         ),
         (
             &["--rewrite-prefix=ab"],
-            "--rewrite-prefix \"ab\": write it as FROM=TO",
+            "--rewrite-prefix \"ab\": expected FROM=TO",
         ),
         (
             &["--rewrite-prefix=a=-etcd-syncer-meta-/"],

@@ -33,7 +33,7 @@ pub(super) const PEER: Url<Urls> = Url(|text| listed(text, |url| with_port(url, 
 /// The peer URL at which the members reach this instance.
 pub const ADVERTISED: Url<String> = Url(advertised_url);
 /// The advertised peer URLs of the other instances.
-pub const REPLICAS: Url<Urls> = Url(|text| listed(text, advertised_url));
+pub(super) const REPLICAS: Url<Urls> = Url(|text| listed(text, advertised_url));
 /// The peer URL to listen on.
 pub(super) const LISTEN: Url<Listen> = Url(listen_url);
 /// Client URLs. As in etcdctl, HOST:PORT without a scheme is accepted.

@@ -166,8 +166,9 @@ impl<S: Standby + Leases> Claimable<S> {
         let is_first = contact.guard == Guard::EmptyScope;
         let record = first_record(&contact, &checkpoint);
         if is_first || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
-            let watermark = verified.map(|it| Nested::Op(it.to_write(&options.stream)));
-            let writing = writer.write(watermark.into_iter().collect(), record.encode());
+            let watermark = verified.map(|it| it.to_write(&options.stream));
+            let writes = [watermark, status.addresses_write(&options.stream)].into_iter();
+            let writing = writer.write(writes.flatten().map(Nested::Op).collect(), record.encode());
             let Some(written) = stop.run_until_cancelled(writing).await else {
                 return Ok(None);
             };

@@ -137,6 +137,9 @@ impl<S: Standby + Leases> Replica<S> {
         {
             writes.push(verified.to_write(&self.options.stream));
         }
+        if before.batch == 0 && writes.len() < capacity(list_max(self.txn_ops_max)) {
+            writes.extend(self.status.addresses_write(&self.options.stream));
+        }
         let Some(mut writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let enough = enough_txn_ops(ops);
             let why =

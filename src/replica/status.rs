@@ -14,7 +14,8 @@ use super::revision_verifier::RevisionHistory;
 use super::stray::StrayStatus;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
-use crate::pipeline::{PendingVersion, Tally};
+use crate::pipeline::plan::Write;
+use crate::pipeline::{PendingVersion, Tally, reserved};
 use crate::standby::shared::OtherWriters;
 use crate::text::Message;
 
@@ -49,9 +50,18 @@ pub struct ReplicaStatus {
     pub strays: watch::Sender<StrayStatus>,
     pub other_writers: OtherWriters,
     pub metrics: Option<Metrics>,
+    /// The addresses at which `status` reaches the stream's instances. Empty for a command.
+    pub addresses: Vec<String>,
 }
 
 impl ReplicaStatus {
+    /// Publishes the addresses in the standby. The write joins another transaction, because its own
+    /// would cost an aligned standby a revision.
+    pub(super) fn addresses_write(&self, stream: &str) -> Option<Write> {
+        let value = self.addresses.join(",");
+        (!value.is_empty()).then(|| Write::put(reserved::status_key(stream), value.into()))
+    }
+
     pub fn clear(&self) {
         self.follow.send_replace(ReplicationProgress::default());
         self.history.send_replace(RevisionHistory::default());
@@ -86,6 +96,8 @@ pub struct ReplicationProgress {
     pub standby_revision: i64,
     /// Whether the standby keeps the primary's revision numbers.
     pub is_aligned: bool,
+    /// Revisions that change no key in scope need no transaction of their own.
+    pub may_defer: bool,
     /// The revisions in which an aligned standby's history differs from the primary's.
     pub merged: Option<Merged>,
     /// Leased keys whose create revision differs from the primary's.

@@ -1,23 +1,28 @@
 //! Reads the state of every stream from the records and leases in a standby, without contacting any
 //! instance. Never writes. IO.
 //!
-//! Nothing is stored for this view alone: earlier releases reject a checkpoint with an unknown
-//! field, and a separate key would cost an aligned standby a revision. A passive instance announces
-//! itself with a lease without keys, which creates no revision.
+//! An instance publishes its status address in a key beside the checkpoint, because earlier
+//! versions reject a checkpoint with an unknown field. A passive instance announces itself with a
+//! lease without keys, which creates no revision.
 
 use std::time::SystemTime;
 
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::url::canonical;
 use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
+use crate::pipeline::reserved;
 use crate::pipeline::scope::ForeignPrimary;
 use crate::replica::read_record;
 use crate::standby::EtcdStandby;
 use crate::standby::lock_lease_id;
 use crate::standby::shared::stream_names;
+
+/// Each reader has its own connection.
+const READERS: usize = 8;
 
 #[derive(Debug, Serialize)]
 pub struct StoredStream {
@@ -30,6 +35,9 @@ pub struct StoredStream {
     pub is_locked: bool,
     /// The stream's instances, starting with the last writer.
     pub replicas: Vec<StoredReplica>,
+    /// The number of passive instances. Those of a source without a learner count as one.
+    pub waiting: usize,
+    pub status_addresses: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -70,16 +78,21 @@ pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
 
 /// All streams of a standby.
 pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Failure> {
-    let mut streams = Vec::new();
-    for name in stream_names(standby).await? {
-        streams.extend(Box::pin(read(standby, &name)).await?);
-    }
-    Ok(streams)
+    let names = stream_names(standby).await?;
+    let readers = names.chunks(names.len().div_ceil(READERS).max(1));
+    let readers = stream::iter(readers).map(async |names| {
+        let mut member = EtcdStandby::new(standby.member(standby.endpoint()));
+        let mut streams = Vec::new();
+        for name in names {
+            streams.extend(Box::pin(read(&mut member, name)).await?);
+        }
+        Ok(streams)
+    });
+    readers.buffered(READERS).try_concat().await
 }
 
-async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Failure> {
-    let mut member = EtcdStandby::new(standby.member(standby.endpoint()));
-    let Some((record, _)) = read_record(&mut member, name).await? else {
+async fn read(member: &mut EtcdStandby, name: &str) -> Result<Option<StoredStream>, Failure> {
+    let Some((record, _)) = read_record(member, name).await? else {
         return Ok(None);
     };
     let record = record.map(|record| match record {
@@ -90,7 +103,15 @@ async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Fai
     });
     let error = record.as_ref().err().map(ToString::to_string);
     let (state, checkpoint) = record.ok().unzip();
-    let mut replicas = Vec::new();
+    let (standby, mut replicas) = (member.cluster(), Vec::new());
+    let status_key = reserved::status_key(name);
+    let (is_locked, is_client_waiting, addresses) = tokio::try_join!(
+        is_granted(standby, lock_lease_id(name)),
+        is_granted(standby, waiting_lease(name, "")),
+        standby.read(&status_key),
+    )?;
+    let addresses = addresses.map(|it| String::from_utf8_lossy(&it.value).into_owned());
+    let addresses = addresses.iter().flat_map(|list| list.split(','));
     if let Some(holder) = checkpoint.as_ref().and_then(|it| it.holder.as_ref()) {
         for url in [&holder.url].into_iter().chain(&holder.others) {
             replicas.push(StoredReplica {
@@ -104,7 +125,10 @@ async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Fai
         state: state.unwrap_or(StoredState::Unreadable),
         error,
         checkpoint: checkpoint.as_ref().map(StoredCheckpoint::of),
-        is_locked: is_granted(standby, lock_lease_id(name)).await?,
+        is_locked,
+        waiting: usize::from(is_client_waiting)
+            + replicas.iter().filter(|it| it.is_waiting).count(),
+        status_addresses: addresses.map(str::to_owned).collect(),
         replicas,
     }))
 }

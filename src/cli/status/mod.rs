@@ -1,5 +1,6 @@
-//! Implements `etcd-syncer status`, which shows either one running instance or all streams of a
-//! standby. For each of the two views, one submodule collects the data and one formats it.
+//! Implements `etcd-syncer status`, which shows either one running instance, or a table of all
+//! streams of one or more standbys. For each view, one submodule collects the data and one formats
+//! it.
 
 mod instance_fetch;
 mod instance_text;
@@ -11,41 +12,46 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
+use futures_util::future::join_all;
+use serde_json::json;
 
 use super::output::{ignore_broken_pipe, output_error};
-use super::parse::Sources;
+use super::parse::{self, Sources};
 use super::terminal::Screen;
-use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs};
+use crate::client::log_if_slow;
+use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs, StreamName};
 use crate::exit::{Exit, Fatal};
 use crate::status::Page;
-use overview_fetch::Clusters;
+use crate::text::with_hint_lines;
+use instance_fetch::StatusClient;
+use overview_fetch::Standby;
 
 /// Options of `status`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Status address of the process to ask. With --standby-endpoints, the writer of each stream
-    /// is also looked for at this port of its own host.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_LISTEN_STATUS",
-        default_value = STATUS_ADDRESS,
-        value_parser = STATUS_URL,
-        value_name = "ADDR"
-    )]
-    listen_status: String,
-    /// CAs that sign its certificate; with this it is asked over TLS.
+    /// Configuration files of streams. Lists all streams of their standbys, and reports a
+    /// configured stream that never started.
+    #[arg(value_name = "FILE", conflicts_with = "all_streams")]
+    files: Vec<PathBuf>,
+    /// List all streams of the configured standby. Implied by --standby-endpoints on the command
+    /// line.
+    #[arg(long)]
+    all_streams: bool,
+    #[command(flatten)]
+    address: Address,
+    /// CA certificates that verify the instance's status certificate. Enables TLS.
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// Certificate to show to it.
+    /// Client certificate for the status address.
     #[arg(long, value_name = "FILE", requires = "cacert", requires = "key")]
     cert: Option<PathBuf>,
-    /// Key of that certificate.
+    /// Private key for --cert.
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// Ask again every second, until interrupted.
+    /// Refresh every second, until interrupted.
     #[arg(long, conflicts_with = "json")]
     watch: bool,
-    /// Print everything that there is to know, as JSON.
+    /// Print all details as JSON.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -54,24 +60,53 @@ pub(super) struct Args {
     primary: PrimaryArgs,
 }
 
+#[derive(Debug, clap::Args)]
+struct Address {
+    /// Status address of the instance to query. For the table of streams, this port is also tried
+    /// on the host of each instance.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_LISTEN_STATUS",
+        default_value = STATUS_ADDRESS,
+        value_parser = STATUS_URL,
+        value_name = "ADDR"
+    )]
+    listen_status: String,
+}
+
+/// The options that are read from each FILE.
+#[derive(Debug, clap::Args)]
+struct ConfiguredStream {
+    #[command(flatten)]
+    stream: StreamName,
+    #[command(flatten)]
+    address: Address,
+    #[command(flatten)]
+    standby: StandbyArgs,
+}
+
+enum View {
+    Instance,
+    Standby(Box<Standby>),
+    Files(Vec<Standby>),
+}
+
 const REFRESH: Duration = Duration::from_secs(1);
+const INSTANCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The ANSI sequence that moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
-    // Only the flag selects the overview: the file and environment of `run` also set this option.
-    let source = sources.matches.value_source("standby_endpoints");
-    let clusters = (source == Some(ValueSource::CommandLine)).then(|| Clusters::of(args));
-    let clusters = clusters.transpose()?;
+    let (view, client) = (view(args, sources)?, StatusClient::new(args)?);
     let (runtime, mut out) = (super::runtime()?, io::stdout());
     loop {
-        let answer = runtime.block_on(Box::pin(render(args, clusters.as_ref())));
+        let rendered = runtime.block_on(Box::pin(render(args, &view, &client)));
         if !args.watch {
-            let (text, exit) = answer?;
+            let (text, exit) = rendered?;
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
-        let text = answer.map_or_else(|fatal| fatal.to_string(), |(text, _)| text);
+        let text = rendered.map_or_else(|fatal| with_hint_lines(&fatal.message), |(text, _)| text);
         let clear = if out.is_terminal() { CLEAR } else { "" };
         let written = writeln!(out, "{clear}{text}");
         if written.is_err() {
@@ -81,25 +116,105 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     }
 }
 
-/// The text to print, and the exit code.
-async fn render(args: &Args, clusters: Option<&Clusters>) -> Result<(String, Exit), Fatal> {
-    let screen = Screen::of_stdout();
-    if let Some(clusters) = clusters {
-        let overview = Box::pin(clusters.overview(args)).await?;
-        let text = if args.json {
-            serde_json::to_string_pretty(&overview).map_err(|error| output_error(error.into()))?
-        } else {
-            overview.lines(screen)
-        };
-        return Ok((text, overview.exit()));
+fn view(args: &Args, sources: &Sources) -> Result<View, Fatal> {
+    if !args.files.is_empty() {
+        return standbys_of(&args.files).map(View::Files);
     }
-    let (body, page) = Box::pin(instance_fetch::fetch(args, &args.listen_status)).await?;
-    let text = if args.json {
-        String::from_utf8_lossy(&body).into_owned()
-    } else {
-        instance_text::of(&page, screen)
+    // Only the flag selects the table: the file and environment of `run` also set this option.
+    let source = sources.matches.value_source("standby_endpoints");
+    if !args.all_streams && source != Some(ValueSource::CommandLine) {
+        return Ok(View::Instance);
+    }
+    let primary = args.primary.clone().check(args.standby.min_version())?;
+    let standby = Standby::new(&args.standby.clone().check()?, primary.as_ref());
+    Ok(View::Standby(Box::new(standby)))
+}
+
+/// Files that have an endpoint in common share a standby, which is read with the first file's
+/// credentials.
+fn standbys_of(files: &[PathBuf]) -> Result<Vec<Standby>, Fatal> {
+    let mut standbys: Vec<Standby> = Vec::new();
+    for path in files {
+        let file: ConfiguredStream = parse::from_file(path, &super::command())?;
+        let config = file.standby.check().map_err(|error| {
+            Fatal::from(error).with_detail(&format!(" (in {})", path.display()))
+        })?;
+        let is_same = |it: &&mut Standby| {
+            let mut endpoints = it.endpoints().iter();
+            endpoints.any(|url| config.endpoints.contains(url))
+        };
+        let stream = (file.stream.name, file.address.listen_status);
+        if let Some(standby) = standbys.iter_mut().find(is_same) {
+            standby.expected.push(stream);
+        } else {
+            let mut standby = Standby::new(&config, None);
+            standby.expected.push(stream);
+            standbys.push(standby);
+        }
+    }
+    Ok(standbys)
+}
+
+/// The text to print, and the exit code.
+async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<(String, Exit), Fatal> {
+    let (screen, address) = (Screen::of_stdout(), &args.address.listen_status);
+    match view {
+        View::Instance => {
+            let (body, page) = client.fetch(address, INSTANCE_TIMEOUT).await?;
+            let text = match args.json {
+                true => String::from_utf8_lossy(&body).into_owned(),
+                false => instance_text::of(&page, screen),
+            };
+            Ok((text, exit(&page)))
+        }
+        View::Standby(standby) => {
+            let reading = Box::pin(standby.overview(client, address));
+            let overview = log_if_slow("reading the streams", reading).await?;
+            let text = match args.json {
+                true => pretty(&overview)?,
+                false => overview.table(screen),
+            };
+            Ok((text, overview.exit()))
+        }
+        View::Files(standbys) => render_standbys(args, standbys, client).await,
+    }
+}
+
+/// An unreachable standby is reported in its place, and does not hide the others.
+async fn render_standbys(
+    args: &Args,
+    standbys: &[Standby],
+    client: &StatusClient,
+) -> Result<(String, Exit), Fatal> {
+    let address = &args.address.listen_status;
+    let reading = standbys.iter().map(|it| it.overview(client, address));
+    let overviews = log_if_slow("reading the streams", join_all(reading.map(Box::pin))).await;
+    let (mut tables, mut objects, mut exits) = (Vec::new(), Vec::new(), Vec::new());
+    for (standby, overview) in standbys.iter().zip(overviews) {
+        match overview {
+            Ok(overview) => {
+                tables.push(overview.table(Screen::of_stdout()));
+                exits.push(overview.exit());
+                objects.push(json!(overview));
+            }
+            Err(error) => {
+                tables.push(with_hint_lines(&error.message));
+                exits.push(error.exit);
+                objects.push(json!({"endpoints": standby.endpoints(), "error": error.message}));
+            }
+        }
+    }
+    let text = match args.json {
+        true => pretty(&json!({ "standbys": objects }))?,
+        false => tables.join("\n\n"),
     };
-    Ok((text, exit(&page)))
+    let mut worst_first = [Exit::Failed, Exit::CannotTell].into_iter();
+    let exit = worst_first.find(|exit| exits.contains(exit));
+    Ok((text, exit.unwrap_or(Exit::Ok)))
+}
+
+fn pretty(value: &impl serde::Serialize) -> Result<String, Fatal> {
+    serde_json::to_string_pretty(value).map_err(|error| output_error(error.into()))
 }
 
 /// The exit code tells scripts whether the standby is in sync.

@@ -1,59 +1,69 @@
-//! Collects the data for `status --standby-endpoints`: reads all streams from the standby, and
-//! queries the primary and each stream's active instance for the lag and the sync state.
+//! Collects the data for the table of streams: reads all streams from a standby, and queries each
+//! stream's active instance for the lag and the sync state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_ok};
+use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
+use tokio::time::timeout;
 
+use super::instance_fetch::StatusClient;
 use super::overview_text::{Overview, Stream, WriterStatus};
-use super::{Args, instance_fetch};
 use crate::client::{Cluster, ClusterHeader, Failure, Role};
-use crate::config;
+use crate::config::ClusterConfig;
 use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
-use crate::status::{StoredStream, stored_streams};
+use crate::status::{Page, PhaseName, StoredStream, stored_streams};
 
-/// The connections, which are kept between refreshes so that their logins are reused.
-pub(super) struct Clusters {
-    standby: Cluster,
+/// How long the primary or an instance may take to respond. One dead host must not delay the table.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Each query needs a few file descriptors.
+const CONCURRENT_STREAMS: usize = 100;
+
+/// One standby. The connections are kept between refreshes, so that their logins are reused.
+pub(super) struct Standby {
+    cluster: Cluster,
     primary: Option<Cluster>,
+    /// The names and status addresses of the streams from configuration files.
+    pub(super) expected: Vec<(String, String)>,
 }
 
-impl Clusters {
-    pub(super) fn of(args: &Args) -> Result<Self, config::ConfigError> {
-        let primary = args.primary.clone().check(args.standby.min_version())?;
-        let standby = args.standby.clone().check()?;
-        Ok(Self {
-            standby: standby.cluster(Role::STANDBY, Duration::ZERO),
+impl Standby {
+    pub(super) fn new(standby: &ClusterConfig, primary: Option<&ClusterConfig>) -> Self {
+        Self {
+            cluster: standby.cluster(Role::STANDBY, Duration::ZERO),
             primary: primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO)),
-        })
+            expected: Vec::new(),
+        }
     }
 
-    pub(super) async fn overview(&self, args: &Args) -> Result<Overview, Fatal> {
+    pub(super) fn endpoints(&self) -> &[String] {
+        self.cluster.endpoints()
+    }
+
+    /// `address` is `--listen-status`.
+    pub(super) async fn overview(
+        &self,
+        client: &StatusClient,
+        address: &str,
+    ) -> Result<Overview, Fatal> {
         let failed = |failure: Failure| Fatal {
             exit: Exit::CannotTell,
-            ..self.standby.fatal("read the streams of", &failure)
+            ..self.cluster.fatal("read the streams of", &failure)
         };
-        let standby = self
-            .standby
-            .find_reachable_endpoint()
-            .await
-            .map_err(failed)?
-            .cluster
-            .to_string();
         // Read the primary before the checkpoints, so that later writes do not count as lag.
-        let primary = match &self.primary {
-            Some(primary) => primary
-                .find_reachable_endpoint()
-                .await
-                .map_err(|failure| primary.fatal("ask", &failure).to_string()),
-            None => Err("give --primary-endpoints".to_owned()),
-        };
-        let stored = stored_streams(&self.standby).await.map_err(failed)?;
-        let streams = stored.into_iter().map(async |stored| {
+        let finding = self.cluster.find_reachable_endpoint();
+        let (standby, primary) = tokio::join!(finding, self.primary_header());
+        let standby = standby.map_err(failed)?.cluster.to_string();
+        let stored = stored_streams(&self.cluster).await.map_err(failed)?;
+        let expected = self.expected.iter().map(|(name, _)| name.clone());
+        let missing = expected.filter(|name| stored.iter().all(|it| it.name != *name));
+        let missing_streams = missing.collect();
+        let streams = stream::iter(stored).map(async |stored| {
             let lag = revisions_behind(&stored, &primary);
-            let writer = ask_writer(args, &stored, &standby).await;
+            let configured = self.expected.iter().find(|(name, _)| *name == stored.name);
+            let address = configured.map_or(address, |(_, address)| address);
+            let writer = find_active(client, &stored, address, &standby).await;
             Stream {
                 lag_unknown: lag.as_ref().err().cloned(),
                 lag_revisions: lag.ok(),
@@ -62,10 +72,21 @@ impl Clusters {
                 stored,
             }
         });
+        let mut streams: Vec<_> = streams.buffer_unordered(CONCURRENT_STREAMS).collect().await;
+        streams.sort_by(|a, b| a.stored.name.cmp(&b.stored.name));
         Ok(Overview {
-            streams: join_all(streams).await,
+            streams,
+            missing_streams,
             standby_cluster_id: standby,
         })
+    }
+
+    async fn primary_header(&self) -> Result<ClusterHeader, String> {
+        let primary = self.primary.as_ref();
+        let primary = primary.ok_or("--primary-endpoints is not set")?;
+        let found = timeout(RESPONSE_TIMEOUT, primary.find_reachable_endpoint()).await;
+        let found = found.map_err(|_| "the primary does not respond")?;
+        found.map_err(|failure| primary.fatal("query", &failure).to_string())
     }
 }
 
@@ -87,44 +108,68 @@ fn revisions_behind(
     Ok(primary.revision.saturating_sub(checkpoint.revision).max(0))
 }
 
-/// Finds the instance that holds the lock. Tries `--listen-status`, and the same port on the host
-/// of each known instance.
-async fn ask_writer(
-    args: &Args,
+/// The addresses at which the active instance may listen: the published ones, `given`, and their
+/// ports on the host of each known instance. A previous version publishes no address, and an idle
+/// aligned stream publishes a takeover only with its next write.
+fn candidates(stream: &StoredStream, given: &str) -> BTreeSet<String> {
+    let known = stream.status_addresses.iter().map(String::as_str);
+    let known: Vec<&str> = known.chain([given]).collect();
+    let mut addresses: BTreeSet<String> = known.iter().map(|&it| it.to_owned()).collect();
+    let authorities = stream.replicas.iter();
+    let authorities = authorities.filter_map(|it| it.url.split_once("://")?.1.rsplit_once(':'));
+    for (host, _) in authorities {
+        let ports = known.iter().filter_map(|address| address.rsplit_once(':'));
+        addresses.extend(ports.map(|(_, port)| format!("{host}:{port}")));
+    }
+    addresses
+}
+
+/// Queries all candidates at once for the instance that holds the lock.
+async fn find_active(
+    client: &StatusClient,
     stream: &StoredStream,
+    given: &str,
     standby: &str,
 ) -> Result<WriterStatus, String> {
     if !stream.is_locked {
-        return Err("no process holds the lock".to_owned());
+        return Err("no instance is running".to_owned());
     }
-    let on_host = |url: &str| {
-        let (host, _) = url.split_once("://")?.1.rsplit_once(':')?;
-        let (_, port) = args.listen_status.rsplit_once(':')?;
-        Some(format!("{host}:{port}"))
-    };
-    let hosts = stream
-        .replicas
-        .iter()
-        .filter_map(|replica| on_host(&replica.url));
-    let addresses: BTreeSet<String> = hosts.chain([args.listen_status.clone()]).collect();
-    let ask = async |address: &String| {
-        let (_, page) = instance_fetch::fetch(args, address)
-            .await
-            .map_err(|fatal| fatal.to_string())?;
-        // Only the instance that holds the lock reports the standby's cluster id.
-        if page.stream != stream.name || page.standby_cluster_id.as_deref() != Some(standby) {
-            return Err(format!(
-                "the process at {address} is not its writer: name that one with --listen-status"
-            ));
+    let queries = candidates(stream, given).into_iter().map(async |address| {
+        let page = client.fetch(&address, RESPONSE_TIMEOUT).await;
+        (address, page.map(|(_, page)| page))
+    });
+    let mut queries: FuturesUnordered<_> = queries.collect();
+    let first = stream.status_addresses.first();
+    let first = first.map_or(given, String::as_str);
+    let mut found = Err(format!("the active instance is not at {first}"));
+    while let Some((address, page)) = queries.next().await {
+        match page {
+            Ok(page) if page.stream != stream.name => {}
+            Ok(page) if page.standby_cluster_id.as_deref() == Some(standby) => {
+                return Ok(writer_status(page, address));
+            }
+            // An instance reports the standby's id only after it has reached the primary.
+            Ok(page)
+                if page.standby_cluster_id.is_none()
+                    && page.phase != PhaseName::Waiting
+                    && stream.status_addresses.contains(&address) =>
+            {
+                found = Ok(writer_status(page, address));
+            }
+            Err(error) if address == first && found.is_err() => found = Err(error.to_string()),
+            Ok(_) | Err(_) => {}
         }
-        let lag = page.lag.filter(|lag| lag.unknown.is_none());
-        Ok(WriterStatus {
-            url: canonical(&page.url),
-            not_in_sync: page.not_in_sync.map(|why| why.to_string()),
-            lag_entries: lag.map(|lag| lag.entries),
-            check: page.check,
-        })
-    };
-    let (writer, _) = select_ok(addresses.iter().map(|address| Box::pin(ask(address)))).await?;
-    Ok(writer)
+    }
+    found
+}
+
+fn writer_status(page: Page, address: String) -> WriterStatus {
+    let lag = page.lag.filter(|lag| lag.unknown.is_none());
+    WriterStatus {
+        url: canonical(&page.url),
+        status_address: address,
+        not_in_sync: page.not_in_sync.map(|why| why.to_string()),
+        lag_entries: lag.map(|lag| lag.entries),
+        check: page.check,
+    }
 }

@@ -1,18 +1,21 @@
-//! Formats the overview of all streams in a standby as text or JSON, for `status
-//! --standby-endpoints`. Pure.
+//! Formats the streams of a standby as a table with one line each, or as JSON. Pure.
+
+use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use super::instance_text::{checked, line, time};
 use crate::cli::terminal::Screen;
 use crate::etcd::plural::pluralize;
 use crate::exit::Exit;
 use crate::status::{CheckPage, StoredState, StoredStream};
+use crate::text::{printable, without_hints};
 
 #[derive(Serialize)]
 pub(super) struct Overview {
     pub(super) standby_cluster_id: String,
     pub(super) streams: Vec<Stream>,
+    /// Streams that have a configuration file, but no checkpoint in the standby.
+    pub(super) missing_streams: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -24,151 +27,181 @@ pub(super) struct Stream {
     /// The reason why the lag is unknown.
     pub(super) lag_unknown: Option<String>,
     pub(super) writer: Option<WriterStatus>,
-    /// The reason why the writer could not be queried.
+    /// The reason why the active instance could not be queried.
     pub(super) writer_unknown: Option<String>,
 }
 
-/// The status reported by the instance that holds the lock.
+/// The status reported by the active instance.
 #[derive(Serialize)]
 pub(super) struct WriterStatus {
     pub(super) url: String,
+    pub(super) status_address: String,
     pub(super) not_in_sync: Option<String>,
     pub(super) lag_entries: Option<u64>,
     pub(super) check: Option<CheckPage>,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum InSync<'a> {
+/// Ordered from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum InSync {
+    Promoted,
     Yes,
-    Unknown(&'a str),
-    No(&'a str),
+    Unknown,
+    No,
+}
+
+const HEADINGS: [&str; 6] = ["STREAM", "IN SYNC", "LAG", "INSTANCES", "ADDRESS", "DETAIL"];
+const NONE: &str = "-";
+
+struct Row {
+    in_sync: InSync,
+    cells: [String; HEADINGS.len()],
+}
+
+impl InSync {
+    fn cell(self) -> String {
+        let text = match self {
+            Self::Promoted => NONE,
+            Self::Yes => "yes",
+            Self::Unknown => "unknown",
+            Self::No => "no",
+        };
+        text.to_owned()
+    }
+
+    fn paint(self, screen: Screen, text: &str) -> String {
+        match self {
+            Self::Promoted => text.to_owned(),
+            Self::Yes => screen.good(text),
+            Self::Unknown => screen.warning(text),
+            Self::No => screen.bad(text),
+        }
+    }
 }
 
 impl Overview {
     /// The exit code for the worst stream. Promoted streams are ignored.
     pub(super) fn exit(&self) -> Exit {
-        let streams = self.streams.iter();
-        let streams = streams.filter(|stream| stream.stored.state != StoredState::Promoted);
-        match streams.map(Stream::in_sync).max() {
+        match self.rows().iter().map(|row| row.in_sync).max() {
             Some(InSync::Yes) => Exit::Ok,
-            Some(InSync::Unknown(_)) => Exit::CannotTell,
-            Some(InSync::No(_)) | None => Exit::Failed,
+            Some(InSync::Unknown) => Exit::CannotTell,
+            Some(InSync::No | InSync::Promoted) | None => Exit::Failed,
         }
     }
 
-    pub(super) fn lines(&self, screen: Screen) -> String {
-        let count = pluralize(self.streams.len(), "stream");
-        let head = format!("{}, with {count}", self.standby_cluster_id);
-        let mut lines = vec![line(screen, "standby", &head)];
-        for stream in &self.streams {
-            lines.push(String::new());
-            let rows = stream.rows(screen).into_iter();
-            lines.extend(rows.map(|(label, text)| line(screen, label, &text)));
+    fn rows(&self) -> Vec<Row> {
+        let missing = self.missing_streams.iter().map(|name| {
+            let detail = "never started: the standby has no checkpoint";
+            Row {
+                in_sync: InSync::No,
+                cells: [name, "no", NONE, NONE, NONE, detail].map(printable),
+            }
+        });
+        let stored = self.streams.iter().map(Stream::row);
+        stored.chain(missing).collect()
+    }
+
+    pub(super) fn table(&self, screen: Screen) -> String {
+        let rows = self.rows();
+        let mut widths = HEADINGS.map(str::len);
+        for row in &rows {
+            for (width, cell) in widths.iter_mut().zip(&row.cells) {
+                *width = cell.chars().count().max(*width);
+            }
         }
+        let line = |cells: [&str; HEADINGS.len()], in_sync: InSync| {
+            let mut line = String::new();
+            for (column, (cell, width)) in cells.into_iter().zip(widths).enumerate() {
+                let gap = width + 2 - cell.chars().count();
+                let cell = match column {
+                    1 => in_sync.paint(screen, cell),
+                    _ => cell.to_owned(),
+                };
+                // Writing to a String cannot fail.
+                let _ = write!(line, "{cell}{:gap$}", "");
+            }
+            line.trim_end().to_owned()
+        };
+        let mut lines = Vec::from_iter(rows.first().map(|_| line(HEADINGS, InSync::Promoted)));
+        for row in &rows {
+            lines.push(line(row.cells.each_ref().map(String::as_str), row.in_sync));
+        }
+        lines.push(self.summary(&rows));
         lines.join("\n")
+    }
+
+    fn summary(&self, rows: &[Row]) -> String {
+        let streams = pluralize(rows.len(), "stream");
+        let mut parts = vec![format!("standby {}: {streams}", self.standby_cluster_id)];
+        for (kind, name) in [
+            (InSync::Yes, "in sync"),
+            (InSync::No, "not in sync"),
+            (InSync::Unknown, "unknown"),
+            (InSync::Promoted, "promoted"),
+        ] {
+            let count = rows.iter().filter(|row| row.in_sync == kind).count();
+            parts.extend((count > 0).then(|| format!("{count} {name}")));
+        }
+        parts.join(", ")
     }
 }
 
 impl Stream {
-    /// Only the writer can verify that a stream is in sync. A held lock proves nothing, because a
-    /// halted instance holds it too.
-    fn in_sync(&self) -> InSync<'_> {
+    /// Only the active instance can verify that a stream is in sync. A held lock proves nothing,
+    /// because a halted instance holds it too.
+    fn in_sync(&self) -> (InSync, &str) {
         let no_writer = self.writer_unknown.as_deref().unwrap_or_default();
-        match (self.stored.state, &self.writer) {
-            (StoredState::Promoted, _) => InSync::No("the standby was promoted"),
-            (StoredState::Promoting, _) => InSync::No("a promotion has begun, and is not finished"),
-            (_, Some(writer)) => writer
-                .not_in_sync
-                .as_deref()
-                .map_or(InSync::Yes, InSync::No),
-            _ if !self.stored.is_locked => InSync::No(no_writer),
-            (StoredState::Installing, None) => InSync::No("a snapshot is being installed"),
-            (StoredState::Streaming | StoredState::Unreadable, None) => InSync::Unknown(no_writer),
+        match (self.stored.state, &self.writer, &self.stored.error) {
+            (StoredState::Promoted, ..) => (InSync::Promoted, "promoted"),
+            (StoredState::Promoting, ..) => (InSync::No, "a promotion has started, not finished"),
+            (_, Some(writer), _) => match &writer.not_in_sync {
+                Some(why) => (InSync::No, why),
+                None => (InSync::Yes, ""),
+            },
+            (_, None, error) if !self.stored.is_locked => {
+                (InSync::No, error.as_deref().unwrap_or(no_writer))
+            }
+            (StoredState::Installing, None, _) => (InSync::No, "a snapshot is being installed"),
+            (_, None, error) => (InSync::Unknown, error.as_deref().unwrap_or(no_writer)),
         }
     }
 
-    fn rows(&self, screen: Screen) -> Vec<(&'static str, String)> {
-        let in_sync = match self.in_sync() {
-            InSync::Yes => screen.good("yes"),
-            InSync::Unknown(why) => format!("{}: {why}", screen.warning("unknown")),
-            InSync::No(why) => format!("{}: {why}", screen.bad("no")),
+    fn row(&self) -> Row {
+        let (in_sync, detail) = self.in_sync();
+        let address = self.writer.as_ref().map(|it| it.status_address.as_str());
+        let (lag, instances) = match in_sync {
+            InSync::Promoted => (NONE.to_owned(), NONE.to_owned()),
+            _ => (self.lag(), self.instances()),
         };
-        let mut rows = vec![
-            ("stream", self.stored.name.clone()),
-            ("in sync", in_sync),
-            ("checkpoint", self.checkpoint()),
+        let cells = [
+            &self.stored.name,
+            &in_sync.cell(),
+            &lag,
+            &instances,
+            address.unwrap_or(NONE),
+            without_hints(detail),
         ];
-        if matches!(
-            self.stored.state,
-            StoredState::Streaming | StoredState::Installing
-        ) {
-            let check = match &self.writer {
-                Some(writer) => checked(writer.check.as_ref()),
-                None => "unknown without an answer of the writer".to_owned(),
-            };
-            rows.extend([
-                ("lag", self.lag()),
-                ("replicas", self.replicas()),
-                ("check", check),
-            ]);
+        Row {
+            in_sync,
+            cells: cells.map(printable),
         }
-        rows
     }
 
-    fn checkpoint(&self) -> String {
-        let Some(at) = &self.stored.checkpoint else {
-            return self.stored.error.clone().unwrap_or_default();
-        };
-        let age = at
-            .seconds_ago
-            .map(|age| format!(", written {} ago", time(age)));
-        if let Some(foreign) = at.foreign_primary {
-            return format!(
-                "of {} ({}){}",
-                foreign.name,
-                at.scope,
-                age.unwrap_or_default()
-            );
-        }
-        format!(
-            "index {}, revision {} of primary {} ({}){}",
-            at.index,
-            at.revision,
-            at.primary_cluster_id,
-            at.scope,
-            age.unwrap_or_default()
-        )
-    }
-
+    /// The instance's figure comes first: the checkpoint of an idle prefix is behind on purpose.
     fn lag(&self) -> String {
         let entries = self.writer.as_ref().and_then(|writer| writer.lag_entries);
-        match (self.lag_revisions, entries) {
-            (Some(revisions), _) => pluralize(revisions, "revision"),
-            (None, Some(entries)) => pluralize(entries, "entry"),
-            (None, None) => format!(
-                "unknown: {}",
-                self.lag_unknown.as_deref().unwrap_or_default()
-            ),
+        match (entries, self.lag_revisions) {
+            (Some(entries), _) => pluralize(entries, "entry"),
+            (None, Some(revisions)) => pluralize(revisions, "revision"),
+            (None, None) => NONE.to_owned(),
         }
     }
 
-    /// After a takeover, the checkpoint of an idle stream may still name the previous writer.
-    fn replicas(&self) -> String {
-        let writer = self.writer.as_ref().map(|writer| &writer.url);
-        let mut lines = Vec::from_iter(writer.map(|url| format!("{url} writes")));
-        for (place, replica) in self.stored.replicas.iter().enumerate() {
-            let role = match (replica.is_waiting, place, writer) {
-                _ if writer == Some(&replica.url) => continue,
-                (true, _, _) => "waits",
-                (false, 0, None) if self.stored.is_locked => "wrote last, and the lock is held",
-                (false, 0, None) => "wrote last",
-                (false, _, _) => "is not seen waiting",
-            };
-            lines.push(format!("{} {role}", replica.url));
+    fn instances(&self) -> String {
+        let active = u8::from(self.stored.is_locked);
+        match self.stored.waiting {
+            0 => format!("{active} active"),
+            passive => format!("{active} active, {passive} passive"),
         }
-        if lines.is_empty() {
-            return "none has written yet".to_owned();
-        }
-        lines.join("\n")
     }
 }

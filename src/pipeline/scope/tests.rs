@@ -279,8 +279,8 @@ fn escapes_in_prefixes_are_parsed_and_formatted() {
          --rewrite-prefix='\\x3d\\x2c=b\\x3dc'"
     );
     for (text, words) in [
-        (" a", "blanks"),
-        ("a\t", "blanks"),
+        (" a", "whitespace"),
+        ("a\t", "whitespace"),
         ("\\", "\\xHH"),
         ("\\x1", "\\xHH"),
         ("\\xg0", "\\xHH"),

@@ -53,7 +53,7 @@ pub(super) async fn connections(config: &Config, transport: &Transport) -> Conne
     let us = transport.identity().map(|identity| identity.us);
     let us = members.iter().find(|member| Some(member.id) == us);
     Connections {
-        peer_urls: us.map_or(config.url(), |us| us.peer_urls.join(",")),
+        peer_urls: us.map_or(config.learner_urls(), |us| us.peer_urls.join(",")),
         primary: reached(config, &members).await,
         ..config.connections()
     }
@@ -159,6 +159,7 @@ async fn how_to_add(
         cluster,
         members,
         url: &peers.advertise,
+        learner_urls: &config.learner_urls(),
         stream: &config.replica.stream,
         version,
         is_waiting,

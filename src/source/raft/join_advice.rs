@@ -14,6 +14,8 @@ pub(super) struct NotListed<'a> {
     pub(super) members: &'a [Member],
     /// This instance's peer URL.
     pub(super) url: &'a str,
+    /// The peer URLs of all instances, separated by commas.
+    pub(super) learner_urls: &'a str,
     pub(super) stream: &'a str,
     /// The primary's etcd version, if known.
     pub(super) version: Option<Version>,
@@ -27,7 +29,7 @@ impl ToMessage for NotListed<'_> {
         let (cluster, url, stream) = (self.cluster, self.url, self.stream);
         let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
-            let add = self.primary.add_learner(stream, url);
+            let add = self.primary.add_learner(stream, self.learner_urls);
             return message![advice, "; hint: add the learner with ", add];
         };
         let (id, urls) = (learner.id, learner.peer_urls.join(",").escaped());
@@ -35,7 +37,9 @@ impl ToMessage for NotListed<'_> {
             ", and learner {id} with {urls} occupies the learner slot"
         ));
         if !self.is_waiting {
-            let replace = self.primary.set_urls(self.version, id, stream, url);
+            let replace = self
+                .primary
+                .set_urls(self.version, id, stream, self.learner_urls);
             advice.push(&message![
                 "; hint: if that learner is this instance, run ",
                 replace
@@ -74,6 +78,7 @@ mod tests {
             cluster: ClusterId(0xc),
             members,
             url: "http://us:2390",
+            learner_urls: "http://us:2390",
             stream: "s",
             is_waiting,
             version: Version::parse(release),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::discover_urls;
 use super::shared_state::ActiveLearner;
-use crate::client::MemberClients;
+use crate::client::{Failure, MemberClients, StatusReading};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Halt};
@@ -42,7 +42,7 @@ pub(super) async fn watch(
         ticks.tick().await;
         let held = history.borrow().last();
         let asked = Instant::now();
-        let readings = match members.read(primary).await {
+        let readings = match read_status(&members, primary, &board).await {
             Ok(readings) => readings,
             Err(denied) => {
                 if board.proof.send_replace(None).is_some() {
@@ -94,6 +94,22 @@ pub(super) async fn watch(
         }
         board.proof.send_replace(Some(proof.clone()));
     }
+}
+
+/// Reads the members' status. A rejected login is published, and yields no readings.
+async fn read_status(
+    members: &MemberClients,
+    primary: ClusterId,
+    board: &Board,
+) -> Result<Vec<StatusReading>, Failure> {
+    let (result, rejection) = match members.read(primary).await {
+        Err(failure) if failure.is_login_rejected() => {
+            (Ok(Vec::new()), Some(failure.reason().to_owned()))
+        }
+        result => (result, None),
+    };
+    board.primary_login_error.send_replace(rejection);
+    result
 }
 
 impl ActiveLearner<'_> {

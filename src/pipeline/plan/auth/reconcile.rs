@@ -345,7 +345,7 @@ impl Draft<'_> {
             shortfall.enable = Some("user root of the primary does not have role root");
         } else if self.terms.access == StandbyLogin::NoPassword && !was_enabled {
             shortfall.enable = Some(
-                "etcd-syncer has no credentials for the standby; hint: set \
+                "no credentials for the standby are configured; hint: set \
                  --standby-password-file or --standby-cert, then restart etcd-syncer",
             );
         } else {
