@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Packs a static binary into a tarball and, where dpkg-deb is installed, a Debian package.
 #
-#   deploy/package.sh BINARY amd64|arm64 FOLDER [NATIVE]
+#   deploy/package.sh BINARY amd64|arm64 DIRECTORY [NATIVE]
 #
 # NATIVE writes the manual pages and completions, if BINARY does not run on this machine.
 set -euo pipefail
 umask 022
 
 if (($# < 3)); then
-  echo "usage: $0 BINARY amd64|arm64 FOLDER [NATIVE]" >&2
+  echo "usage: $0 BINARY amd64|arm64 DIRECTORY [NATIVE]" >&2
   exit 64
 fi
 binary=$1 architecture=$2 out=$3 native=$(realpath "${4:-$1}")
@@ -25,8 +25,20 @@ doc=share/doc/etcd-syncer
 unit=lib/systemd/system/etcd-syncer.service
 install -D "$binary" "$tree/bin/etcd-syncer"
 install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
-install -D -m 644 -t "$tree/$doc" "$deploy/../LICENSE" "$deploy"/etcd-syncer.{yaml,service}
-cp -r --no-preserve=mode "$deploy"/{guide,runbooks,monitoring,kubernetes,haproxy} "$tree/$doc/"
+# The manual keeps the repository's layout, so that its links resolve.
+examples=(runbooks monitoring kubernetes helm haproxy etcd-syncer.yaml etcd-syncer.service)
+install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md}
+install -D -m 644 -t "$tree/$doc/deploy" "$deploy/Dockerfile"
+cp -r --no-preserve=mode "$deploy/../docs" "$tree/$doc/"
+rm "$tree/$doc/docs/architecture.md"
+for example in "${examples[@]}"; do
+  cp -rL --no-preserve=mode "$deploy/$example" "$tree/$doc/deploy/"
+done
+# Earlier versions installed these paths, and configurations refer to them. They are copies, because
+# neither dpkg nor tar replaces a directory with a link.
+cp -r "$tree/$doc"/deploy/{monitoring,kubernetes,haproxy,etcd-syncer.yaml,etcd-syncer.service} "$tree/$doc/"
+cp -r "$tree/$doc/deploy/runbooks" "$tree/$doc/"
+sed -i 's|](\.\./\.\./|](../|g' "$tree/$doc"/runbooks/*.md
 "$native" man-pages "$tree/share/man/man1"
 gzip -9n "$tree"/share/man/man1/*
 mkdir -p "$tree"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}

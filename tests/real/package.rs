@@ -54,6 +54,17 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ),
             ("share/doc/etcd-syncer/haproxy/haproxy.cfg", "listen etcd"),
             ("share/doc/etcd-syncer/haproxy/etcd-route.sh", "#!"),
+            ("share/doc/etcd-syncer/README.md", "failover"),
+            ("share/doc/etcd-syncer/docs/guarantees.md", "RPO"),
+            (
+                "share/doc/etcd-syncer/deploy/runbooks/promote.md",
+                "](../../docs/",
+            ),
+            ("share/doc/etcd-syncer/runbooks/promote.md", "](../docs/"),
+            (
+                "share/doc/etcd-syncer/deploy/helm/etcd-syncer/Chart.yaml",
+                "name:",
+            ),
             ("share/man/man1/etcd-syncer-promote.1.gz", ".SH OPTIONS"),
             ("share/bash-completion/completions/etcd-syncer", "promote"),
         ] {
