@@ -93,7 +93,7 @@ async fn promotion_after_outage(setup: &Setup) -> Result<(u64, f64)> {
     let mut seconds = 0.0;
     for step in report["steps"].as_array().context("no steps")? {
         seconds += step["seconds"].as_f64().context("no seconds")?;
-        if step["what"] == "open for clients" {
+        if step["what"] == "opened the standby for writes" {
             return Ok((backlog.keys, seconds));
         }
     }

@@ -117,8 +117,8 @@ async fn undecodable_stream_is_assumed_to_overlap() {
         ..Prefixes::default()
     };
     for (record, words) in [
-        (checkpoint(senseless), "its scope is none"),
-        (b"garbage".to_vec(), "does not decode"),
+        (checkpoint(senseless), "has an invalid scope"),
+        (b"garbage".to_vec(), "cannot be decoded"),
     ] {
         let standby = standby_of("other", &record);
         let error = ask(&standby, &scope(&["a/"], &[])).await.unwrap_err();
@@ -152,7 +152,7 @@ async fn a_scope_must_fit_into_the_first_transaction() {
     assert!(ask(&enough, &scope).await.is_ok());
     let few = FakeStandby::new().txn_ops(21);
     let message = ask(&few, &scope).await.unwrap_err().to_string();
-    for words in ["20 ranges", "19 at most", "--max-txn-ops"] {
+    for words in ["20 key ranges", "at most 19", "--max-txn-ops"] {
         assert!(message.contains(words), "{message}");
     }
     // Once a checkpoint exists, the guard no longer compares the ranges, so the limit does not

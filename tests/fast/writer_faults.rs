@@ -322,7 +322,7 @@ async fn rejected_batch_fails_and_the_next_can_succeed() {
         let refused = writer.write(vec![], checkpoint(7, 0).encode()).await;
         let expected = match failure {
             Failure::TooLarge(why) => {
-                Failure::TooLarge(why + "; --max-request-bytes=2048 on the standby is enough")
+                Failure::TooLarge(why + "; hint: set --max-request-bytes=2048 on the standby")
             }
             other => other,
         };
@@ -345,7 +345,7 @@ async fn keys_that_appear_after_first_contact_are_not_written_over() {
         .write(vec![], checkpoint(7, 0).encode())
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("keys appeared"), "{error}");
+    assert!(error.to_string().contains("keys were written"), "{error}");
     assert!(standby.state().history.is_empty());
 }
 

@@ -175,7 +175,10 @@ impl Scene {
             if let Some(learner) = ours {
                 self.primary.remove_member(learner.id()).await?;
             }
-        } else if !reason.contains("member add") && !reason.contains("start it") {
+        } else if !reason.contains("member add")
+            && !reason.contains("a restart is required")
+            && !reason.contains("start it")
+        {
             bail!("no remedy");
         }
         self.readd_learner_and_restart().await?;

@@ -65,6 +65,7 @@ pub async fn run_killed_at_each_step(
         let (heard, said) = narrow_pipe()?;
         let mut running = {
             let mut program = program(subcommand, standby, args)?;
+            program.arg("--verbose");
             program.stdout(Stdio::null()).stderr(said).spawn()?
         };
         let (mut lines, mut all) = (BufReader::new(heard).lines(), Vec::new());
@@ -116,7 +117,7 @@ pub async fn run_until_step_with(
 ) -> Result<BlockedCommand> {
     let (heard, said) = narrow_pipe()?;
     let mut program = program(subcommand, standby, args)?;
-    program.envs(envs.iter().copied());
+    program.arg("--verbose").envs(envs.iter().copied());
     let running = program.stdout(Stdio::null()).stderr(said).spawn()?;
     drop(program);
     let mut halfway = BlockedCommand {

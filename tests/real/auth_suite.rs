@@ -458,7 +458,7 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     let mut wrong = logged_in(cluster, Some(wrong));
     let answer = wrong.about().await;
     ensure!(
-        matches!(&answer, Err(Failure::Refused(text)) if text.contains("does not let user")),
+        matches!(&answer, Err(Failure::Refused(text)) if text.contains("rejected the login")),
         "{answer:?}"
     );
     change(&mut standby, &revoke(SYNCER_USER, "root")).await?;

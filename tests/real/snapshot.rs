@@ -401,7 +401,7 @@ fn assert_damage_is_found(saved: &[u8], contents: &Contents) -> Result<()> {
     assert!(matches!(error, DatabaseError::OddLength(_)), "{error}");
     let truncated = &saved[..saved.len() - 4096];
     let error = read(truncated).err().context("a page is missing")?;
-    assert!(error.to_string().contains("cut short"), "{error}");
+    assert!(error.to_string().contains("truncated"), "{error}");
     let error = check_hash(truncated).err().context("a page is missing")?;
     assert!(matches!(error, DatabaseError::HashMismatch), "{error}");
     Ok(())

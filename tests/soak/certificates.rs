@@ -118,7 +118,7 @@ async fn expiry_is_reported_and_renewal_resumes_replication() -> Result<()> {
     syncer
         .wait_status("it says what it waits for", SOON, |status| {
             let why = status["waiting_for"].as_str().unwrap_or_default();
-            why.contains("our certificate") && why.contains("expired at")
+            why.contains("etcd-syncer's certificate") && why.contains("expired at")
         })
         .await?;
     ensure!(syncer.get("/readyz").await?.status == 503);

@@ -178,9 +178,9 @@ async fn lose(from: Version, to: Version) -> Result<()> {
         if !is_open {
             promotion += seconds;
         }
-        is_open |= step["what"] == "open for clients";
+        is_open |= step["what"] == "opened the standby for writes";
     }
-    println!("promotion, until it was open for clients: {promotion:.2} s");
+    println!("promotion, until the standby accepted writes: {promotion:.2} s");
 
     check_writes(&there, writers, done["revision"].as_i64()).await?;
     let access = standby.security().context("it is secured")?.access(true)?;

@@ -24,7 +24,7 @@ impl Pair {
     fn turns(&self) -> Result<usize> {
         let logs = self.replicas.iter().map(Syncer::log);
         let logs = logs.collect::<Result<String>>()?;
-        Ok(logs.matches("the lock is ours").count())
+        Ok(logs.matches("acquired the lock").count())
     }
 
     async fn phases(&self) -> Result<[String; 2]> {

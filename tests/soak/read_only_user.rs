@@ -42,6 +42,6 @@ async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<
     let args = [&args.each_ref().map(String::as_str)[..], &["--dry-run"]].concat();
     let refused = command("promote", &standby, &args).await?;
     let said = String::from_utf8(refused.stderr)?;
-    ensure!(said.contains("the primary takes writes"), "{said}");
+    ensure!(said.contains("the primary accepts writes"), "{said}");
     Ok(())
 }

@@ -243,7 +243,7 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
         ..PRIMARY
     };
     let refused = promote_after(&way, frozen).await.unwrap_err();
-    assert!(refused.message.contains("2 keys ran out"), "{refused}");
+    assert!(refused.message.contains("2 keys expired"), "{refused}");
     assert_ne!(end(&way).1, PromotionStep::Open);
     let lost = promote(&way.for_another_instance()).await.unwrap().leases;
     assert_eq!((lost.keys, lost.missing), (2, 2));

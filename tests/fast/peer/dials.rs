@@ -365,10 +365,10 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
         .unwrap_err();
     let text = error.to_string();
     for cause in [
-        "no answer within 300 ms",
+        "no response within 300 ms",
         "not an etcd member's response: it has no cluster id",
-        "http://127.0.0.1:1: connect to 127.0.0.1:1: Connection refused",
-        "etcd:2380: this is no URL with a host",
+        "http://127.0.0.1:1: cannot connect to 127.0.0.1:1: Connection refused",
+        "etcd:2380: expected a URL with a host",
     ] {
         assert!(text.contains(cause), "{cause} is not in {text}");
     }

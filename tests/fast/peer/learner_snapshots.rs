@@ -297,7 +297,7 @@ async fn snapshot_without_the_learner_halts_and_mutes() {
     let end = stage.running.end().await;
     assert!(matches!(end, LearnerEnd::Raft(_)), "{end:?}");
     assert!(
-        end.to_string().contains("does not have this member"),
+        end.to_string().contains("does not include this learner"),
         "{end}"
     );
     let answer = outgoing(stage.leader.id, MessageKind::HeartbeatResp, 4, 0);
@@ -328,7 +328,7 @@ async fn waiting_learner_rejects_a_snapshot_that_does_not_list_it() {
     upload.end().await;
     let end = running.end().await;
     assert!(
-        end.to_string().contains("does not have this member"),
+        end.to_string().contains("does not include this learner"),
         "{end}"
     );
     assert!(upload.response().await.is_none());

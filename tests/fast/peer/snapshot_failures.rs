@@ -98,7 +98,7 @@ async fn full_disk_fails_the_transfer_and_is_reported() {
     let (answer, elapsed) = post(&learner, &leader, &bytes).await;
     assert!(answer.is_none());
     assert!(elapsed >= config().hold_after_mute, "{elapsed:?}");
-    assert_failed(&mut learner, &leader, "make room there").await;
+    assert_failed(&mut learner, &leader, "free enough space there").await;
 }
 
 #[tokio::test]
@@ -225,7 +225,7 @@ async fn stalled_or_trickling_transfer_is_aborted() {
         let elapsed = begun.elapsed();
         assert!(elapsed >= silence - A_WHILE, "{elapsed:?}");
         assert!(elapsed < 2 * SOON, "{elapsed:?}");
-        assert_failed(&mut learner, &leader, "came within").await;
+        assert_failed(&mut learner, &leader, "arrived within").await;
         assert!(upload.response().await.is_none());
     }
 }

@@ -71,7 +71,7 @@ impl Built {
 fn headers_are_checked() {
     for is_leaf in [true, false] {
         let at = move |built: &Built| built.at(&built.page(is_leaf));
-        refused("it says that it is page 1", |b| b.set(at(b), &[1, 0, 0, 0]));
+        refused("its header has page id 1", |b| b.set(at(b), &[1, 0, 0, 0]));
         for flags in [0_u8, 3, 4, 0x10, 0x82] {
             refused("neither branch nor leaf", |b| b.set(at(b) + 8, &[flags]));
         }
@@ -87,12 +87,12 @@ fn headers_are_checked() {
             b.set(at(b) + 10, &[0xff, 0xff])
         });
         // The claimed overflow pages are already in use.
-        refused("it is reached twice", |b| b.set(at(b) + 12, &[9]));
+        refused("it is referenced twice", |b| b.set(at(b) + 12, &[9]));
     }
     refused("a branch without children", |b| {
         b.set(b.at(&b.page(false)) + 10, &[0])
     });
-    refused("a branch beside leaves", |b| {
+    refused("mixes leaf and branch", |b| {
         let last = b
             .pages
             .iter()
@@ -100,7 +100,7 @@ fn headers_are_checked() {
             .unwrap();
         b.set(b.at(last) + 8, &[1]);
     });
-    refused("a leaf beside branches", |b| {
+    refused("mixes leaf and branch", |b| {
         let branches = b
             .pages
             .iter()
@@ -115,7 +115,7 @@ fn elements_are_checked() {
     for (is_leaf, pos, key, value) in [(true, 4, 8, Some(12)), (false, 0, 4, None)] {
         let second = move |b: &Built| b.element_at(&b.page(is_leaf), 1);
         for step in [1_u32, u32::MAX, 1 << 30] {
-            refused("element 1 does not begin where", |b| {
+            refused("element 1 does not start where", |b| {
                 let at = second(b) + pos;
                 b.set(at, &b.get(at).wrapping_add(step).to_le_bytes());
             });
@@ -129,7 +129,7 @@ fn elements_are_checked() {
             b.set(second(b) + key, &[0, 0x10])
         });
         if !is_leaf {
-            refused("element 2 does not begin where", |b| {
+            refused("element 2 does not start where", |b| {
                 let at = second(b) + key;
                 b.set(at, &(b.get(at) + 1).to_le_bytes());
             });
@@ -145,23 +145,23 @@ fn elements_are_checked() {
             refused("the flags of element 1 are 0x1000001", |b| {
                 b.set(second(b), &[1, 0, 0, 1])
             });
-            refused("a bucket inside a bucket", |b| b.set(second(b), &[1]));
+            refused("is a nested bucket", |b| b.set(second(b), &[1]));
         }
         let third = move |b: &Built| b.key_at(b.element_at(&b.page(is_leaf), 2), pos);
         let first = move |b: &Built| b.key_at(b.element_at(&b.page(is_leaf), 0), pos);
-        refused("the key of element 2 is not above", |b| {
+        refused("the key of element 2 is not greater", |b| {
             b.set(third(b), &[0; 8])
         });
-        refused("outside the range that the parent", |b| {
+        refused("outside the parent page's range", |b| {
             b.set(first(b), &[0; 8])
         });
-        refused("outside the range that the parent", |b| {
+        refused("outside the parent page's range", |b| {
             let page = b.page(is_leaf);
             let last = b.element_at(&page, page.count - 1);
             b.set(b.key_at(last, pos), &[0x7f; 8]);
         });
     }
-    refused("lies outside all buckets", |b| {
+    refused("is outside any bucket", |b| {
         // The root bucket's tree is laid out last.
         let leaf = b.pages.iter().rfind(|page| page.is_leaf).unwrap();
         b.set(b.element_at(leaf, 0), &[0]);
@@ -172,23 +172,23 @@ fn elements_are_checked() {
 fn children_are_checked() {
     let child = |b: &Built| b.element_at(&b.page(false), 1) + 8;
     for id in [0, 1, 10_000, u64::MAX] {
-        refused("there is no such page", |b| {
+        refused("the page does not exist", |b| {
             b.set(child(b), &id.to_le_bytes())
         });
     }
-    refused("there is no such page", |b| {
+    refused("the page does not exist", |b| {
         b.set(child(b), &b.high_water.to_le_bytes())
     });
-    refused("it is reached twice", |b| {
+    refused("it is referenced twice", |b| {
         let root = b.pages[b.root].id as u64;
         b.set(child(b), &root.to_le_bytes());
     });
-    refused("it is reached twice", |b| {
+    refused("it is referenced twice", |b| {
         let other = b.file[child(b) + 16..][..8].to_vec();
         b.set(child(b), &other);
     });
     // Page 2 is free and was never written.
-    refused("it says that it is page 0", |b| {
+    refused("its header has page id 0", |b| {
         b.set(child(b), &2_u64.to_le_bytes())
     });
 }
@@ -269,7 +269,7 @@ fn a_page_that_claims_to_be_huge_is_not_loaded() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.contains("2199023256576 bytes, more than the 536870912"),
+        error.contains("2199023256576 bytes, more than the limit of 536870912"),
         "{error}"
     );
 }
@@ -325,7 +325,7 @@ fn records_are_checked() {
             b"\x0a\x01k\x10\x01\x18\x02\x20\x01",
             "different revisions",
         ),
-        ("key", &key(b""), b"\x0a\x09k", "end inside a field"),
+        ("key", &key(b""), b"\x0a\x09k", "ends inside a field"),
         (
             "meta",
             b"consistent_index",
@@ -334,21 +334,21 @@ fn records_are_checked() {
         ),
         ("meta", b"finishedCompactRev", b"", "0 bytes"),
         ("meta", b"confState", b"{", "cannot be read"),
-        ("meta", b"storageVersion", b"\xff", "not UTF-8"),
-        ("meta", b"zz", b"", "no known release"),
-        ("auth", b"authEnabled", b"\x02", "no known release"),
+        ("meta", b"storageVersion", b"\xff", "not valid UTF-8"),
+        ("meta", b"zz", b"", "no supported etcd version"),
+        ("auth", b"authEnabled", b"\x02", "no supported etcd version"),
         ("auth", b"authRevision", b"\x02", "1 bytes"),
         ("authUsers", b"v", b"\x0a\x01u", "different users"),
         ("authRoles", b"v", b"\x0a\x01u", "different roles"),
         ("lease", &[0; 8], b"\x08\x07\x10\x3c", "different leases"),
         ("alarm", b"\x10\x01", b"x", "the value of an alarm"),
         ("members", b"9", b"{}", "cannot be read"),
-        ("members_removed", b"x", b"removed", "no member id"),
-        ("cluster", b"other", b"", "no known release"),
+        ("members_removed", b"x", b"removed", "not a member id"),
+        ("cluster", b"other", b"", "no supported etcd version"),
     ];
     for (bucket, key, value, reason) in rows {
         let error = with(put(bucket, key, value)).unwrap_err();
-        let place = format!("a record of bucket \"{bucket}\", value at byte ");
+        let place = format!("invalid record in bucket \"{bucket}\", value at byte ");
         assert!(
             error.contains(&place) && error.contains(reason),
             "{error}: {reason}"
@@ -357,7 +357,7 @@ fn records_are_checked() {
     assert!(
         with(twice)
             .unwrap_err()
-            .contains("two records of one revision")
+            .contains("two records with the same revision")
     );
 }
 
@@ -370,7 +370,10 @@ fn missing_bucket_is_an_error_and_unknown_bucket_is_listed() {
     for (at, name) in names.enumerate() {
         let name = String::from_utf8(name).unwrap();
         let error = with(|buckets| drop(buckets.remove(at))).unwrap_err();
-        assert!(error.contains(&format!("no bucket \"{name}\"")), "{error}");
+        assert!(
+            error.contains(&format!("bucket \"{name}\" is missing")),
+            "{error}"
+        );
     }
     let history = History::default();
     let mut buckets = history.buckets();

@@ -164,7 +164,7 @@ fn unreadable_files_are_reported_with_the_cause() {
     let (code, shown, said) = dump("snapshot", &[&path], &[]);
     assert_eq!((code, shown.as_str()), (Some(1), ""));
     assert!(
-        said.contains("in use by an etcd") && said.contains("snapshot save"),
+        said.contains("in use by a running etcd") && said.contains("snapshot save"),
         "{said}"
     );
     drop(locked);
@@ -181,10 +181,10 @@ fn unreadable_files_are_reported_with_the_cause() {
     std::fs::write(&path, &saved[..saved.len() - 4128]).unwrap();
     let (code, _, said) = dump("snapshot", &[&path], &[]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("db: the file is cut short"), "{said}");
+    assert!(said.contains("db: the file is truncated"), "{said}");
     let (code, _, said) = dump("diff", &[&path, &path], &[]);
     assert_eq!(code, Some(2));
-    assert!(said.contains("cut short"), "{said}");
+    assert!(said.contains("truncated"), "{said}");
 }
 
 #[test]

@@ -62,5 +62,5 @@ fn the_second_meta_page_is_found_without_the_first() {
 #[test]
 fn a_bucket_inside_a_bucket_is_refused() {
     let error = read(file("nested.db").as_slice()).unwrap_err().to_string();
-    assert!(error.contains("a bucket inside a bucket"), "{error}");
+    assert!(error.contains("is a nested bucket"), "{error}");
 }

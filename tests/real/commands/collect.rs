@@ -74,7 +74,7 @@ fn built(literals: &[(&str, String)]) -> Vec<Command> {
             commands.push(Command::syncer(words));
         } else if before.ends_with("Command::etcdutl(") {
             commands.push(Command::etcdutl(words));
-        } else if call.ends_with("etcdctl") {
+        } else if call.ends_with("etcdctl") && !before.ends_with("),") {
             // The side does not matter: the tests use one cluster for both.
             commands.push(Command::etcdctl(Side::Standby, words));
         } else if before.ends_with("\"etcdctl\",") {
@@ -186,10 +186,13 @@ fn in_one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Returns the path and text of the README, and of each Markdown or YAML file under `deploy`.
+/// Returns the path and text of the README, and of each Markdown or YAML file under `deploy` and
+/// `docs`.
 fn pages() -> Result<Vec<(String, String)>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut left = vec![root.join("README.md"), root.join("deploy")];
+    let mut left = ["README.md", "deploy", "docs"]
+        .map(|name| root.join(name))
+        .to_vec();
     let mut pages = Vec::new();
     while let Some(path) = left.pop() {
         if path.is_dir() {

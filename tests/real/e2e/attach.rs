@@ -136,7 +136,7 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
                 "primary-peer-urls",
                 both(primary.peer_urls()[0].clone(), full.peer_urls()[0].clone()),
             )],
-            "name one cluster only",
+            "peer URLs of one cluster only",
         ),
         (
             vec![("primary-endpoints", endpoints(&full))],
@@ -152,26 +152,23 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
         ),
         (
             vec![("advertise-peer-url", format!("{nobody}/raft"))],
-            "has no path",
+            "must not have a path",
         ),
         (
             vec![("advertise-peer-url", "http://no.invalid:2390".to_owned())],
             "cannot resolve no.invalid",
         ),
-        (
-            vec![("advertise-peer-url", nobody.clone())],
-            "does not reach",
-        ),
+        (vec![("advertise-peer-url", nobody.clone())], "cannot reach"),
         (
             vec![("advertise-peer-url", taken.clone())],
-            "somebody else answers",
+            "another server responds",
         ),
         (vec![("listen-peer-url", taken)], "free the address"),
         (
             vec![("replica-peer-urls", "http://b:1/raft".to_owned())],
-            "has no path",
+            "must not have a path",
         ),
-        (vec![("data-dir", file)], "is no folder"),
+        (vec![("data-dir", file)], "is not a directory"),
         (
             vec![("snapshot-bytes-max", "1000".to_owned())],
             "--snapshot-bytes-max",
@@ -180,19 +177,25 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
             vec![("standby-endpoints", endpoints(&primary))],
             "are the same cluster",
         ),
-        (vec![("standby-endpoints", nobody)], "ask the standby"),
+        (
+            vec![("standby-endpoints", nobody)],
+            "cannot query the standby",
+        ),
         (
             vec![("standby-endpoints", standby.peer_urls()[0].clone())],
             "looks like a peer port",
         ),
-        (vec![("standby-endpoints", endpoints(&full))], "holds keys"),
+        (
+            vec![("standby-endpoints", endpoints(&full))],
+            "is not empty",
+        ),
         (
             vec![
                 ("primary-peer-urls", standby.peer_urls().join(",")),
                 ("primary-endpoints", endpoints(&standby)),
                 ("standby-endpoints", endpoints(&primary)),
             ],
-            "exchange the URLs of",
+            "swap the URLs of",
         ),
         (
             vec![(
@@ -224,7 +227,7 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     let gone = run("detach", &endpoints, &["--yes", &member]).await?;
     let said = String::from_utf8_lossy(&gone.stdout).into_owned();
     ensure!(
-        gone.status.success() && said.contains("nobody listens there"),
+        gone.status.success() && said.contains("nothing listens at its URL"),
         "{gone:?}"
     );
     ensure!(primary.member_list().await?.len() == 1, "it is still there");
@@ -419,7 +422,7 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
     let before = revision(&standby).await?;
     for (given, outcome, words) in [
         (None, "warning", "off"),
-        (Some(urls.join(",")), "ok", "accepts them"),
+        (Some(urls.join(",")), "ok", "accepts ordered writes"),
         (Some(follower), "warning", "is not the leader"),
         (
             Some(standby.client_endpoints().join(",")),

@@ -66,6 +66,7 @@ async fn assert_exits(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<
         ended == Some(code),
         "ended with {ended:?} for {code}:\n{log}"
     );
+    let log = log.replace("\n  hint: ", "; hint: ");
     let last = log.lines().last().context("it says nothing")?;
     assert_contains_all(last, words)
 }

@@ -117,7 +117,10 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
     let (code, report) = check(&primary, &standby, &["--repair"]).await?;
     ensure!(code == Some(0), "{report}");
     has_found(&report["repaired"]["differences"])?;
-    ensure!(report["repaired"]["by"] == "the running syncer", "{report}");
+    ensure!(
+        report["repaired"]["by"] == "the running instance",
+        "{report}"
+    );
     let held = meddler.get("copy/00007", None).await?;
     ensure!(held.kvs()[0].lease() == 0, "{held:?}");
     let theirs = meddler.get("not/ours", None).await?;
@@ -127,7 +130,7 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
     let nobody = format!("http://127.0.0.1:{}", free_port()?);
     for (urls, code, says) in [
         (format!("{there},{here}"), 11, "but the stream's primary is"),
-        (nobody, 2, "the primary does not answer"),
+        (nobody, 2, "the primary does not respond"),
     ] {
         let output = command("check", &standby, &["--primary-endpoints", &urls]).await?;
         let said = String::from_utf8_lossy(&output.stderr);

@@ -72,7 +72,7 @@ async fn differential(from: Version, to: Version, seed: u64) -> Result<()> {
         .wait_status("a comparison of all keys", Duration::from_secs(60), check)
         .await?;
     assert!(
-        !syncer.log()?.contains("somebody else changed"),
+        !syncer.log()?.contains("another client changed keys"),
         "nobody else writes to the standby"
     );
     syncer.terminate()?;

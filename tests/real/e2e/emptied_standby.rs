@@ -39,7 +39,7 @@ async fn emptied_standby_is_refilled_by_the_suggested_commands() -> Result<()> {
     });
     let halted = halted.await?;
     let reason = halted["halted"]["reason"].as_str().context("a reason")?;
-    for words in ["another --stream", "start this process again"] {
+    for words in ["another --stream", "restart etcd-syncer"] {
         ensure!(reason.contains(words), "{reason}");
     }
     let learner = halted["member_id"].as_str().context("a member id")?;

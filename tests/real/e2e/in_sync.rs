@@ -111,7 +111,7 @@ async fn in_sync_is_verified_by_revision_and_a_mismatch_halts() -> Result<()> {
     let halted = halted.await?;
     let reason = halted["halted"]["reason"].as_str().unwrap_or_default();
     for words in [
-        "has revision 2, and the replicated entries made 1",
+        "has revision 2, but the replicated entries produce revision 1",
         "`etcd-syncer resync --standby-endpoints=",
     ] {
         ensure!(reason.contains(words), "{reason}");

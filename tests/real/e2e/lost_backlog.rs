@@ -64,7 +64,7 @@ async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
     let dry = command("promote", &standby, &["--dry-run"]).await?;
     let said = String::from_utf8_lossy(&dry.stderr);
     ensure!(
-        said.contains(&format!("revision {last},")) && !said.contains("backlog"),
+        said.contains(&format!("revision {last} (")) && !said.contains("Backlog:"),
         "{said}"
     );
     let dry = command("promote", &standby, &["--dry-run", "--data-dir=nowhere"]).await?;

@@ -117,7 +117,7 @@ async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
     let metric = syncer.metric("etcd_syncer_standby_merged_revision").await?;
     ensure!(metric == merged as f64, "{metric}");
     let log = syncer.log()?;
-    ensure!(log.matches("revisions are merged").count() == 1, "{log}");
+    ensure!(log.matches("merging revisions").count() == 1, "{log}");
     for number in 0..5 {
         one.kv_client()
             .put("k/late", number.to_string(), None)

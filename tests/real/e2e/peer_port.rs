@@ -110,7 +110,10 @@ async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
     eventually("it is noticed", SOON, async || {
         let log = syncer.log()?;
-        ensure!(log.contains("does not get our answers"), "{log}");
+        ensure!(
+            log.contains("is not receiving this learner's responses"),
+            "{log}"
+        );
         Ok(())
     })
     .await?;

@@ -97,8 +97,8 @@ async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Resu
     assert!(release.starts_with("3.6."), "{release}");
     eventually("the log says so", SOON, async || {
         let log = syncer.log()?;
-        ensure!(log.contains("several releases"), "{log}");
-        ensure!(log.contains("one release again"), "{log}");
+        ensure!(log.contains("run different etcd versions"), "{log}");
+        ensure!(log.contains("the same etcd version again"), "{log}");
         Ok(())
     })
     .await?;

@@ -109,7 +109,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let refused = command("promote", &standby, &asked).await?;
     let said = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success(), "{refused:?}");
-    ensure!(said.contains("the primary takes writes"), "{said}");
+    ensure!(said.contains("the primary accepts writes"), "{said}");
 
     for member in 0..primary.size() {
         primary.kill(member)?;
@@ -131,7 +131,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
         .filter_map(|done| done.as_ref().err())
     {
         let said = format!("{told:#}");
-        ensure!(said.contains("somebody else"), "{said}");
+        ensure!(said.contains("another command"), "{said}");
     }
     // If one command started much later, it finds the promotion complete and reports fewer steps.
     let steps = format!("{:?}", [&one, &other]);
@@ -140,7 +140,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     ensure!(done["leases"]["keys"] == 1, "{done}");
     // On an empty primary, the first checkpoints can put the standby ahead. The lock key then has a
     // different create revision, and its holder must be notified.
-    let has_strayed = steps.contains("another create revision: 1");
+    let has_strayed = steps.contains("different create revision: 1");
     let clients = if has_strayed { "ahead" } else { "beyond" };
     ensure!(done["clients"] == clients, "{done}");
     ensure!(

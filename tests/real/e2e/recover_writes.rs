@@ -142,7 +142,7 @@ async fn promote_recovers_unreplicated_writes_from_a_surviving_member() -> Resul
     let args = [&["--yes", "--primary-endpoints", &urls], &login[..]].concat();
     let shown = command("promote", &standby, &[&args[..], &["--dry-run"]].concat()).await?;
     let said = String::from_utf8_lossy(&shown.stderr);
-    ensure!(said.contains("brought over first"), "{said}");
+    ensure!(said.contains("will be recovered first"), "{said}");
     let done = report("promote", &standby, &args).await?;
     ensure!(done["revision"].as_i64() == Some(revision), "{done}");
     ensure!(done["brought_over"].as_u64() > Some(200), "{done}");

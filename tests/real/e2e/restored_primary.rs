@@ -71,7 +71,7 @@ async fn restored(version: Version, copies: bool, lost: Course, new: Course) -> 
         let log = syncer.log()?;
         ensure!(code == Some(15), "{code:?}: {log}");
         for words in [
-            "it never had member",
+            "primary never had member",
             "`etcd-syncer resync --standby-endpoints=",
         ] {
             ensure!(log.contains(words), "no {words:?} in {log}");
@@ -184,10 +184,10 @@ async fn files_put_back(restarts: usize, evidence: &str) -> Result<()> {
 /// of the old one, and soon grows longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn halts_when_a_rolled_back_primary_has_accepted_new_writes() -> Result<()> {
-    let entry = "has another entry of term";
+    let entry = "has a different entry of term";
     // In this case the leader has compacted the entries that differ, so only its snapshot shows the
     // change.
-    let snapshot = "the snapshot differs in \"lost/0\" as written at revision";
+    let snapshot = "the snapshot differs from the standby in \"lost/0\", written at revision";
     tokio::try_join!(
         written_on(Version::V3_6, false, 40, entry),
         written_on(Version::V3_5, true, 40, entry),

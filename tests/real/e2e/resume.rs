@@ -162,7 +162,7 @@ async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
     }
     ensure!(there.len() == here.len(), "keys that the primary never had");
     let log = syncer.log()?;
-    ensure!(log.contains("going on from the checkpoint"), "{log}");
+    ensure!(log.contains("resuming from the checkpoint"), "{log}");
     Ok(())
 }
 

@@ -110,8 +110,8 @@ async fn the_failover_runbook_works() -> Result<()> {
         primary.kill(member)?;
     }
     let said = operator.run("etcd-syncer promote --fence-primary").await?;
-    ensure!(said.contains("is open for clients"), "{said}");
-    ensure!(said.contains("What clients must do"), "{said}");
+    ensure!(said.contains("now accepts writes."), "{said}");
+    ensure!(said.contains("point clients at this cluster"), "{said}");
     check_clients(&standby, seen).await?;
     operator.is_done()
 }

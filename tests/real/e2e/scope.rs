@@ -370,7 +370,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     two.add_learner(&builder.peer_url()).await?;
     let mut second = builder.spawn()?;
     let words = [
-        "stream \"test\" writes to the same keys",
+        "overlaps stream \"test\" in the standby",
         " del --prefix -- ",
     ];
     assert_ends(&mut second, 14, &words).await?;
@@ -399,7 +399,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     let (before, _) = read_keys(&standby.client().await?).await?;
     for (args, shown) in [
         (vec!["--rewrite-prefix==three/"], "=three/"),
-        (vec![], "this process every key"),
+        (vec![], "is configured for every key"),
         (
             vec!["--rewrite-prefix==one/", "--exclude-prefix=b"],
             "--exclude-prefix=b",
@@ -407,7 +407,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     ] {
         first.respawn_with(args)?;
         let words = [
-            "was made with another scope",
+            "has a different scope",
             "--rewrite-prefix==one/",
             shown,
             "--stream",
@@ -451,7 +451,7 @@ async fn value_comparison_out_of_scope_halts_and_reports_the_key() -> Result<()>
     for words in [
         &format!("entry {index} (txn)"),
         "\"b\"",
-        "not in the stream's scope",
+        "outside the stream's scope",
     ] {
         ensure!(reason.contains(words), "{reason}");
     }
@@ -523,7 +523,7 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
         "{said}"
     );
     ensure!(said.contains("0 keys in scope, 0 on the primary"), "{said}");
-    ensure!(!said.contains("without noticing"), "{said}");
+    ensure!(!said.contains("keep their watches"), "{said}");
     ensure!(syncer.log()?.contains("did you mean /registry/?"));
 
     client.put("/registry/*1", "", None).await?;

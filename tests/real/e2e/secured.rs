@@ -71,7 +71,7 @@ async fn asked(endpoint: &str, args: &[String]) -> Result<String> {
     let resync = resync.args(["resync", "--standby-endpoints", endpoint]);
     let output = resync.args(args).output().await?;
     ensure!(!output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stderr)?)
+    Ok(String::from_utf8(output.stderr)?.replace("\n  hint: ", "; hint: "))
 }
 
 fn certificate(ca: &Authority, folder: &tempfile::TempDir) -> Result<[String; 2]> {
@@ -118,7 +118,7 @@ async fn tls_or_login_rejection_by_the_standby_is_explained() -> Result<()> {
                 match login {
                     Login::Passwords => "set --standby-user and --standby-password-file".to_owned(),
                     Login::Certificates | Login::Both => {
-                        format!("{address} wants to see a certificate: set --standby-cert")
+                        format!("{address} requires a client certificate; hint: set --standby-cert")
                     }
                 },
             ),
@@ -127,7 +127,8 @@ async fn tls_or_login_rejection_by_the_standby_is_explained() -> Result<()> {
                 match login {
                     Login::Passwords => "start its members with --client-cert-auth".to_owned(),
                     Login::Certificates | Login::Both => {
-                        "it must trust \"another CA\", the CA that signed it".to_owned()
+                        "make that host trust \"another CA\", the CA that signed the certificate"
+                            .to_owned()
                     }
                 },
             ),
@@ -139,7 +140,7 @@ async fn tls_or_login_rejection_by_the_standby_is_explained() -> Result<()> {
         }
         let plain = endpoint.replace("https://", "http://");
         let said = asked(&plain, &[]).await?;
-        let expected = format!("{address} speaks TLS: use https:// in its URL");
+        let expected = format!("{address} uses TLS; hint: use https:// in its URL");
         ensure!(said.contains(&expected), "{said}");
     }
     Ok(())

@@ -178,7 +178,7 @@ async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()
         let from = [&from[..], &["--primary-cluster-id", &cluster]].concat();
         let output = seed(&primary, &file, &from).await?;
         if version == Version::V3_4 {
-            refused(&output, 1, "by --primary-endpoints in place of --from")?;
+            refused(&output, 1, "pass --primary-endpoints instead of --from")?;
             ensure!(!file.exists());
             continue;
         }
@@ -239,7 +239,7 @@ async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> 
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("seed.db");
     let output = seed(&primary, &file, &["--primary-user=root"]).await?;
-    refused(&output, 1, "write any key to the primary meanwhile")?;
+    refused(&output, 1, "write any key to the primary while it runs")?;
     ensure!(std::fs::read_dir(folder.path())?.next().is_none());
     Ok(())
 }

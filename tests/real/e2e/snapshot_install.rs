@@ -157,7 +157,11 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
     settle(&primary, &standby, &mut syncer, file).await?;
     let log = syncer.log()?;
     let key = String::from_utf8(journal.key().to_vec())?;
-    for words in ["the ledger is damaged", key.as_str(), "it is damaged"] {
+    for words in [
+        "the ledger is damaged",
+        key.as_str(),
+        "the record is damaged",
+    ] {
         ensure!(log.contains(words), "no {words:?} in {log}");
     }
     ensure!(!log.contains("same_value=0 value_bytes=0"), "{log}");

@@ -129,7 +129,7 @@ async fn switchover_loses_no_acknowledged_write() -> Result<()> {
     let abort = [&args[..], &["--abort"]].concat();
     let late = command("switch", &world.standby, &abort).await?;
     let said = String::from_utf8_lossy(&late.stderr);
-    ensure!(said.contains("cannot be taken back"), "{said}");
+    ensure!(said.contains("cannot abort"), "{said}");
     let refused = client.put("late", "", None).await;
     ensure!(refused.is_err(), "the old primary takes writes again");
     Ok(())
@@ -143,7 +143,7 @@ async fn failed_switchover_leaves_the_primary_writable() -> Result<()> {
     world.syncer.resume()?;
     let said = String::from_utf8_lossy(&failed.stderr);
     ensure!(!failed.status.success(), "{said}");
-    ensure!(said.contains("the standby does not follow"), "{said}");
+    ensure!(said.contains("the standby is not catching up"), "{said}");
     let client = world.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
     wait_same_keys_and_values(&world.primary, &world.standby, SOON).await
@@ -178,7 +178,7 @@ async fn standby_failure_during_a_switchover_unfreezes_the_primary() -> Result<(
     world.standby.pause(0)?;
     let (is_done, said) = frozen.finish().await?;
     world.standby.resume(0)?;
-    ensure!(!is_done && said.contains("takes writes again"), "{said}");
+    ensure!(!is_done && said.contains("accepts writes again"), "{said}");
     let client = world.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
     Ok(())

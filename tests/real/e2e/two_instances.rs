@@ -119,7 +119,7 @@ async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<
     for (replica, phase, turns) in [(&one, "waiting", 1), (&two, "streaming", 1)] {
         let log = replica.log()?;
         ensure!(replica.status().await?["phase"] == phase, "{log}");
-        ensure!(log.matches("the lock is ours").count() == turns, "{log}");
+        ensure!(log.matches("acquired the lock").count() == turns, "{log}");
     }
     // A lone instance resumes without waiting for its own previous lock to expire.
     one.kill()?;
@@ -139,7 +139,7 @@ async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
     let mut one = one.spawn()?;
     one.wait_status("it has the lock", SOON, |status| {
         let why = status["waiting_for"].as_str();
-        why.is_some_and(|why| why.contains("holds the place for learners"))
+        why.is_some_and(|why| why.contains("occupies the learner slot"))
     })
     .await?;
     let mut two = two.spawn()?;
@@ -149,7 +149,7 @@ async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
     eventually("it says that it could not take over", SOON, async || {
         let ready = one.get("/readyz").await?;
         ensure!(ready.status == 503, "{ready:?}");
-        let why = "if it is another replica of this stream";
+        let why = "if that learner is another instance of this stream";
         ensure!(ready.body.contains(why), "{ready:?}");
         Ok(())
     })

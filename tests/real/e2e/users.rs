@@ -844,7 +844,7 @@ async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
     }
     for (user, word, says) in [
         (OURS, "", "--standby-password-file"),
-        (OURS, "wrong", "does not let user \"etcd-syncer\" in"),
+        (OURS, "wrong", "rejected the login of user \"etcd-syncer\""),
         ("weak", "weak", "needs role root"),
     ] {
         let builder = builder_as(&primary, &standby, user, word)?;

@@ -125,7 +125,7 @@ async fn voter_does_not_exit_while_the_primary_needs_it_for_quorum() -> Result<(
     syncer.terminate()?;
     eventually("it says why", SOON, async || {
         let log = syncer.log()?;
-        ensure!(log.contains("does not end yet"), "{log}");
+        ensure!(log.contains("delaying shutdown"), "{log}");
         Ok(())
     })
     .await?;

@@ -380,7 +380,8 @@ impl Pair {
                 }
             } else {
                 let at = judge.feed_all(rest)?.unwrap_or(0);
-                let is_expected = by_the_clock || why.contains(&format!("resolve entry {at} ("));
+                let is_expected =
+                    by_the_clock || why.contains(&format!("cannot evaluate entry {at} ("));
                 if !is_expected && snapshots == 0 {
                     found.push(format!("halted, and not at entry {at}: {why}"));
                 }
@@ -433,7 +434,7 @@ impl Pair {
         let mut found = Vec::new();
         for (user, why) in &told.not_carried {
             let is_empty = self.history.style.odd_passwords && why.contains("empty");
-            let is_hash = self.to == Version::V3_4 && why.contains("takes no hash");
+            let is_hash = self.to == Version::V3_4 && why.contains("3.4 does not accept");
             if !is_empty && !is_hash {
                 found.push(format!("user {user} is not carried: {why}"));
             }

@@ -184,9 +184,13 @@ async fn dump_wal_shows_entries_and_effects_and_hides_secrets() -> Result<()> {
 async fn dump_wal_reports_unusable_input() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for (args, code, words) in [
-        (&["wal"][..], 1, "holds no WAL"),
-        (&["wal", "--etcd-version", "3.5.33"], 1, "holds no WAL"),
-        (&["wal", "--etcd-version", "4"], 64, "not a release"),
+        (&["wal"][..], 1, "contains no WAL"),
+        (&["wal", "--etcd-version", "3.5.33"], 1, "contains no WAL"),
+        (
+            &["wal", "--etcd-version", "4"],
+            64,
+            "expected an etcd version",
+        ),
     ] {
         let output = dump(args, folder.path()).await?;
         let said = String::from_utf8_lossy(&output.stderr);

@@ -141,6 +141,6 @@ async fn data_directory_of_a_running_member_is_refused() -> Result<()> {
         .err()
         .map(|error| error.to_string());
     let error = error.unwrap_or_default();
-    ensure!(error.contains("is in use by an etcd"), "{error:?}");
+    ensure!(error.contains("is in use by a running etcd"), "{error:?}");
     Ok(())
 }

@@ -25,7 +25,10 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
         until: now - HOUR,
         ..good("x")
     };
-    let says = format!("expired at {}: renew it", stamp(expired.until));
+    let says = format!(
+        "expired at {}; hint: renew the certificate",
+        stamp(expired.until)
+    );
     let theirs = world.tls("expired", &expired);
     let [client, _] = talk(Some(&ours), Some(&theirs)).await;
     assert_eq!(client, format!("the certificate of the server {says}"));
@@ -40,17 +43,17 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     let [client, _] = talk(Some(&ours), Some(&theirs)).await;
     let from = stamp(early.from);
     let begin = "the certificate of the server is not valid before";
-    let begin = format!("{begin} {from}, and here it is ");
+    let begin = format!("{begin} {from}, but the local time is ");
     assert!(client.starts_with(&begin), "{client}");
-    assert!(client.ends_with("Z: compare the clocks"), "{client}");
+    assert!(client.ends_with("Z; hint: check the clocks"), "{client}");
 
     let stranger = CertificateSpec::new("x", &["10.0.0.7", "etcd.example"]);
     let theirs = world.tls("stranger", &stranger);
     let [client, _] = talk(Some(&ours), Some(&theirs)).await;
     assert_eq!(
         client,
-        "the certificate of the server is for 10.0.0.7, etcd.example, not for 127.0.0.1: issue one \
-         that names 127.0.0.1 too"
+        "the certificate of the server is for 10.0.0.7, etcd.example, not for 127.0.0.1; hint: \
+         issue a certificate that also lists 127.0.0.1"
     );
 
     let not_server = CertificateSpec {
@@ -61,8 +64,8 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     let [client, _] = talk(Some(&ours), Some(&theirs)).await;
     assert_eq!(
         client,
-        "the certificate of the server is not for a server: issue one with serverAuth in its \
-         extended key usage"
+        "the certificate of the server is not valid for a server; hint: issue a certificate with \
+         serverAuth in its extended key usage"
     );
 
     let not_client = CertificateSpec {
@@ -71,11 +74,15 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     };
     let theirs = world.tls("not-client", &not_client);
     let [client, server] = talk(Some(&theirs), Some(&ours)).await;
-    let says = "is not for a client: issue one with clientAuth in its extended key usage";
+    let says = "is not valid for a client; hint: issue a certificate with clientAuth in its \
+                extended key usage";
     assert_eq!(server, format!("the certificate of the client {says}"));
     let file = world.path("not-client.crt");
-    let whose = format!("our certificate {}", file.display());
-    assert_eq!(client, format!("the server refuses us: {whose} {says}"));
+    let whose = format!("etcd-syncer's certificate {}", file.display());
+    assert_eq!(
+        client,
+        format!("the server rejected the connection: {whose} {says}")
+    );
 }
 
 #[tokio::test]
@@ -84,29 +91,29 @@ async fn untrusted_issuer_is_reported_by_name() {
     let ours = world.tls("ours", &good("ours"));
     let other = Authority::new("another CA").unwrap();
     let files = other.issue(&good("x"), world.folder(), "theirs").unwrap();
-    let whose = format!("our certificate {}", files.cert.display());
+    let whose = format!("etcd-syncer's certificate {}", files.cert.display());
     let settings = TlsSettings {
         pair: Some(pair(files)),
         ..world.settings("unused", &good("x"))
     };
     let theirs = Tls::load(settings).unwrap();
     let says = format!(
-        "is signed by \"another CA\", which is not among the CAs in --peer-trusted-ca-file {}: add \
-         that CA to the file, or have the certificate signed by one of them",
+        "is signed by \"another CA\", which is not among the CAs in --peer-trusted-ca-file {}; \
+         hint: add that CA to the file, or use a certificate signed by one of those CAs",
         world.path("ca.crt").display()
     );
     let [client, server] = talk(Some(&ours), Some(&theirs)).await;
     assert_eq!(client, format!("the certificate of the server {says}"));
-    let refused = "it must trust \"another CA\", the CA that signed it";
+    let refused = "make that host trust \"another CA\", the CA that signed the certificate";
     assert_eq!(
         server,
-        format!("the client refuses {whose} (UnknownCA): {refused}")
+        format!("the client rejected {whose} (UnknownCA); hint: {refused}")
     );
     let [client, server] = talk(Some(&theirs), Some(&ours)).await;
     assert_eq!(server, format!("the certificate of the client {says}"));
     assert_eq!(
         client,
-        format!("the server refuses {whose} (UnknownCA): {refused}")
+        format!("the server rejected {whose} (UnknownCA); hint: {refused}")
     );
 }
 
@@ -142,7 +149,7 @@ async fn revoked_and_unwanted_certificates_are_refused() {
     let [_, server] = talk(Some(&theirs), Some(&Tls::load(by_name).unwrap())).await;
     assert_eq!(
         server,
-        "the certificate of the client is for \"x\", and --peer-cert-allowed-cn lets in only etcd, \
+        "the certificate of the client is for \"x\", but --peer-cert-allowed-cn allows only etcd, \
          member"
     );
     let by_host = TlsSettings {
@@ -152,8 +159,8 @@ async fn revoked_and_unwanted_certificates_are_refused() {
     let [_, server] = talk(Some(&theirs), Some(&Tls::load(by_host).unwrap())).await;
     assert_eq!(
         server,
-        "the certificate of the client is for 127.0.0.1, etcd.example, and \
-         --peer-cert-allowed-hostname lets in only a.example"
+        "the certificate of the client is for 127.0.0.1, etcd.example, but \
+         --peer-cert-allowed-hostname allows only a.example"
     );
     let both = TlsSettings {
         allowed_names: vec!["x".to_owned()],
@@ -180,11 +187,11 @@ async fn missing_client_certificate_is_reported_by_both_ends() {
         let [client, server] = talk(Some(&client.unwrap()), Some(&server)).await;
         assert_eq!(
             client,
-            "the server wants to see a certificate: set --standby-cert"
+            "the server requires a client certificate; hint: set --standby-cert"
         );
         assert_eq!(
             server,
-            "the client presents no certificate, as members of a cluster with TLS do"
+            "the client presented no certificate, although members of a cluster with TLS always do"
         );
     }
 }
@@ -196,15 +203,17 @@ async fn plain_http_and_tls_are_told_apart() {
     assert_eq!(
         talk(Some(&tls), None).await,
         [
-            "the server speaks plain HTTP: use http:// in its URL",
-            "the client speaks TLS, and this port plain HTTP: use http:// in the URL of this port"
+            "the server uses plain HTTP; hint: use http:// in its URL",
+            "the client uses TLS, but this port uses plain HTTP; hint: use http:// in the URL of \
+             this port"
         ]
     );
     assert_eq!(
         talk(None, Some(&tls)).await,
         [
-            "the server speaks TLS: use https:// in its URL",
-            "the client speaks plain HTTP, and this port TLS: use https:// in the URL of this port"
+            "the server uses TLS; hint: use https:// in its URL",
+            "the client uses plain HTTP, but this port uses TLS; hint: use https:// in the URL \
+             of this port"
         ]
     );
 }
@@ -233,13 +242,15 @@ async fn close_after_handshake_is_diagnosed_as_wrong_address_or_revocation() {
     assert_eq!(
         ask(&["10.0.0.7", "no-such-host.invalid"]).await,
         format!(
-            "{address} refuses us: our certificate {} is for 10.0.0.7, no-such-host.invalid, but we \
-             are seen at 127.0.0.1: issue one that names 127.0.0.1 too",
+            "{address} rejected the connection: etcd-syncer's certificate {} is for 10.0.0.7, \
+             no-such-host.invalid, but this host connects from 127.0.0.1; hint: issue a \
+             certificate that also lists 127.0.0.1",
             file.display()
         )
     );
     let begin = format!(
-        "{address} hung up when it had seen our certificate {}: look for its serial number, ",
+        "{address} closed the connection after receiving etcd-syncer's certificate {}; hint: \
+         check whether its serial number, ",
         file.display()
     );
     // A certificate that lists no hosts matches any address.
@@ -263,7 +274,7 @@ async fn immediate_close_is_not_reported_as_a_cancelled_request() {
     for _ in 0..2_000 {
         let asked = member_queries::fetch_version(None, &url, HOUR).await;
         let said = with_causes(&asked.unwrap_err());
-        assert!(said.contains("hung up"), "{said}");
+        assert!(said.contains("closed the connection"), "{said}");
     }
     hanging_up.abort();
 }
@@ -272,12 +283,18 @@ async fn immediate_close_is_not_reported_as_a_cancelled_request() {
 async fn own_certificate_is_checked_without_a_connection() {
     let world = World::new();
     let of = |hosts: &[&str]| world.tls("ours", &CertificateSpec::new("ours", hosts));
-    let whose = format!("our certificate {}", world.path("ours.crt").display());
+    let whose = format!(
+        "etcd-syncer's certificate {}",
+        world.path("ours.crt").display()
+    );
     let seen = Some([127, 0, 0, 1].into());
     assert_eq!(of(&["127.0.0.1"]).check_own_certificate(seen).await, None);
     assert_eq!(
         of(&["10.0.0.7"]).check_own_certificate(seen).await.unwrap(),
-        format!("{whose} is for 10.0.0.7, not for 127.0.0.1: issue one that names 127.0.0.1 too")
+        format!(
+            "{whose} is for 10.0.0.7, not for 127.0.0.1; hint: issue a certificate that also \
+             lists 127.0.0.1"
+        )
     );
     let elsewhere = Some([10, 0, 0, 9].into());
     assert_eq!(
@@ -286,7 +303,8 @@ async fn own_certificate_is_checked_without_a_connection() {
             .await
             .unwrap(),
         format!(
-            "{whose} is for 127.0.0.1, but we are seen at 10.0.0.9: issue one that names 10.0.0.9 too"
+            "{whose} is for 127.0.0.1, but this host connects from 10.0.0.9; hint: issue a \
+             certificate that also lists 10.0.0.9"
         )
     );
 }
@@ -309,7 +327,7 @@ fn unusable_files_are_reported_with_option_and_path() {
     assert_eq!(
         load(KeyPairPaths { cert, key }),
         format!(
-            "--peer-key-file {}: it is not the key of --peer-cert-file {}",
+            "--peer-key-file {}: the key does not match --peer-cert-file {}",
             b.key.display(),
             a.cert.display()
         )
@@ -320,7 +338,7 @@ fn unusable_files_are_reported_with_option_and_path() {
             key: a.key.clone()
         }),
         format!(
-            "--peer-cert-file {}: it holds no certificate in PEM",
+            "--peer-cert-file {}: the file contains no PEM certificate",
             a.key.display()
         )
     );
@@ -330,7 +348,7 @@ fn unusable_files_are_reported_with_option_and_path() {
             key: a.key
         }),
         format!(
-            "read --peer-cert-file {}: No such file or directory (os error 2)",
+            "cannot read --peer-cert-file {}: No such file or directory (os error 2)",
             missing.display()
         )
     );

@@ -100,7 +100,7 @@ async fn a_good_certificate_without_its_key_is_refused() {
         for error in [called.unwrap_err(), answered.unwrap_err()] {
             let said = error.to_string();
             assert!(
-                said.ends_with("not made with its key"),
+                said.ends_with("signature does not match the key"),
                 "{version:?}: {said}"
             );
         }

@@ -53,7 +53,7 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
     let files = world.ca.issue(&later, world.folder(), "server").unwrap();
     let text = alarm(&server).await.unwrap();
     let (cert, from) = (files.cert.display(), stamp(later.from));
-    let begin = "the new certificates are not used: our certificate";
+    let begin = "cannot use the new certificates: etcd-syncer's certificate";
     let begin = format!("{begin} {cert} is not valid before {from}");
     assert!(text.starts_with(&begin), "{text}");
     assert!(is_for(&server, &world, "two.example").await);
@@ -73,7 +73,7 @@ async fn a_certificate_without_its_key_is_not_used() {
     let (cert, key) = (world.path("server.crt"), world.path("server.key"));
     std::fs::copy(&other.cert, &cert).unwrap();
     let expected = format!(
-        "the new certificates are not used: --peer-key-file {}: it is not the key of \
+        "cannot use the new certificates: --peer-key-file {}: the key does not match \
          --peer-cert-file {}",
         key.display(),
         cert.display()
@@ -131,10 +131,12 @@ fn expiry_alarm_is_raised_before_and_after_expiry() {
     let end = stamp(wanted.until);
     let alarm = |after: Duration| tls.view(now + after).alarm;
     assert_eq!(alarm(HOUR * 7), None);
-    let text = format!("our certificate {file} expires at {end}: renew it");
+    let text =
+        format!("etcd-syncer's certificate {file} expires at {end}; hint: renew the certificate");
     let is_expired = false;
     assert_eq!(alarm(HOUR * 8), Some(CertificateAlarm { is_expired, text }));
-    let text = format!("our certificate {file} expired at {end}: renew it");
+    let text =
+        format!("etcd-syncer's certificate {file} expired at {end}; hint: renew the certificate");
     let is_expired = true;
     assert_eq!(
         alarm(HOUR * 10),

@@ -47,7 +47,7 @@ async fn restored(name: &str, primary: ClusterBuilder, course: Course) -> Result
         scene.standby.resume(0)?;
     }
     scene.readd_learner_and_restart().await?;
-    let halts = (!course.copies).then_some("it never had member");
+    let halts = (!course.copies).then_some("primary never had member");
     end(name, scene, halts).await
 }
 

@@ -104,7 +104,7 @@ async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()
         let fallbacks = syncer.log()?.matches("falling back").count();
         tally.add("fallbacks to the client API", fallbacks);
         tally.add("snapshots installed", syncer.installations()?.len());
-        let merges = syncer.log()?.matches("revisions are merged").count();
+        let merges = syncer.log()?.matches("merging revisions").count();
         tally.add("merges", merges);
     }
     if played.is_err() {

@@ -84,7 +84,7 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
     wait_keys(&etcd, &zookeeper.client().await?.tree("/dubbo").await?).await?;
     let log = syncer.log()?;
     let [comparisons, holds] =
-        ["compared the tree", "holding back"].map(|line| log.matches(line).count());
+        ["compared the ZooKeeper tree", "holding back"].map(|line| log.matches(line).count());
     println!(
         "equal after {cuts} cuts, {comparisons} comparisons, {holds} holds; {}",
         status["primary_state"]

@@ -41,14 +41,20 @@ fn wrong() -> Vec<(CertificateSpec, &'static str)> {
         (expired, "expired at"),
         (
             CertificateSpec::new(LEARNER, &["10.0.0.7"]),
-            "is for 10.0.0.7, but we are seen at 127.0.0.1",
+            "is for 10.0.0.7, but this host connects from 127.0.0.1",
         ),
-        (not_client, "is not for a client: issue one with clientAuth"),
+        (
+            not_client,
+            "is not valid for a client; hint: issue a certificate with clientAuth",
+        ),
         (
             revoked,
-            "look for its serial number, ABCDEF, in the revocation list there",
+            "check whether its serial number, ABCDEF, is in that host's revocation list",
         ),
-        (not_server, "members would refuse us: our certificate"),
+        (
+            not_server,
+            "members would reject this learner: etcd-syncer's certificate",
+        ),
     ]
 }
 
@@ -71,7 +77,7 @@ async fn name_wrong_certificates(version: Version) -> Result<()> {
     // This case comes first: a certificate that is not yet valid does not replace a valid one.
     security.issue_like(&early, LEARNER)?;
     let mut syncer = builder.spawn()?;
-    let words = ["our certificate", "is not valid before"];
+    let words = ["etcd-syncer's certificate", "is not valid before"];
     assert_waits(&mut syncer, "joining", &words).await?;
     for (wanted, words) in wrong() {
         security.issue_like(&wanted, LEARNER)?;
@@ -94,7 +100,7 @@ async fn name_strangers(security: &Security, syncer: &mut Syncer) -> Result<()> 
     let ours = security.issue_like(&good(), LEARNER)?;
     std::fs::copy(key, ours.key)?;
     std::fs::copy(cert, ours.cert)?;
-    assert_waits(syncer, "joining", &["it must trust \"another CA\""]).await?;
+    assert_waits(syncer, "joining", &["make that host trust \"another CA\""]).await?;
     security.issue_like(&good(), LEARNER)?;
     stranger.write(&security.peer_ca_file())?;
     let words = ["is signed by \"CA of the cluster\", which is not among the CAs in"];
@@ -120,7 +126,7 @@ async fn wrong_url_scheme_is_reported_for_plain_and_tls_members() -> Result<()> 
     assert_waits(
         &mut syncer,
         "joining",
-        &["speaks TLS: use https:// in its URL"],
+        &["uses TLS; hint: use https:// in its URL"],
     )
     .await?;
     let urls = other(&plain, "http:", "https:");
@@ -131,7 +137,7 @@ async fn wrong_url_scheme_is_reported_for_plain_and_tls_members() -> Result<()> 
     assert_waits(
         &mut syncer,
         "joining",
-        &["speaks plain HTTP: use http:// in its URL"],
+        &["uses plain HTTP; hint: use http:// in its URL"],
     )
     .await?;
     Ok(())

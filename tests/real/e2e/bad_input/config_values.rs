@@ -99,14 +99,14 @@ async fn common_spellings_of_values_are_accepted() -> Result<()> {
 #[tokio::test]
 async fn values_are_refused_with_the_cause_and_the_line() -> Result<()> {
     for (name, typed, cause) in [
-        ("lock-ttl", "5M", "minutes are written 5m"),
+        ("lock-ttl", "5M", "write minutes as 5m"),
         ("lock-ttl", "5", "a number and a unit"),
         ("lock-ttl", "25h", "at most 1 day"),
         ("standby-timeout", "5months", "at most 1 day"),
         ("check-every", "500000000000y", "at most 366 days"),
         ("batch-bytes-max", "65.536", "a size such as"),
-        ("primary-peer-urls", "http://a", "the usual one is :2380"),
-        ("standby-endpoints", "a", "the usual one is :2379"),
+        ("primary-peer-urls", "http://a", "the usual port is :2380"),
+        ("standby-endpoints", "a", "the usual port is :2379"),
         ("advertise-peer-url", "http://[fd00::1]", "is :2390"),
         ("advertise-peer-url", "http://fd00::1:2", "in brackets"),
         ("standby-password-file", "/hunter2", "No such file"),
@@ -158,7 +158,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
         .collect();
     let envs: Vec<_> = names.iter().map(|name| (name.as_str(), "x")).collect();
     let printed = accepted(config(SAMPLE, &["--stream=x"], &envs).await?)?;
-    assert_contains_all(&printed, &["ETCD_SYNCER_OPTS is no option"])
+    assert_contains_all(&printed, &["ETCD_SYNCER_OPTS matches no option"])
 }
 
 #[tokio::test]
@@ -192,9 +192,9 @@ async fn sample_config_is_read_alike_in_any_encoding_or_line_ending() -> Result<
 #[tokio::test]
 async fn config_file_error_is_reported_with_its_line() -> Result<()> {
     for (second, cause) in [
-        (&b"stream: b"[..], "stream is given twice"),
+        (&b"stream: b"[..], "stream is set twice"),
         (b"standby-endpoints:", "standby-endpoints has no value"),
-        (b"listen-status: [::]:2391", "put it in quotes"),
+        (b"listen-status: [::]:2391", "put the value in quotes"),
         (b"```", "Markdown"),
         (b"lock_ttl: 5s", "did you mean lock-ttl?"),
         (b"# K\xf6ln", "save the file as UTF-8"),

@@ -16,8 +16,8 @@ async fn exits_when_client_urls_are_passed_as_peer_urls() -> Result<()> {
     let url = &primary.client_endpoints()[0];
     let words = [
         url,
-        "no member of the primary answers",
-        "this looks like a client port; peer URLs usually end in 2380",
+        "no member of the primary responds",
+        "this looks like a client port; hint: use a peer URL, which usually ends in 2380",
     ];
     assert_exits(&mut syncer, 10, &words).await
 }
@@ -63,7 +63,7 @@ async fn exits_when_peer_urls_belong_to_two_clusters() -> Result<()> {
         &urls[1],
         ids[0].as_str(),
         &ids[1],
-        "name one cluster only",
+        "peer URLs of one cluster only",
     ];
     assert_exits(&mut syncer, 11, &words).await
 }
@@ -82,7 +82,7 @@ async fn exits_when_primary_endpoints_belong_to_another_cluster() -> Result<()> 
         "--primary-peer-urls",
         ids[0].as_str(),
         &ids[1],
-        "name one cluster only",
+        "specify URLs of one cluster only",
     ];
     assert_exits(&mut syncer, 11, &words).await
 }

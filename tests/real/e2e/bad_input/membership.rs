@@ -65,7 +65,7 @@ async fn conf_changes_that_the_primary_rejects_are_ignored() -> Result<()> {
     let log = syncer.log()?;
     for words in [
         "a peer URL belongs to another member",
-        "was refused, unless",
+        "was rejected, unless",
     ] {
         ensure!(log.contains(words), "no {words:?} in {log}");
     }
@@ -90,10 +90,10 @@ async fn exits_when_another_writer_advances_the_checkpoint() -> Result<()> {
     let log = syncer.log()?;
     ensure!(code == Some(18), "{code:?}: {log}");
     for word in [
-        "another process writes this stream",
+        "another instance or command writes to this stream",
         "the checkpoint -etcd-syncer-meta-/test/checkpoint is",
         "0000000000000abc",
-        "stop one of them",
+        "stop one of the two instances",
     ] {
         ensure!(log.contains(word), "no {word:?} in {log}");
     }

@@ -21,6 +21,7 @@ async fn waits(syncer: &mut Syncer) -> Result<String> {
 async fn ended(syncer: &mut Syncer, code: i32, words: &str) -> Result<String> {
     assert_exits(syncer, code, &[]).await?;
     let log = syncer.log()?;
+    let log = log.replace("\n  hint: ", "; hint: ");
     let line = log.lines().rfind(|line| line.contains(words));
     Ok(line.with_context(|| log.clone())?.to_owned())
 }
@@ -49,8 +50,8 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
     ensure!(output.status.code() == Some(12), "{output:?}");
     let said = String::from_utf8(output.stderr)?;
     let expected = format!(
-        "etcd-syncer: {theirs} is the URL of m0, a running member of the primary: give this program a \
-         URL of its own\n"
+        "etcd-syncer: {theirs} is the URL of m0, a running member of the primary\n  hint: use a \
+         separate peer URL for etcd-syncer\n"
     );
     ensure!(said.ends_with(&expected), "{said}");
 
@@ -70,13 +71,13 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
     let learner = primary.add_learner(&other).await?;
     let (cluster, client) = (primary.cluster_id().await?, &primary.client_endpoints()[0]);
     let expected = format!(
-        "no member of the primary {cluster:x} has the peer URL {ours}, and learner {learner:x} with \
-         {other} holds the place for learners; if it is this one, run `etcdctl --endpoints={client} \
-         member update {learner:x} --peer-urls={ours}`"
+        "no member of the primary {cluster:x} has the peer URL {ours}, and learner {learner:x} \
+         with {other} occupies the learner slot; hint: if that learner is this instance, run \
+         `etcdctl --endpoints={client} member update {learner:x} --peer-urls={ours}`"
     );
     let for_two = format!(
-        "; if it is another replica of this stream, `etcdctl --endpoints={client} member update \
-         {learner:x} --peer-urls={other},{ours}`"
+        "; hint: if that learner is another instance of this stream, `etcdctl \
+         --endpoints={client} member update {learner:x} --peer-urls={other},{ours}`"
     );
     let whole = format!("{expected}{for_two}");
     let known = |status: &serde_json::Value| status["waiting_for"] == whole.as_str();
@@ -89,7 +90,7 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
     let said = ended(&mut syncer, 17, words).await?;
     let advice = format!(
         "add it again with `etcdctl --endpoints={client} member add etcd-syncer-test --learner \
-         --peer-urls={ours}`, then start this process again"
+         --peer-urls={ours}`, then restart etcd-syncer"
     );
     assert_contains_all(&said, &[&advice])?;
     run_quoted_commands(&said).await?;
@@ -114,13 +115,15 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
     let output = run(folder.path(), &args, &[]).await?;
     ensure!(output.status.code() == Some(14), "{output:?}");
     let said = String::from_utf8(output.stderr)?;
-    let expected = "stream \"test\" writes to the same keys of the standby (every key) as stream \
-                    \"default\" is to: did you mean `--stream test`? If not, give them scopes that do \
-                    not meet there (--include-prefix, --exclude-prefix, --rewrite-prefix), or begin \
-                    each stream from etcd with --shared. Only if no \
-                    process runs with `--stream test` any more (it wrote last at ";
+    let expected = [
+        "stream \"default\" overlaps stream \"test\" in the standby (every key)",
+        "hint: to resume the existing stream, pass `--stream test`",
+        "hint: to run both, give them scopes that do not overlap (--include-prefix, \
+         --exclude-prefix, --rewrite-prefix), or start each stream from etcd with --shared",
+        "hint: only if no instance runs with `--stream test` any more (last write at ",
+    ];
     let delete = format!("`etcdctl --endpoints={url} del --prefix -- -etcd-syncer-meta-/test/`");
-    for words in [expected, &delete] {
+    for words in expected.into_iter().chain([delete.as_str()]) {
         ensure!(said.contains(words), "{said}\nfor\n{words}");
     }
     run_quoted_commands(&said).await?;
@@ -149,8 +152,8 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
     let why = waits(&mut syncer).await?;
     let (client, ours) = (&primary.client_endpoints()[0], syncer.peer_url());
     let command = format!(
-        "waiting for `etcdctl --endpoints={client} --user=root member add etcd-syncer-test --learner \
-         --peer-urls={ours}`"
+        "add the learner with `etcdctl --endpoints={client} --user=root member add \
+         etcd-syncer-test --learner --peer-urls={ours}`"
     );
     ensure!(why.ends_with(&command), "{why}");
     run_quoted_commands(&why).await?;
@@ -161,7 +164,7 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
     let mut syncer = Syncer::builder(&primary, &primary)?.spawn()?;
     let words = "primary and standby are the same cluster";
     let said = ended(&mut syncer, 13, words).await?;
-    assert_contains_all(&said, &["--standby-endpoints must name another one"])
+    assert_contains_all(&said, &["set --standby-endpoints to a different cluster"])
 }
 
 /// Before 3.5.31 and 3.6.12, `member update` turns a learner into a voter.
@@ -179,7 +182,9 @@ async fn remove_and_add_is_suggested_where_member_update_is_unsafe() -> Result<(
     };
     let status = syncer.wait_status(&remove, SOON, known).await?;
     let why = status["waiting_for"].as_str().unwrap_or_default();
-    let (this_one, _) = why.split_once("if it is another").unwrap_or_default();
+    let (this_one, _) = why
+        .split_once("if that learner is another")
+        .unwrap_or_default();
     run_quoted_commands(this_one).await?;
     wait_streaming(&mut syncer).await?;
     Ok(())

@@ -116,7 +116,7 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
         ("root", &b"\xef\xbb\xbfword\r\n"[..], "0 streams"),
         ("earlier", b"\xef\xbb\xbfword\r\n", "0 streams"),
         ("root", b"\xff\xfew\0o\0r\0d\0\r\0\n\0", "0 streams"),
-        ("root", b"word \n", "ends with a blank"),
+        ("root", b"word \n", "ends with whitespace"),
     ] {
         std::fs::write(folder.path().join("p"), file)?;
         let args = [

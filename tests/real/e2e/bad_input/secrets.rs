@@ -208,11 +208,14 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let args = [&RUN[..], &[STANDBY, "--config=syncer.yaml"]].concat();
     for (text, words) in [
-        ("standby-password: SECRET", "no option standby-password"),
-        ("SECRET: x", "no option by the name"),
+        (
+            "standby-password: SECRET",
+            "unknown option standby-password",
+        ),
+        ("SECRET: x", "unknown option (name not shown)"),
         ("SECRET", "name-of-option: value"),
         ("standby-user: root\n standby-password: SECRET", "line 2"),
-        ("stream: one\n  standby-password SECRET", "use 1 to 64"),
+        ("stream: one\n  standby-password SECRET", "expected 1 to 64"),
         ("stream: {password: SECRET}", "line 1"),
         ("stream: 'SECRET", "syncer.yaml: "),
         ("stream: *SECRET", "syncer.yaml: "),
@@ -224,7 +227,7 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
         ("peer-insecure-skip-tls-verify: SECRET", "--peer-insecure"),
         (
             "primary-endpoints: 'http://u:SECRET@h:1'",
-            "a password in this URL",
+            "URL contains a user or password",
         ),
         (
             "primary-endpoints: ['http://u:SECRET', 'h']",

@@ -87,7 +87,11 @@ async fn a_standby_that_is_down_at_first_is_waited_for() -> Result<()> {
     standby.stop(0).await?;
     let mut syncer = builder.spawn()?;
     let address = standby.client_address(0)?;
-    let words = ["ask the standby", &address, "is it up"];
+    let words = [
+        "cannot query the standby",
+        &address,
+        "running and reachable",
+    ];
     assert_waits(&mut syncer, "contacting", &words).await?;
     standby.restart(0).await?;
     wait_streaming(&mut syncer).await?;
@@ -143,7 +147,7 @@ async fn oversized_batch_is_split_and_oversized_entry_halts() -> Result<()> {
 
     put_alone(&primary, "before", Vec::new()).await?;
     let index = put_alone(&primary, "large", vec![0; 200_000]).await?;
-    let entry = format!("entry {index} does not fit");
+    let entry = format!("entry {index} is too large for one request");
     let words = [&entry, "--max-request-bytes", "on the standby"];
     assert_halts(&mut syncer, 19, &words).await?;
     // Every entry before the oversized one was replicated.
@@ -200,7 +204,7 @@ async fn low_max_txn_ops_nests_writes_and_oversized_revision_halts() -> Result<(
 
     let index = put_at_once(&primary, "third", 100).await?;
     let entry = format!("entry {index} changes 100 keys");
-    let words = [&entry, "takes 27 at most", "`--max-txn-ops`", "it is 12"];
+    let words = [&entry, "at most 27", "`--max-txn-ops`", "currently 12"];
     assert_halts(&mut syncer, 19, &words).await?;
     let (_, keys) = read_keys(&standby.client().await?).await?;
     ensure!(revisions(&keys, "third").is_empty(), "half a revision");

@@ -18,7 +18,12 @@ async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
     let address = builder.status_address();
     let taken = TcpListener::bind(&address)?;
     let mut syncer = builder.spawn()?;
-    let words = ["--listen-status", &address, "in use", "name another one"];
+    let words = [
+        "--listen-status",
+        &address,
+        "in use",
+        "specify a different one",
+    ];
     assert_exits(&mut syncer, 20, &words).await?;
     drop(taken);
 
@@ -27,7 +32,12 @@ async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
     let address = url.trim_start_matches("http://");
     let taken = TcpListener::bind(address)?;
     let mut syncer = builder.spawn()?;
-    let words = ["--listen-peer-url", address, "in use", "name another one"];
+    let words = [
+        "--listen-peer-url",
+        address,
+        "in use",
+        "specify a different one",
+    ];
     assert_exits(&mut syncer, 20, &words).await?;
     drop(taken);
 
@@ -42,7 +52,12 @@ async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
         .await?;
     let builder = Syncer::builder(&primary, &standby)?.data_dir(folder.path());
     let mut syncer = builder.spawn()?;
-    let words = ["--data-dir", path, "another etcd-syncer", "another folder"];
+    let words = [
+        "--data-dir",
+        path,
+        "another etcd-syncer",
+        "another directory",
+    ];
     assert_exits(&mut syncer, 21, &words).await?;
     // The lock on the data directory is released even if its process is killed.
     holder.kill()?;
@@ -67,7 +82,7 @@ async fn primary_is_refused_as_its_own_standby() -> Result<()> {
     // This is detected from the URLs, without logging in to the cluster.
     let endpoints = primary.client_endpoints().join(",");
     syncer.respawn_with(["--primary-endpoints", &endpoints])?;
-    let words = ["the same cluster", "both name", &endpoints];
+    let words = ["the same cluster", "both contain", &endpoints];
     assert_exits(&mut syncer, 13, &words).await?;
     let (revision, keys) = read_keys(&primary.client().await?).await?;
     ensure!(revision == 1 && keys.is_empty(), "written: {keys:?}");
@@ -98,8 +113,8 @@ async fn standby_with_foreign_keys_or_checkpoint_is_not_modified() -> Result<()>
     let words = [
         "somebody's",
         "\"test\"",
-        "Are the two sides exchanged",
-        "name an empty cluster",
+        "if this cluster is your primary, swap",
+        "use a cluster that has no keys",
     ];
     assert_exits(&mut syncer, 14, &words).await?;
     client.delete("somebody's", None).await?;
@@ -113,9 +128,9 @@ async fn standby_with_foreign_keys_or_checkpoint_is_not_modified() -> Result<()>
         (
             checkpoint(0xabc, us, 9).encode(),
             15,
-            &["cluster abc", &ours, "name the right primary"][..],
+            &["primary abc", &ours, "specify the correct primary"][..],
         ),
-        (b"garbage".to_vec(), 15, &["does not decode", "damaged"]),
+        (b"garbage".to_vec(), 15, &["cannot be decoded", "damaged"]),
         (newer, 15, &["has format 7", "reads formats 3 to 6"]),
     ] {
         store_checkpoint(&mut client, stored).await?;
@@ -138,7 +153,7 @@ async fn wrong_standby_endpoints_are_reported() -> Result<()> {
         ),
         (
             &standby.peer_urls()[0],
-            "this looks like a peer port; client URLs usually end in 2379",
+            "this looks like a peer port; hint: use a client URL, which usually ends in 2379",
         ),
     ];
     for (endpoint, words) in waits {

@@ -20,15 +20,17 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
     let theirs = standby.cluster_id().await?;
     let text = String::from_utf8(output.stdout)?;
     let lines = [
-        "in sync     yes, by the leader's word only: give --primary-endpoints".to_owned(),
+        "in sync     yes, according to the leader (revisions are not verified)\n".to_owned(),
+        "  hint: set --primary-endpoints".to_owned(),
         "stream      test, streaming".to_owned(),
-        "at risk     nothing would be lost with the primary".to_owned(),
-        "log         the primary's would wait ".to_owned(),
+        "at risk     nothing: no unreplicated writes".to_owned(),
+        "headroom    ".to_owned(),
+        "; a longer outage needs a snapshot".to_owned(),
         format!(
-            "replicas    {} writes, and there is no other",
+            "instance    {} is active; no passive instance is configured",
             syncer.peer_url()
         ),
-        format!("standby     {theirs:x}: 0 keys in scope, 0 leases, "),
+        format!("standby     {theirs:x}: 0 keys in scope (counted every minute), 0 leases\n"),
         "check       ".to_owned(),
         "events      ".to_owned(),
     ];
@@ -106,34 +108,30 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
     let ours = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
     let closed = format!("--listen-status=127.0.0.1:{}", free_port()?);
     let far = [ours.as_str(), &closed, &theirs];
-    assert_shows(&far, 1, &["with 0 streams"]).await?;
+    assert_shows(&far, 1, &[": 0 streams"]).await?;
 
     let args = [&theirs, "--check-every=1s", "--lock-ttl=1m"];
     let [mut one, mut two] = attach_pair(&primary, &standby, &args).await?;
     primary.client().await?.put("a", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
-    let wrote = format!("{} wrote last, and the lock is held", one.peer_url());
-    let waits = format!("{} waits", two.peer_url());
+    // The instance is found at the address that it published.
+    let row = format!(
+        "test yes 0 entries 1 active, 1 passive {}",
+        one.status_address()
+    );
+    assert_shows(&far, 0, &[&row, "1 stream, 1 in sync"]).await?;
+    let writer = format!("--listen-status={}", one.status_address());
+    let url = format!("\"url\": \"{}\"", one.peer_url());
     assert_shows(
-        &far,
-        2,
-        &[
-            "stream test in sync unknown",
-            "lag 0 revisions",
-            &wrote,
-            &waits,
-        ],
+        &[&ours, "--json"],
+        0,
+        &[&url, "\"keys\": 1, \"differed\": 0"],
     )
     .await?;
-    let writer = format!("--listen-status={}", one.status_address());
-    let writes = format!("{} writes", one.peer_url());
-    let words = [
-        "in sync yes",
-        "lag 0 entries",
-        &writes,
-        "1 key, no difference",
-    ];
-    assert_shows(&[&ours, &writer], 0, &words).await?;
+    one.pause()?;
+    let words = ["test unknown 0 revisions 1 active", "no response within"];
+    assert_shows(&far, 2, &words).await?;
+    one.resume()?;
     // The headroom is derived from the primary's flag for catch-up entries.
     assert_shows(&[&writer], 0, &["70,000 entries"]).await?;
 
@@ -142,11 +140,7 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
         replica.wait_exit(SOON).await?;
     }
     primary.client().await?.put("b", "", None).await?;
-    let words = [
-        "no process holds the lock",
-        "lag 1 revision ",
-        "is not seen waiting",
-    ];
+    let words = ["test no 1 revision 0 active - no instance is running"];
     assert_shows(&far, 1, &words).await?;
 
     primary.kill(0)?;
@@ -157,7 +151,16 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
         .await?
         .put("-etcd-syncer-meta-/test0/checkpoint", "x", None)
         .await?;
-    assert_shows(&far, 1, &["2 streams", "was promoted", "does not decode"]).await?;
+    assert_shows(
+        &far,
+        1,
+        &[
+            "2 streams",
+            "1 not in sync, 1 promoted",
+            "cannot be decoded",
+        ],
+    )
+    .await?;
     assert_shows(&[&ours, &closed, "--json"], 1, &["\"state\": \"promoted\""]).await?;
     standby.kill(0)?;
     assert_shows(&far, 2, &["onnection refused"]).await

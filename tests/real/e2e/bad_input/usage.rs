@@ -65,7 +65,11 @@ async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
             "http://127.0.0.1:1,ftp://h",
             &["ftp://h", "use https or http"],
         ),
-        ("standby-endpoints", "http://", &["is no URL with a host"]),
+        (
+            "standby-endpoints",
+            "http://",
+            &["expected a URL with a host"],
+        ),
         (
             "listen-peer-url",
             "http://etcd.example.com:2380",
@@ -84,15 +88,19 @@ async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
         ("listen-status", "2391", &["IP:PORT"]),
         ("stream", "a/b", &["letters, digits"]),
         ("stream", "a b", &["letters, digits"]),
-        ("stream", "..", &["no dot in front"]),
+        ("stream", "..", &["not starting with a dot"]),
         ("history", "none", &["auto, keep, last"]),
         ("log-format", "xml", &["text, json"]),
         ("batch-ops-max", "0", &["at least 1"]),
         ("receive-bytes-max", "1", &["at least 16777216"]),
         ("standby-timeout", "5 parsecs", &["standby-timeout"]),
-        ("standby-timeout", "0s", &["longer than nothing"]),
-        ("include-prefix", "", &["an empty prefix is every key"]),
-        ("include-prefix", "a/, b/", &["blanks at its ends", "\\x20"]),
+        ("standby-timeout", "0s", &["greater than zero"]),
+        ("include-prefix", "", &["an empty prefix matches every key"]),
+        (
+            "include-prefix",
+            "a/, b/",
+            &["leading or trailing whitespace", "\\x20"],
+        ),
         ("include-prefix", "a\\q", &["\\xHH"]),
         (
             "include-prefix",
@@ -102,20 +110,20 @@ async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
         (
             "exclude-prefix",
             "a/,,b/",
-            &["an empty prefix is every key"],
+            &["an empty prefix matches every key"],
         ),
         (
             "exclude-prefix",
             "-etcd-syncer-meta-/x",
-            &["no key that is included begins so"],
+            &["no included key has this prefix"],
         ),
-        ("rewrite-prefix", "a/", &["write it as FROM=TO"]),
-        ("rewrite-prefix", "a/=", &["would have no name"]),
-        ("rewrite-prefix", "a/=b/,a/=c/", &["only one of them"]),
+        ("rewrite-prefix", "a/", &["expected FROM=TO"]),
+        ("rewrite-prefix", "a/=", &["would have an empty name"]),
+        ("rewrite-prefix", "a/=b/,a/=c/", &["conflict"]),
         (
             "rewrite-prefix",
             "a/=-etcd-syncer-meta-/",
-            &["keys of etcd-syncer itself"],
+            &["reserved for etcd-syncer"],
         ),
         (
             "rewrite-prefix",
@@ -162,11 +170,11 @@ async fn conflicting_prefixes_are_reported() -> Result<()> {
     for (rest, words) in [
         (
             &[("exclude-prefix", "c/")][..],
-            &["--exclude-prefix c/", "no key that is included"][..],
+            &["--exclude-prefix c/", "no included key"][..],
         ),
         (
             &[("exclude-prefix", "a")],
-            &["--include-prefix a/", "takes all of it out"],
+            &["--include-prefix a/", "excludes all of these keys"],
         ),
         (
             &[("rewrite-prefix", "c/=d/")],
@@ -187,10 +195,10 @@ async fn conflicting_prefixes_are_reported() -> Result<()> {
     std::fs::write(&file, "rewrite-prefix: [a/=c/]\nexclude-prefix: x/\n")?;
     let args = flags(&[("config", file.to_str())]);
     let envs = [("ETCD_SYNCER_INCLUDE_PREFIX", "a/,b/")];
-    let words = ["--exclude-prefix x/", "no key that is included"];
+    let words = ["--exclude-prefix x/", "no included key"];
     assert_code(folder.path(), &args, &envs, USAGE, &words).await?;
     let envs = [("ETCD_SYNCER_INCLUDE_PREFIX", "")];
-    let words = ["--include-prefix", "unset its variable"];
+    let words = ["--include-prefix", "unset its environment variable"];
     assert_code(folder.path(), &args, &envs, USAGE, &words).await
 }
 
@@ -234,7 +242,7 @@ async fn invalid_config_file_is_reported_with_path_and_line() -> Result<()> {
         ),
         (
             "primary-peer-urls: {a: b}\n",
-            &["a text with commas, or a list of texts"],
+            &["a comma-separated string, or a list of strings"],
         ),
         ("stream: [\n", &["line"]),
     ] {

@@ -82,14 +82,14 @@ async fn halfway(version: Version) -> Result<()> {
     // The WAL alone cannot finish the installation: it does not contain the earlier keys.
     let wal = format!("{data_dir}/member/wal");
     let alone = ["--data-dir", &wal, "--primary-version", &release];
-    let words = ["between two states", "--data-dir"];
+    let words = ["installation did not finish", "--data-dir"];
     assert_replay_refused(&standby, &alone, 16, &words).await?;
     let early = [&args[..], &["--until-index", "1"]].concat();
     assert_replay_refused(
         &standby,
         &early,
         16,
-        &["between two states", "--until-index"],
+        &["installation did not finish", "--until-index"],
     )
     .await?;
 
@@ -119,7 +119,7 @@ async fn halfway(version: Version) -> Result<()> {
     resync.args(["resync", "--stream", STREAM, "--standby-endpoints"]);
     let done = resync.arg(standby.client_endpoints().join(",")).output()?;
     ensure!(done.status.success(), "{done:?}");
-    let words = ["between two states", "--data-dir"];
+    let words = ["installation did not finish", "--data-dir"];
     assert_replay_refused(&standby, &alone, 16, &words).await?;
     replay_report(&standby, &with_dump).await?;
     primary.restart(0).await?;

@@ -53,7 +53,7 @@ async fn mistake(version: Version) -> Result<()> {
 
     let back = args("--until-index", (index - 1).to_string());
     let back: Vec<&str> = back.iter().map(String::as_str).collect();
-    let words = ["nothing is taken back", "--until-index"];
+    let words = ["cannot roll it back", "--until-index"];
     assert_replay_refused(&standby, &back, 16, &words).await?;
 
     // Without a limit, the replay applies the remaining entries.

@@ -30,7 +30,7 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
         for key in ["app/1", "copy.", "other/2"] {
             theirs.put(key, "theirs", None).await?;
         }
-        assert_replay_refused(standby, &plain, 14, &["holds keys", "app/1"]).await?;
+        assert_replay_refused(standby, &plain, 14, &["is not empty", "app/1"]).await?;
         let scoped = [&plain[..], &scope].concat();
         replay_report(standby, &scoped).await?;
         let held = keys(standby).await?;
@@ -39,7 +39,7 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
         let value = value.kvs().first().map(|kv| kv.value().to_vec());
         ensure!(value.as_deref() == Some(b"theirs"), "{value:?}");
         // A stream's scope cannot change.
-        assert_replay_refused(standby, &plain, 15, &["another scope", "app/tmp/"]).await?;
+        assert_replay_refused(standby, &plain, 15, &["different scope", "app/tmp/"]).await?;
         let again = replay_report(standby, &scoped).await?;
         ensure!(again["batches"] == 0, "{again}");
     }

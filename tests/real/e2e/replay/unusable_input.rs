@@ -40,7 +40,7 @@ async fn unusable_data_directories_are_refused() -> Result<()> {
 
     let report = replay_report(&standby, &of_primary).await?;
     ensure!(report["to_index"].as_u64() > Some(0), "{report}");
-    let words = ["was made from cluster", "--stream"];
+    let words = ["belongs to primary", "--stream"];
     assert_replay_refused(&standby, &["--data-dir", &foreign], 15, &words).await?;
     let same = ["--data-dir", &dir, "--data-dir", &dir];
     assert_replay_refused(&standby, &same, 1, &["both belong to member"]).await

@@ -30,9 +30,9 @@ async fn the_lock_of_another_instance_is_not_renewed() -> Result<()> {
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     let left = client.clone().lease_time_to_live(lock, None).await?.ttl();
     ensure!(left <= 597, "{left} s are left");
-    ensure!(!syncer.log()?.contains("ours again"), "{}", syncer.log()?);
+    ensure!(!syncer.log()?.contains("reacquired"), "{}", syncer.log()?);
     client.clone().lease_revoke(lock).await?;
-    wait_logged(&syncer, "the lock is ours again").await
+    wait_logged(&syncer, "reacquired the lock").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -54,7 +54,7 @@ async fn a_failing_dump_does_not_hide_a_halt() -> Result<()> {
         wait_phase(&mut syncer, "halted").await?;
         let reason = syncer.status().await?["halted"]["reason"].to_string();
         ensure!(reason.contains("--max-request-bytes"), "{reason}");
-        wait_logged(&syncer, "cannot dump the state").await?;
+        wait_logged(&syncer, "cannot write --dump-state").await?;
     }
     Ok(())
 }
@@ -71,7 +71,7 @@ async fn only_copy_of_a_lost_primary_is_installed_before_a_handover() -> Result<
     let first = builder()?
         .standby_endpoints(vec![link.url.clone()])
         .spawn()?;
-    wait_logged(&first, "the lock is ours").await?;
+    wait_logged(&first, "acquired the lock").await?;
     let _second = builder()?.spawn()?;
     wait_logged(&first, "read the snapshot").await?;
     put_last(&primary.client().await?).await?;

@@ -3,6 +3,7 @@
 
 mod caveats;
 mod instances;
+mod many_streams;
 mod permissions;
 mod proxies;
 mod snapshots;
@@ -153,8 +154,8 @@ async fn restored_primary_halts_the_watch_without_modifying_the_standby() -> Res
     // After a restore with a bumped revision, no key of the primary contradicts the standby.
     let bump: &[&str] = &["--bump-revision=1000000", "--mark-compacted"];
     for (writes, args, why) in [
-        (5, &[][..], "has other events"),
-        (0, &[], "it is at revision 1"),
+        (5, &[][..], "has different events"),
+        (0, &[], "the primary is at revision 1"),
         (0, bump, "log is too short"),
     ] {
         primary.client().await?.put("only here", "", None).await?;
@@ -167,7 +168,7 @@ async fn restored_primary_halts_the_watch_without_modifying_the_standby() -> Res
             // Entries without a revision lengthen the raft log, which hides that it is new.
             client.lease_grant(600, None).await?;
         }
-        for why in [why, "an earlier process"] {
+        for why in [why, "an earlier run detected"] {
             syncer.respawn_with::<&str>([])?;
             wait_phase(&mut syncer, "halted").await?;
             ensure!(syncer.log()?.contains(why), "{}", syncer.log()?);
@@ -176,7 +177,7 @@ async fn restored_primary_halts_the_watch_without_modifying_the_standby() -> Res
             let urls = endpoints(&primary);
             let (is_done, text) =
                 run_subcommand(args[0], &standby, &[&args[1..], &[&urls]].concat()).await?;
-            ensure!(!is_done && text.contains("another history"), "{text}");
+            ensure!(!is_done && text.contains("a different history"), "{text}");
         }
         assert_eq!(
             standby

@@ -64,7 +64,7 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
                 "attach",
                 both,
                 &["--source", "watch"],
-                "give --primary-user role root"
+                "grant role root to --primary-user"
             )
             .await?
         );
@@ -76,7 +76,7 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
                 "switch",
                 both,
                 &["--yes"],
-                "must have role root to freeze it"
+                "must have role root to freeze the primary"
             )
             .await?
         );
@@ -134,7 +134,7 @@ async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
                 "attach",
                 both,
                 &["--source=watch"],
-                "name one prefix that it may read"
+                "one stream per readable prefix"
             )
             .await?
         );
@@ -143,7 +143,7 @@ async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
                 "attach",
                 both,
                 &["--source=watch", prefix],
-                "let --primary-user read all keys"
+                "grant --primary-user permission to read all keys"
             )
             .await?
         );
@@ -151,7 +151,7 @@ async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
         let mut syncer = watching(&primary, &standby, &[prefix]).await?;
         run_workload(&primary, 2).await?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
-        says("check", both, &[], "needs role root there").await?;
+        says("check", both, &[], "needs role root").await?;
         let mut root = primary.client().await?;
         let differences = key_differences(
             &read_keys(&root).await?.1,

@@ -154,7 +154,7 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
     tenant.put("a", "", None).await?;
     all.put("theirs/secret", "", None).await?;
     let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
-    wait_logged(&syncer, "a snapshot has other keys than a read").await?;
+    wait_logged(&syncer, "a snapshot and a range read return different keys").await?;
     tenant.put("b", "", None).await?;
     all.put("theirs/secret", "", None).await?;
     wait_in_sync(&mut syncer, &primary).await?;

@@ -45,7 +45,7 @@ async fn defragments_during_transfer(source: Source) -> Result<()> {
     primary
         .etcdctl(&["defrag", "--command-timeout=20s"])
         .await?;
-    wait_logged(&syncer, "may have blocked a defragmentation").await?;
+    wait_logged(&syncer, "may have been blocking a defragmentation").await?;
     drop(link);
     Ok(())
 }
@@ -95,6 +95,10 @@ async fn a_snapshot_is_limited_in_size_and_repeated_after_a_failure() -> Result<
     relay.cut();
     wait_logged(&syncer, "cannot get a snapshot of the primary").await?;
     wait_in_sync(&mut syncer, &primary).await?;
-    ensure!(!syncer.log()?.contains("in pages"), "{}", syncer.log()?);
+    ensure!(
+        !syncer.log()?.contains("with range reads"),
+        "{}",
+        syncer.log()?
+    );
     assert_aligned(&primary, &standby).await
 }

@@ -43,10 +43,7 @@ async fn a_restored_primary_deletes_no_key_in_a_promotion() -> Result<()> {
         }
         let args = ["--dry-run", "--force", &endpoints(&primary)];
         let (_, text) = run_subcommand("promote", &standby, &args).await?;
-        ensure!(
-            text.contains("nothing is brought over"),
-            "{restore:?}: {text}"
-        );
+        ensure!(text.contains("nothing is recovered"), "{restore:?}: {text}");
         primary.stop(0).await?;
         let disk = format!("--data-dir={}", primary.data_dir(0)?.display());
         let (is_done, text) = run_subcommand("promote", &standby, &["--yes", &disk]).await?;
@@ -96,7 +93,7 @@ async fn lagging_member_removes_no_user_or_lease_in_a_promotion() -> Result<()> 
     primary.restart(0).await?;
     let urls = endpoints(&primary);
     let done = report("promote", &standby, &["--yes", "--force", &urls]).await?;
-    ensure!(done.to_string().contains("brought users"), "{done}");
+    ensure!(done.to_string().contains("recovered users"), "{done}");
     has_users().await?;
     assert_eq!(
         copy.lease_time_to_live(lease, None).await?.granted_ttl(),

@@ -20,7 +20,7 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         seed(&primary, &mut standby, &["--source=watch"]).await?;
         let urls = endpoints(&primary);
         let (is_done, text) = run_subcommand("switch", &standby, &["--yes", &urls]).await?;
-        ensure!(!is_done && text.contains("no syncer watches"), "{text}");
+        ensure!(!is_done && text.contains("instance is watching"), "{text}");
         let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
         run_workload(&primary, 1).await?;
         assert_aligned(&primary, &standby).await?;

@@ -225,7 +225,7 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
     let plain = format!("--zookeeper-servers={}/prod", zookeeper.connect_string());
     let (code, text) = outcome("check", &etcd, &[&plain]).await?;
     ensure!(
-        code == Some(2) && text.contains("may not be read"),
+        code == Some(2) && text.contains("whose node cannot be read"),
         "{text}"
     );
     ensure!(!syncer.log()?.contains("s3cret"));

@@ -54,7 +54,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     syncer.respawn()?;
     let reason = wait_reason(
         &mut syncer,
-        "108 keys: /dubbo is not the node that was copied",
+        "108 keys: /dubbo is not the node that was replicated",
     )
     .await?;
     let (code, text) = outcome("allow-deletions", &etcd, &[]).await?;

@@ -109,7 +109,7 @@ async fn an_enforced_login_is_reported_with_its_option() -> Result<()> {
     let zookeeper = ZooKeeper::start_with("3.9", 1, settings);
     let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
     let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
-    wait_reason(&mut syncer, "requires a login: set --zookeeper-user")
+    wait_reason(&mut syncer, "requires a login; hint: set --zookeeper-user")
         .await
         .map(drop)
 }
@@ -127,11 +127,7 @@ async fn a_response_above_the_limit_is_refused() -> Result<()> {
         .args([format!("--receive-bytes-max={}", 16 << 20)])
         .spawn()?;
     eventually("the list is refused", PATIENCE, async || {
-        ensure!(
-            syncer
-                .log()?
-                .contains("bytes, more than --receive-bytes-max")
-        );
+        ensure!(syncer.log()?.contains("bytes exceeds --receive-bytes-max"));
         Ok(())
     })
     .await?;

@@ -68,7 +68,7 @@ async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
         )
         .await?;
     ensure!(
-        !shown.contains("hello") && shown.contains("2 keys of other writers"),
+        !shown.contains("hello") && shown.contains("2 keys of other clients"),
         "{shown}"
     );
     wait_keys(&etcd, &expected).await?;
@@ -109,7 +109,7 @@ async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
         ("promote", vec!["--yes"], "follows ZooKeeper"),
         ("switch", vec!["--yes", &primary], "follows ZooKeeper"),
         ("drill", vec![&tools], "follows ZooKeeper"),
-        ("resync", vec![], "follows ZooKeeper"),
+        ("resync", vec![], "replicates ZooKeeper"),
         ("attach", vec![&servers], "needs no learner"),
         ("run", vec![&servers, &primary], "is for an etcd primary"),
         (
@@ -139,7 +139,7 @@ async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
     let mut second = stream(&zookeeper.connect_string(), &etcd)?
         .stream("second")
         .spawn()?;
-    wait_reason(&mut second, "stream \"test\" has no process").await?;
+    wait_reason(&mut second, "stream \"test\" has no running instance").await?;
     let flags = flags.replace("--stream=test", "--stream=second");
     terminal
         .run(&format!("etcd-syncer check --repair --take {flags}"), "")

@@ -1,0 +1,214 @@
+//! Tests several streams that split one primary by prefix: their cost in the standby, the table of
+//! `status`, and `--all-streams`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use etcd_client::PutOptions;
+use futures_util::future::try_join_all;
+use serde_json::Value;
+
+use super::{SOON, clusters, endpoints};
+use crate::harness::{
+    Cluster, Source, Syncer, Version, eventually, read_keys, wait_in_sync,
+    wait_same_keys_and_values,
+};
+
+/// The first stream starts on an empty standby, and is aligned until the others write.
+async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<Vec<Syncer>> {
+    let mut client = primary.client().await?;
+    let mut syncers = Vec::new();
+    for number in 0..count {
+        let lease = client.lease_grant(600, None).await?.id();
+        let leased = PutOptions::new().with_lease(lease);
+        client
+            .put(format!("/{number}/lock"), "", Some(leased))
+            .await?;
+        let builder = Syncer::builder(primary, standby)?.source(Source::Watch);
+        let builder = builder.stream(&format!("s{number}"));
+        syncers.push(
+            builder
+                .args([format!("--include-prefix=/{number}/")])
+                .spawn()?,
+        );
+    }
+    try_join_all(syncers.iter_mut().map(|it| wait_in_sync(it, primary))).await?;
+    Ok(syncers)
+}
+
+/// Runs a command on the standby without `--stream`. Returns its exit code and all its output.
+async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let endpoints = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
+    let output = command.args(args).arg(endpoints).output().await?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    Ok((output.status.code(), text))
+}
+
+async fn states(standby: &Cluster) -> Result<Vec<Value>> {
+    let shown: Value = serde_json::from_str(&run(standby, &["status", "--json"]).await?.1)?;
+    let streams = shown["streams"].as_array().into_iter().flatten();
+    Ok(streams.map(|stream| stream["state"].clone()).collect())
+}
+
+async fn assert_leases_attached(standby: &Cluster, count: usize) -> Result<()> {
+    for number in 0..count {
+        let key = format!("/{number}/lock");
+        let found = standby.client().await?.get(key, None).await?;
+        ensure!(found.kvs().iter().any(|kv| kv.lease() != 0), "{found:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> {
+    const WRITES: i64 = 60;
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let mut syncers = streams(&primary, &standby, 8).await?;
+    let (mut client, theirs) = (primary.client().await?, standby.client().await?);
+    let (before, _) = read_keys(&theirs).await?;
+    for number in 0..WRITES {
+        client.put("/7/key", number.to_string(), None).await?;
+        tokio::time::sleep(Duration::from_millis(125)).await;
+    }
+    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    let transactions = read_keys(&theirs).await?.0 - before;
+    ensure!(transactions <= 2 * WRITES, "{transactions} transactions");
+    let all_in_sync = eventually("all are in sync", SOON, async || {
+        let (code, table) = run(&standby, &["status"]).await?;
+        ensure!(code == Some(0) && table.lines().count() == 10, "{table}");
+        Ok(())
+    });
+    all_in_sync.await?;
+
+    // A command does not wait for the deferred checkpoint's time limit.
+    let began = Instant::now();
+    let (code, text) = run(&standby, &["check", "--stream=s3", &endpoints(&primary)]).await?;
+    ensure!(code == Some(0) && began.elapsed().as_secs() < 20, "{text}");
+
+    // A killed stream resumes from its older checkpoint, and misses nothing.
+    client.put("/7/key", "last", None).await?;
+    syncers[2].kill()?;
+    client.put("/2/key", "", None).await?;
+    let only_that_one = eventually("status names the stream", SOON, async || {
+        let (code, table) = run(&standby, &["status"]).await?;
+        let broken: Vec<_> = table.lines().filter(|line| line.contains(" no ")).collect();
+        ensure!(
+            code == Some(1) && broken.len() == 1 && broken[0].starts_with("s2 "),
+            "{table}"
+        );
+        Ok(())
+    });
+    only_that_one.await?;
+    syncers[2].respawn()?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let _syncers = streams(&primary, &standby, 2).await?;
+    let (directory, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
+    let closed = format!("http://127.0.0.1:{}", crate::harness::free_port()?);
+    for (stream, url) in [("s0", url), ("late", url), ("far", &closed)] {
+        let text = format!("stream: {stream}\nsource: watch\nstandby-endpoints: {url}\n");
+        std::fs::write(directory.path().join(format!("{stream}.yaml")), text)?;
+    }
+    for (args, code, words) in [
+        (&["s0.yaml"][..], 0, "2 streams, 2 in sync"),
+        (
+            &["--config=s0.yaml", "--all-streams"],
+            0,
+            "2 streams, 2 in sync",
+        ),
+        (&["s0.yaml", "late.yaml"], 1, "never started"),
+        (&["far.yaml", "s0.yaml"], 2, "2 streams, 2 in sync"),
+        (&["far.yaml", "s0.yaml", "--json"], 2, "\"standbys\""),
+        (&["absent.yaml"], 64, "absent.yaml"),
+    ] {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let command = command
+            .arg("status")
+            .args(args)
+            .current_dir(directory.path());
+        let output = command.output().await?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(
+            output.status.code() == Some(code) && text.contains(words),
+            "{args:?}: {text}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_names_the_other_streams_or_takes_all() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6).await?;
+    let _syncers = streams(&primary, &standby, 4).await?;
+    let (code, text) = run(&standby, &["promote", "--all-streams", "--yes"]).await?;
+    ensure!(code == Some(1) && text.contains("split brain"), "{text}");
+    ensure!(states(&standby).await? == ["streaming"; 4]);
+
+    primary.kill(0)?;
+    let (code, text) = run(&standby, &["promote", "--stream=s1", "--yes"]).await?;
+    ensure!(code == Some(0) && text.contains("s0, s2, s3"), "{text}");
+    ensure!(!text.contains("now accepts writes."), "{text}");
+
+    let directory = tempfile::tempdir()?;
+    let log = directory.path().join("hook");
+    let hook = format!("--on-open=echo $ON_OPEN_STREAM >> {}", log.display());
+    let (code, text) = run(&standby, &["promote", "--all-streams", "--yes", &hook]).await?;
+    ensure!(
+        code == Some(0) && text.contains("now accepts writes."),
+        "{text}"
+    );
+    ensure!(std::fs::read_to_string(log)? == "s0,s1,s2,s3\n");
+    ensure!(states(&standby).await? == ["promoted"; 4]);
+    assert_leases_attached(&standby, 4).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_5).await?;
+    let mut syncers = streams(&primary, &standby, 4).await?;
+    let from = endpoints(&primary);
+    let switch = ["switch", "--all-streams", "--yes", &from];
+
+    // One stream that cannot follow stops all, before the primary is frozen.
+    syncers[2].terminate()?;
+    syncers[2].wait_exit(SOON).await?;
+    let (code, text) = run(&standby, &switch).await?;
+    ensure!(code == Some(1) && text.contains("stream \"s2\""), "{text}");
+    ensure!(states(&standby).await? == ["streaming"; 4]);
+    let mut client = primary.client().await?;
+    client.put("/2/key", "", None).await?;
+    syncers[2].respawn()?;
+    wait_in_sync(&mut syncers[2], &primary).await?;
+
+    let writing = async {
+        for number in 0_u64.. {
+            let key = format!("/{}/{number}", number % 2);
+            if client.put(key, "", None).await.is_err() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        std::future::pending().await
+    };
+    let (code, text) = tokio::select! {
+        switched = run(&standby, &switch) => switched?,
+        never = writing => never,
+    };
+    ensure!(code == Some(0), "{text}");
+    ensure!(client.put("/0/late", "", None).await.is_err());
+    ensure!(states(&standby).await? == ["promoted"; 4]);
+    assert_leases_attached(&standby, 4).await?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+
+    for abort in ["--all-streams", "--stream=s0"] {
+        let (code, text) = run(&standby, &["switch", "--abort", abort, &from]).await?;
+        ensure!(code == Some(1), "{text}");
+        ensure!(client.put("/0/late", "", None).await.is_err());
+    }
+    Ok(())
+}
