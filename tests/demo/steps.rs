@@ -12,7 +12,7 @@ use crate::harness::{
 use crate::screen::Screen;
 use crate::{Args, load, switchover};
 
-const ATTACHED_WITHIN: Duration = Duration::from_secs(60);
+const READY_WITHIN: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(args: &Args) -> Result<()> {
     let screen = &mut Screen::new();
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     screen.quote(&config);
     let commands = Commands::new(&config)?;
     seed(screen, &commands, &primary, &mut standby).await?;
-    let mut syncer = replicate(screen, &commands, &primary, builder).await?;
+    let syncer = replicate(screen, &commands, &primary, builder).await?;
     let clients = start_clients(screen, &primary).await?;
     load::run(
         screen,
@@ -51,10 +51,16 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     )
     .await?;
     screen.say("\n6. Check the replication status, and compare every key of the two clusters.");
-    wait_in_sync(&mut syncer, &primary).await?;
-    commands.show(screen, "status").await?;
+    // `status` exits with 1 while a busy machine keeps the standby from being in sync.
+    let status = async || commands.run("status").await;
+    let status = eventually("the standby is in sync", READY_WITHIN, status).await?;
+    screen.say("   $ etcd-syncer status");
+    screen.quote(&status);
     commands.show(screen, "check").await?;
-    switchover::run(screen, &commands, &clients, &standby).await?;
+    if let Err(error) = switchover::run(screen, &commands, &clients, &standby).await {
+        // The log reports merged revisions, after which a watch can be cancelled or repeat a key.
+        bail!("{error:#}\n\netcd-syncer's log:\n{}", syncer.log()?);
+    }
     screen.say(
         "\nThis was a switchover, which needs a healthy primary. If the primary is lost, you fail \
          over with\n`etcd-syncer promote`: the latest writes may be lost, and clients must \
@@ -121,7 +127,7 @@ async fn replicate(
     );
     // etcd rejects a new member until all members have been connected for 5 seconds.
     let attach = async || commands.run("attach --yes").await;
-    eventually("the learner is added", ATTACHED_WITHIN, attach).await?;
+    eventually("the learner is added", READY_WITHIN, attach).await?;
     screen.say("   $ etcd-syncer run &");
     let mut syncer = builder.env(CONFIG_VARIABLE, commands.config()).spawn()?;
     wait_in_sync(&mut syncer, primary).await?;
