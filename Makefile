@@ -1,15 +1,23 @@
-# Everything a person or CI runs. `make test` and `make demo` set up what they need.
+# The entry points for developers and CI. Each target installs the tools that it needs.
 
-.PHONY: help setup build dist lint fast test check demo bench soak monitoring page
+.PHONY: help setup build dist image lint fast chart test check demo bench soak soak-kubernetes \
+  monitoring page
 
 CARGO ?= cargo
-# More than there are processors, as most tests wait for clusters much of their time.
+# More than the number of processors, because most tests spend their time waiting for clusters.
 TEST_THREADS ?= 4
-# How long random histories are made on real clusters by `make soak`, beside what it does anyway.
+# How long `make soak` generates random histories on real clusters.
 MINUTES ?= 10
+# The architecture for `make dist` and `make image`: x86_64 or aarch64.
+MACHINE ?= $(shell uname -m)
+ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
+# An existing static binary for `make image`, in place of running `make dist`.
+BINARY =
+# The scenarios for `make soak-kubernetes`; all by default.
+SCENARIOS =
 
 help:
-	@echo "make demo    replicate a real etcd cluster into another one, lose the first, and go on"
+	@echo "make demo    replicate a real etcd cluster to a standby, kill the primary, and fail over"
 	@echo "make fast    the tests that run no etcd; ONLY=pipeline: those with that word in their path"
 	@echo "make lint    the formatters and linters of all languages"
 	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7"
@@ -17,10 +25,13 @@ help:
 	@echo "make bench   rates, lag and promotion times beside etcdctl make-mirror; BENCH=--help"
 	@echo "make soak    what a learner costs its primary, kills and losses by the hundred, and"
 	@echo "             MINUTES=$(MINUTES) of random histories"
+	@echo "make soak-kubernetes    the image and the chart on a real cluster; needs root"
+	@echo "make chart   lint and render the Helm chart and the kustomize overlays"
 	@echo "make page    the status page in a real browser: pictures, and errors of accessibility"
 	@echo "make monitoring    the alerts by promtool, without anything else"
 	@echo "make build   the release binary, target/release/etcd-syncer"
 	@echo "make dist    a static binary, a tarball and a Debian package, in target/dist"
+	@echo "make image   an OCI image, in target/image; BINARY=FILE uses an existing static binary"
 
 setup:
 	@tests/setup.sh
@@ -32,6 +43,9 @@ build:
 dist:
 	@tests/setup.sh build
 	deploy/dist.sh $(MACHINE)
+
+image: $(if $(BINARY),,dist)
+	deploy/image.sh $(or $(BINARY),target/dist/etcd-syncer-linux-$(ARCHITECTURE))
 
 lint:
 	@tests/setup.sh lint
@@ -45,7 +59,11 @@ fast:
 	@tests/setup.sh build
 	$(CARGO) test --lib --test fast -- --test-threads=$(TEST_THREADS) $(ONLY)
 
-test: setup
+chart:
+	@tests/setup.sh chart
+	tests/kubernetes/chart.sh
+
+test: setup chart
 	$(CARGO) test --no-fail-fast -- --test-threads=$(TEST_THREADS)
 
 check: lint test
@@ -72,6 +90,11 @@ soak: setup
 	  $(CARGO) test --release --test main replay::lost -- --test-threads=1 --nocapture
 	ETCD_SYNCER_TEST_MINUTES=$(MINUTES) ETCD_SYNCER_TEST_RELEASES=all \
 	  $(CARGO) test --release --test main histories::random -- --test-threads=1 --nocapture
+	$(MAKE) soak-kubernetes
+
+soak-kubernetes: setup image
+	@tests/setup.sh cluster
+	tests/kubernetes/soak.sh target/image/etcd-syncer-$(ARCHITECTURE).tar $(SCENARIOS)
 
 monitoring:
 	promtool=$$(tests/monitoring/install.sh) && cd deploy/monitoring && \

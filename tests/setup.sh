@@ -3,10 +3,12 @@
 #
 #   tests/setup.sh build    protoc
 #   tests/setup.sh lint     also the linters
+#   tests/setup.sh chart    jq, helm, kustomize, yq (needs micromamba or Go)
+#   tests/setup.sh cluster  a Kubernetes cluster with nodes (needs micromamba)
 #   tests/setup.sh soak     PostgreSQL, Patroni, a Kubernetes control plane (needs micromamba)
-#   tests/setup.sh          protoc, openssl, HAProxy, socat, four releases of etcd, two of ZooKeeper, promtool
+#   tests/setup.sh          protoc, openssl, HAProxy, socat, four versions of etcd, two of ZooKeeper, promtool
 #
-# Debian's packages are installed only for root. Other users are told the command.
+# Debian's packages are installed only for root. For other users, the script prints the command.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -38,6 +40,14 @@ case ${1:-all} in
     cd "$here/lint"
     [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
     ;;
+  chart)
+    need jq:jq
+    "$here/kubernetes/tools.sh" > /dev/null
+    ;;
+  cluster)
+    need jq:jq ip:iproute2 pgrep:procps
+    "$here/kubernetes/cluster.sh" install > /dev/null
+    ;;
   soak)
     need pg_ctlcluster:postgresql
     "$here/patroni/install.sh"
@@ -50,7 +60,7 @@ case ${1:-all} in
     "$here/monitoring/install.sh"
     ;;
   *)
-    echo "usage: $0 [build|lint|soak]" >&2
+    echo "usage: $0 [build|lint|chart|cluster|soak]" >&2
     exit 64
     ;;
 esac

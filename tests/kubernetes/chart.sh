@@ -1,0 +1,253 @@
+#!/usr/bin/env bash
+#
+# Lints and renders the Helm chart and the kustomize overlays, and checks deploy/image.sh. It needs
+# neither a cluster nor root.
+#
+# The jq filters in single quotes contain Kubernetes' $(VARIABLE) references and jq's variables.
+# shellcheck disable=SC2016
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+PATH=$(tests/kubernetes/tools.sh):$PATH
+helm=${HELM:-helm}
+chart=deploy/helm/etcd-syncer
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+fail() {
+  echo "chart.sh: FAILED: $*" >&2
+  exit 1
+}
+
+cat > "$work/base.yaml" << 'END'
+defaults:
+  config:
+    primary-peer-urls: http://primary:2380
+    primary-endpoints: http://primary:2379
+    standby-endpoints: http://standby:2379
+END
+monitoring='monitoring: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}'
+
+# Arguments: [HELM-OPTION...]. Reads values, and prints the manifest of the release "dr".
+template() {
+  "$helm" template dr "$chart" --namespace sync --values "$work/base.yaml" --values - "$@" 2> "$work/errors"
+}
+
+as_json() {
+  yq --output-format json | jq --slurp 'map(select(. != null))'
+}
+
+# Like `template`, but keeps the objects for `check`.
+render() {
+  template "$@" | as_json > "$work/objects.json" || fail "$(cat "$work/errors")"
+}
+
+# `variables` expands references as the kubelet does, for pod 0.
+definitions='
+  def object($kind; $name): first(.[] | select(.kind == $kind and .metadata.name == $name)) // null;
+  def set($name): object("StatefulSet"; "dr-" + $name);
+  def pod: .spec.template.spec;
+  def config($name): object("ConfigMap"; "dr-" + $name).data["etcd-syncer.yaml"] | split("\n")[:-1];
+  def variables: . as $set | {
+      "metadata.name": (.metadata.name + "-0"), "metadata.namespace": .metadata.namespace, "status.hostIP": "NODE"
+    } as $fields
+    | reduce pod.containers[0].env[] as $variable ({}; . as $known | .[$variable.name] = (
+        $variable.valueFrom.fieldRef.fieldPath as $path
+        | if $path then $fields[$path] // $set.spec.template.metadata.annotations[$path[22:-2]]
+          else $variable.value | gsub("\\$\\((?<name>\\w+)\\)"; $known[.name] // "UNDEFINED") end))
+    | with_entries(select(.key | startswith("ETCD_SYNCER_")) | .key |= ltrimstr("ETCD_SYNCER_"));'
+
+query() {
+  jq --sort-keys "$definitions $1" "${2:-$work/objects.json}"
+}
+
+# Arguments: WHAT FILTER EXPECTED
+check() {
+  local expected found
+  expected=$(jq --null-input --sort-keys "$3")
+  found=$(query "$2")
+  diff <(echo "$expected") <(echo "$found") >&2 || fail "$1"
+}
+
+# Arguments: VALUES WORD. Helm must reject the values with a message that contains the word.
+rejects() {
+  ! template <<< "$1" > /dev/null || fail "accepted: $1"
+  grep -qF -- "$2" "$work/errors" || fail "no '$2' in: $(cat "$work/errors")"
+}
+
+lint() {
+  local version
+  sed -n '/^# values.yaml$/,/^```/p' docs/kubernetes.md | sed '$d' > "$work/manual.yaml"
+  echo "$monitoring" >> "$work/manual.yaml"
+  "$helm" lint --strict "$chart" --values "$work/manual.yaml" > "$work/errors" 2>&1 || fail "$(cat "$work/errors")"
+  version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
+  [[ $({
+    yq '.version, .appVersion' "$chart/Chart.yaml"
+    yq .defaults.image.tag "$chart/values.yaml"
+    yq --no-doc '.images[].newTag' deploy/kubernetes/overlays/*/kustomization.yaml
+  } | sort -u) == "$version" ]] || fail "the chart and the overlays must have version $version"
+}
+
+schema_lists_every_option() {
+  local set_by_chart='advertise-(peer-url|status)|after-promotion|config|data-dir|listen-(peer-url|status)'
+  # The kubelet's probes have no client certificate.
+  local unsupported=status-trusted-ca-file
+  diff <(jq -r '.definitions.config.properties | keys[]' "$chart/values.schema.json" | sort) \
+    <(grep -rhoE 'env = "ETCD_SYNCER_\w+' src | cut -d_ -f3- | tr 'A-Z_' 'a-z-' | sort -u |
+      grep -vxE "$set_by_chart|$unsupported") >&2 ||
+    fail "definitions.config in $chart/values.schema.json (<) differs from the options in src (>)"
+}
+
+merging() {
+  render << 'END'
+defaults:
+  stopped: true
+  tolerations: [{key: inherited}]
+  config: {shared: true, watch-catch-up-max: 5, include-prefix: "/{stream}/", snapshot-bytes-max: 68719476736}
+streams:
+  a:
+  b:
+    stopped: false
+    instances: 1
+    tolerations: []
+    resources: {requests: {memory: 1Gi}}
+    config: {shared: false, watch-catch-up-max: 0, include-prefix: null, stream: default}
+  c: {}
+END
+  check "stopped and instances" '[set("b", "c").spec.replicas]' '[1, 0]'
+  check "lists are replaced" '[set("b", "c") | pod.tolerations]' '[null, [{key: "inherited"}]]'
+  check "maps are merged" '[set("b", "c") | pod.containers[0].resources.requests]' \
+    '[{cpu: "10m", memory: "1Gi"}, {cpu: "10m", memory: "64Mi"}]'
+  check "false, 0 and null override" 'config("b") - config("c")' \
+    '["shared: false", "stream: default", "watch-catch-up-max: 0"]'
+  check "defaults are inherited" 'config("c") - config("b")' \
+    '["include-prefix: /c/", "shared: true", "stream: c", "watch-catch-up-max: 5"]'
+  check "large numbers stay integers" 'config("b") | any(. == "snapshot-bytes-max: 68719476736")' true
+  check "a stream may be empty" 'set("a") != null' true
+  check "one instance does not block a drain" 'object("PodDisruptionBudget"; "dr-b")' null
+}
+
+sources_and_secrets() {
+  render << 'END'
+defaults:
+  tls: {peer: {secret: "{stream}-peer"}, primary: {secret: ca, caOnly: true}, zookeeper: {secret: zk}}
+  passwords: {standby: {secret: login, key: word}}
+streams:
+  raft: {tls: {status: {secret: status}}, listenAddress: "::"}
+  watch: {config: {source: watch, primary-peer-urls: null}}
+  zk: {config: {zookeeper-servers: "zk:2181", primary-peer-urls: null, primary-endpoints: null}}
+END
+  check "only Secrets in use are mounted" '[set("raft", "watch", "zk") | [pod.volumes[].secret.secretName // empty]]' \
+    '[["raft-peer", "ca", "login", "status"], ["ca", "login"], ["login", "zk"]]'
+  check "the options of Secrets" 'config("watch") | map(select(contains("/etc/")))' \
+    '["primary-cacert: /etc/etcd-syncer-primary/ca.crt",
+      "standby-password-file: /etc/etcd-syncer-standby-password/password"]'
+  check "only raft has a peer port" '[set("raft", "watch", "zk") | variables.LISTEN_PEER_URL]' \
+    '["https://[::]:2390", null, null]'
+  check "probes use TLS" '[set("raft", "watch") | pod.containers[0].readinessProbe.httpGet.scheme]' '["HTTPS", "HTTP"]'
+}
+
+upgrades_restart_only_changed_streams() {
+  local pods='[set("a", "b").spec.template]' before
+  render <<< 'streams: {a: {}, b: {}}'
+  before=$(query "$pods")
+  render <<< "$monitoring"$'\nstreams: {a: {}, b: {config: {log-level: debug}}, c: {}}'
+  check "unchanged pods" "[$pods, $before] | transpose | map(.[0] == .[1])" '[true, false]'
+}
+
+jobs_and_monitoring() {
+  render --set job.stream=b --set 'job.args={promote,--yes}' <<< "$monitoring"$'\nstreams: {a: {}, b: {stopped: true}}'
+  check "a Job has its stream's settings" \
+    '[set("b"), (.[] | select(.kind == "Job")) | [variables, pod.volumes, pod.securityContext]] | .[0] == .[1]' true
+  check "a Job's command" '.[] | select(.kind == "Job") | pod.containers[0].args' '["promote", "--yes"]'
+  check "expected streams" 'object("PrometheusRule"; "dr").spec.groups[0].rules' \
+    '[{record: "etcd_syncer:stream_expected", expr: "vector(1)", labels: {stream: "a", namespace: "sync", job: "dr"}}]'
+  diff <(query 'object("PrometheusRule"; "dr").spec.groups[1:]') \
+    <(yq --output-format json deploy/monitoring/alerts.yaml | jq --sort-keys .groups) || fail "the alerts"
+  diff <(query 'object("ConfigMap"; "dr.dashboard").data[] | fromjson') \
+    <(jq --sort-keys . deploy/monitoring/dashboard.json) || fail "the dashboard"
+}
+
+rejections() {
+  rejects 'stream: {a: {}}' stream
+  rejects 'streams: {a: {replicas: 1}}' replicas
+  rejects 'streams: {a: {instances: 3}}' instances
+  rejects 'streams: {a: {stopped: "false"}}' stopped
+  rejects 'streams: {Orders_1: {}}' Orders_1
+  rejects "streams: {$(printf 'a%.0s' {1..50}): {}}" "at most 52"
+  rejects 'streams: {a: {config: {standby-endpoint: x}}}' standby-endpoint
+  rejects 'streams: {a: {config: {standby-password: x}}}' standby-password
+  rejects 'streams: {a: {config: {listen-status: x}}}' listen-status
+  rejects 'streams: {a: {config: {source: redis}}}' source
+  rejects 'streams: {a: {config: {standby-endpoints: null}}}' "streams.a: a raft stream needs config.standby-endpoints"
+  rejects 'streams: {a: {config: {source: watch, primary-endpoints: ""}}}' "needs config.primary-endpoints"
+  rejects 'streams: {a: {tls: {peers: {secret: x}}}}' peers
+  rejects 'streams: {a: {ports: {peer: 2391}}}' "are equal"
+  rejects 'streams: {a: {hostNetwork: true}}' replica-peer-urls
+  rejects 'streams: {a: {advertiseHost: one.example.com}}' "both instances"
+  rejects '{streams: {a: {}}, job: {stream: b, args: [check]}}' 'no stream "b"'
+  rejects '{streams: {a: {}}, job: {stream: a}}' job.args
+  rejects '{streams: {a: {}}, job: {stream: a, args: [attach]}}' "only while the stream is stopped"
+}
+
+# The overlay is renamed to the chart's names, which also tests that its addresses follow a rename.
+chart_and_kustomize_agree() {
+  local overlay=$work/kubernetes/overlays/plain
+  local common='[
+    (.[] | select(.kind == "StatefulSet") | (variables | del(.LISTEN_PEER_URL)), (.spec | del(.selector, .template)),
+      (pod | del(.volumes, .containers, .affinity[][][].labelSelector)),
+      (pod.containers[0] | del(.env, .volumeMounts, .imagePullPolicy, (.[] | objects | .httpGet.scheme)))),
+    (.[] | select(.kind == "PodDisruptionBudget").spec | del(.selector)),
+    (.[] | select(.kind == "Service").spec | del(.selector)),
+    (.[] | select(.kind == "NetworkPolicy").spec | del(.podSelector))]'
+  cp -r deploy/kubernetes "$work"
+  yq -i '.namespace = "sync" | .namePrefix = "dr-" | .nameSuffix = "-eu"' "$overlay/kustomization.yaml"
+  kustomize build "$overlay" | as_json > "$work/kustomize.json"
+  render <<< 'streams: {etcd-syncer-eu: {}}'
+  check "the chart (>) and the plain overlay (<) differ" "$common" "$(query "$common" "$work/kustomize.json")"
+
+  kustomize build deploy/kubernetes/overlays/kubeadm | as_json > "$work/objects.json"
+  check "the kubeadm overlay's addresses" \
+    'object("StatefulSet"; "etcd-syncer") | variables | [.ADVERTISE_PEER_URL, .ADVERTISE_STATUS, .REPLICA_PEER_URLS]' \
+    '["https://NODE:2390", "NODE:2391", null]'
+}
+
+a_thousand_streams() {
+  {
+    yq 'del(.streams)' "$work/manual.yaml"
+    echo streams:
+    for number in {1..1000}; do
+      echo "  cluster-$number: {config: {primary-peer-urls: 'https://primary-$number:2380', standby-endpoints: 'https://standby-$number:2379'}}"
+    done
+  } | template > "$work/thousand.yaml" || fail "$(cat "$work/errors")"
+  (($(grep -c '^kind: StatefulSet' "$work/thousand.yaml") == 1000)) || fail "1,000 streams"
+  # Helm stores the manifest, compressed and in base64, in a Secret of at most 1 MiB. The rest is
+  # left for the values and the chart.
+  (($(gzip < "$work/thousand.yaml" | base64 | wc -c) < 600 * 1024)) || fail "1,000 streams are too large for Helm"
+}
+
+image() {
+  local blob
+  # The ELF header of a binary for amd64.
+  printf '\x7fELF\2\1\1\0\0\0\0\0\0\0\0\0\2\0\x3e\0' > "$work/binary"
+  deploy/image.sh "$work/binary" "$work/first.tar" > /dev/null
+  touch -d 2001-01-01 "$work/binary"
+  (umask 077 && deploy/image.sh "$work/binary" "$work/second.tar" > /dev/null)
+  cmp "$work/first.tar" "$work/second.tar" || fail "the image is not reproducible"
+  mkdir "$work/image"
+  tar -xf "$work/first.tar" -C "$work/image"
+  for blob in "$work"/image/blobs/sha256/*; do
+    sha256sum --check --quiet <<< "${blob##*/}  $blob"
+  done
+  cp "$work/image/$(jq -r '.[0].Config' "$work/image/manifest.json")" "$work/objects.json"
+  check "the image's configuration" '[.architecture, (.config | .User, .Entrypoint, .Cmd, (.Env | length))]' \
+    '["amd64", "65532:65532", ["/usr/local/bin/etcd-syncer"], ["run"], 3]'
+  printf /lib64/ld-linux-x86-64.so.2 >> "$work/binary"
+  ! deploy/image.sh "$work/binary" "$work/third.tar" 2> /dev/null || fail "accepted a dynamically linked binary"
+}
+
+for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
+  jobs_and_monitoring rejections chart_and_kustomize_agree a_thousand_streams image; do
+  "$test"
+  echo "chart.sh: $test ... ok"
+done
