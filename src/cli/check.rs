@@ -13,7 +13,7 @@ use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::source::zookeeper::control::Request;
-use crate::text::{Command, Escape as _, Side, ToMessage as _, message, with_hint_lines};
+use crate::text::{Command, Escape as _, Message, Side, ToMessage as _, message, with_hint_lines};
 
 /// Options of `check`.
 #[derive(Debug, clap::Args)]
@@ -105,21 +105,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let missing = "--primary-endpoints is missing; hint: set it, or --zookeeper-servers for a \
          ZooKeeper stream";
     let primary = args.primary.required(args.standby.min_version(), missing)?;
-    let runtime = super::runtime()?;
     if args.members {
-        let report = runtime.block_on(log_if_slow(
-            "comparing the members",
-            members::compare(&primary),
-        ));
-        let report = report.map_err(|fatal| fatal.completed(&primary.primary_connections()))?;
-        output::print(&report, args.json, |report, out| {
-            print_members(report, &primary.connection_flags, out)
-        })?;
-        return Ok(match report.verdict {
-            Verdict::Same if report.unreachable.is_empty() => Exit::Ok,
-            Verdict::Same => Exit::CannotTell,
-            Verdict::Off(_) | Verdict::Unclear => Exit::Failed,
-        });
+        return of_members(&primary, args.json);
     }
     let options = CheckOptions {
         standby: args.standby.check()?,
@@ -132,6 +119,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         .standby
         .connections(Some(&options.primary), &options.stream);
     let cannot_tell = |fatal: Fatal| cannot_tell(fatal).completed(&connections);
+    let runtime = super::runtime()?;
     // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::no_length();
     if let Ok(style) = ProgressStyle::with_template(BAR) {
@@ -165,6 +153,45 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         (true, Some(_)) => Exit::CannotTell,
         (false, _) => Exit::Failed,
     })
+}
+
+fn of_members(primary: &config::ClusterConfig, json: bool) -> Result<Exit, Fatal> {
+    let runtime = super::runtime()?;
+    let report = runtime.block_on(log_if_slow(
+        "comparing the members",
+        members::compare(primary),
+    ));
+    let report = report.map_err(|fatal| fatal.completed(&primary.primary_connections()))?;
+    output::print(&report, json, |report, out| {
+        print_members(report, &primary.connection_flags, out)
+    })?;
+    Ok(match report.verdict {
+        Verdict::Same if report.unreachable.is_empty() => Exit::Ok,
+        Verdict::Same => Exit::CannotTell,
+        Verdict::Off(_) | Verdict::Unclear => Exit::Failed,
+    })
+}
+
+fn remedy(report: &CheckReport) -> Message {
+    let resync = Command::syncer("resync");
+    if report.needs_snapshot() {
+        message![
+            "the differences cannot be repaired without a snapshot; hint: run ",
+            resync,
+            " and restart etcd-syncer, which then compares a snapshot of the primary with the \
+             standby and writes the differences"
+        ]
+    } else if report.repaired.is_some() {
+        message![
+            "the remaining differences can only be repaired with the primary's values; hint: \
+             start etcd-syncer with --primary-endpoints; hint: if that option is already set or \
+             no instance is running, the primary may have been restored from a backup: promote \
+             the standby, or discard its later writes with ",
+            resync
+        ]
+    } else {
+        "the standby does not match the primary; hint: repair it with --repair".into()
+    }
 }
 
 fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) -> io::Result<()> {
@@ -217,26 +244,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         };
         return writeln!(out, "{what}");
     }
-    let resync = Command::syncer("resync");
-    let remedy = if report.needs_snapshot() {
-        message![
-            "the differences cannot be repaired without a snapshot; hint: run ",
-            resync,
-            " and restart etcd-syncer, which then compares a snapshot of the primary with the \
-             standby and writes the differences"
-        ]
-    } else if report.repaired.is_some() {
-        message![
-            "the remaining differences can only be repaired with the primary's values; hint: \
-             start etcd-syncer with --primary-endpoints; hint: if that option is already set or \
-             no instance is running, the primary may have been restored from a backup: promote \
-             the standby, or discard its later writes with ",
-            resync
-        ]
-    } else {
-        "the standby does not match the primary; hint: repair it with --repair".into()
-    };
-    let remedy = with_hint_lines(&connections.complete(&remedy));
+    let remedy = with_hint_lines(&connections.complete(&remedy(report)));
     writeln!(out, "DIFFERENT: {remedy}")
 }
 

@@ -74,7 +74,8 @@ pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result
     let known = program.find_subcommand("config").cloned();
     let file = File::read(path, &known.unwrap_or_default())?;
     let command = config::lenient(A::augment_args(Command::new("file")));
-    let command = file.applied_to(command.mut_args(|option| option.env(Resettable::Reset)));
+    let command = file.applied_to(command);
+    let command = command.mut_args(|option| option.env(Resettable::Reset));
     let matches = command.try_get_matches_from(["file"]);
     let options = matches.and_then(|matches| A::from_arg_matches(&matches));
     options.map_err(|error| file_error(&file, error))

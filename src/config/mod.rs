@@ -295,11 +295,13 @@ impl Config {
     /// The status addresses to publish in the standby.
     #[must_use]
     pub fn status_addresses(&self) -> Vec<String> {
-        match self.listen_status {
-            _ if !self.advertise_status.is_empty() => self.advertise_status.clone(),
-            listen if listen.ip().is_unspecified() => vec![self.status_on_host_name()],
-            listen => vec![listen.to_string()],
+        if !self.advertise_status.is_empty() {
+            return self.advertise_status.clone();
         }
+        vec![match self.listen_status.ip().is_unspecified() {
+            true => self.status_on_host_name(),
+            false => self.listen_status.to_string(),
+        }]
     }
 
     /// The peer URLs with which the learner is to be added, separated by commas.

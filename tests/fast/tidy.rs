@@ -36,7 +36,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "command",
-        "client config etcd exit ledger peer pipeline replica snapshot source standby tls",
+        "client config etcd exit ledger peer pipeline replica snapshot source standby status tls",
     ),
     (
         "daemon",

@@ -110,7 +110,7 @@ const streams = {
   },
   events: [
     event(1260, "info", "checked all keys of the standby keys=41877 differed=0 left=0"),
-    event(9400, "info", "following a leader leader=8e9e05c521646942 term=7"),
+    event(9400, "info", "the primary has a leader leader=8e9e05c521646942 term=7"),
     event(9402, "warn", "cannot reach a member of the primary member=8e9e05c521646941 error=connection refused", 3),
     event(273000, "info", "acquired the lock"),
     event(273001, "info", "started status=0.0.0.0:2391 peer=0.0.0.0:2390 stream=orders scope=all keys"),

@@ -254,12 +254,8 @@ fn standby(page: &Page) -> Option<String> {
     if let Some(keys) = page.scope_keys.standby {
         let on_primary = page.scope_keys.primary.map(HumanCount);
         let on_primary = on_primary.map(|keys| format!(", {keys} on the primary"));
-        let age = match page.scope_keys.primary == Some(keys) {
-            true => "",
-            false => " (counted every minute)",
-        };
         parts.push(format!(
-            "{} in scope{}{age}",
+            "{} in scope{} (counted every minute)",
             pluralize(HumanCount(keys), "key"),
             on_primary.unwrap_or_default()
         ));

@@ -171,7 +171,7 @@ impl Stream {
         let address = self.writer.as_ref().map(|it| it.status_address.as_str());
         let (lag, instances) = match in_sync {
             InSync::Promoted => (NONE.to_owned(), NONE.to_owned()),
-            _ => (self.lag(), self.instances()),
+            InSync::Yes | InSync::Unknown | InSync::No => (self.lag(), self.instances()),
         };
         let cells = [
             &self.stored.name,

@@ -99,8 +99,8 @@ pub async fn drill(
 /// Demotes the progress of the copy's promotion, which would read as if it changed the standby.
 fn of_copy(step: &FinishedStep) -> FinishedStep {
     let kind = match step.kind {
-        StepKind::Progress => StepKind::Detail,
-        kind => kind,
+        StepKind::Progress | StepKind::Detail => StepKind::Detail,
+        StepKind::Warning => StepKind::Warning,
     };
     FinishedStep {
         kind,

@@ -312,10 +312,7 @@ pub(super) async fn finish(
     let primary = outgoing_primary(clusters, assessment, checkpoint);
     // A client with a password login only waits until the raft index reaches that of its token, so
     // the index can be raised after the opening. A switchover has raised it before the freeze.
-    let mut raising = (!is_planned).then_some(async {
-        let _turn = clusters.group.turn().await;
-        raise_index(clusters, index, INDEX_RAISED_MAX).await
-    });
+    let mut raising = (!is_planned).then(|| raise_index_in_turn(clusters, index));
     let has_auth = promoting.standby().is_auth_enabled().await?;
     let wants_auth = promoting.state().auth().is_enabled();
     // Raise it now if auth is about to be enabled: without a login, that would fail afterwards.
@@ -369,6 +366,11 @@ pub(super) async fn finish(
         seconds_without_writes: None,
         steps: steps.into_done(),
     })
+}
+
+async fn raise_index_in_turn(clusters: &Clusters, index: RaftIndex) -> String {
+    let _turn = clusters.group.turn().await;
+    raise_index(clusters, index, INDEX_RAISED_MAX).await
 }
 
 fn missing_at_least(assessment: &Assessment, checkpoint: &Checkpoint) -> Option<u64> {

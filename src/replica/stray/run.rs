@@ -18,8 +18,17 @@ impl<S: Standby + Leases> Replica<S> {
         primary: Option<&MemberClients>,
         stop: &CancellationToken,
     ) -> Result<(), CommitError> {
-        let (scope, state) = (&self.options.scope, self.pipeline.state());
-        let has_finding = self.stray_repair.receive(scope, state).await;
+        let finding = self.stray_repair.take_finding();
+        let has_finding = finding.is_some();
+        if let Some(finding) = finding {
+            // After a promotion, the clients' writes are not stray.
+            if !finding.found.writes.is_empty() {
+                let checking = Box::pin(self.writer.check_fence());
+                stop.run_until_cancelled(checking).await.transpose()?;
+            }
+            let (scope, state) = (&self.options.scope, self.pipeline.state());
+            Box::pin(self.stray_repair.add_finding(finding, scope, state)).await;
+        }
         let is_due = self.stray_repair.is_due();
         if is_due && !stop.is_cancelled() {
             Box::pin(self.stray_step(primary)).await?;

@@ -177,21 +177,22 @@ impl StrayRepair {
         self.verified.is_some()
     }
 
-    /// Takes the monitor's next finding. False if there is none.
-    pub(super) async fn receive(&mut self, scope: &Scope, state: &PrimaryState) -> bool {
+    /// Takes the monitor's next finding, if there is one.
+    pub(super) fn take_finding(&mut self) -> Option<Finding> {
         if self.can_receive()
             && let Some(monitor) = &mut self.monitor
         {
             self.arrived = monitor.findings.try_recv().ok();
         }
-        let Some(finding) = self.arrived.take() else {
-            return false;
-        };
-        Box::pin(self.add_finding(finding, scope, state)).await;
-        true
+        self.arrived.take()
     }
 
-    async fn add_finding(&mut self, finding: Finding, scope: &Scope, state: &PrimaryState) {
+    pub(super) async fn add_finding(
+        &mut self,
+        finding: Finding,
+        scope: &Scope,
+        state: &PrimaryState,
+    ) {
         let Finding { mut found, until } = finding;
         if found.is_partial || !found.writes.is_empty() {
             self.must_store = true;

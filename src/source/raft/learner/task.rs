@@ -403,7 +403,9 @@ impl Learner {
 
     fn note(&mut self, event: &Event) -> Result<(), LearnerEnd> {
         match event {
-            Event::Leader(leader, term) => tracing::info!(%leader, %term, "following a leader"),
+            Event::Leader(leader, term) => {
+                tracing::info!(%leader, %term, "the primary has a leader")
+            }
             Event::Members(index, change) => {
                 // Changes that predate joining are not logged.
                 if self.joined_at.is_some_and(|joined| *index > joined) {
