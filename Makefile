@@ -17,7 +17,7 @@ BINARY =
 SCENARIOS =
 
 help:
-	@echo "make demo    replicate a real etcd cluster to a standby, kill the primary, and fail over"
+	@echo "make demo    replicate a real etcd cluster, and move a client with its watch and lock"
 	@echo "make fast    the tests that run no etcd; ONLY=pipeline: those with that word in their path"
 	@echo "make lint    the formatters and linters of all languages"
 	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7"

@@ -2,7 +2,7 @@
 //! that fix it.
 
 use super::{Cluster, Role};
-use crate::text::{Command, Escape as _, Message, message};
+use crate::text::{Command, Escape as _, Message, Side, message};
 
 impl Cluster {
     pub(super) fn login_rejected_message(&self, what: &str) -> String {
@@ -24,6 +24,30 @@ impl Cluster {
             text += "; hint: check whether the standby was promoted, which removes this user";
         }
         text
+    }
+
+    /// The warning for a primary that rejected the password, but accepts the client certificate.
+    /// On a standby this is normal, because a promotion removes the user.
+    #[must_use]
+    pub fn rejected_password_warning(&self) -> Option<String> {
+        if self.options.role.side != Side::Primary || !self.session.has_rejected_password() {
+            return None;
+        }
+        let user = self.session.credentials()?.name.in_quotes();
+        let certified = self.session.certificate_user()?.in_quotes();
+        Some(format!(
+            "cannot log in to the primary as {user} (wrong password, or no such user), so requests \
+             are sent as {certified} of the client certificate, which may be unable to repair keys \
+             or freeze the primary; hint: correct --primary-user or --primary-password-file, and \
+             restart etcd-syncer"
+        ))
+    }
+
+    /// Attributes a refused request to the rejected password, instead of to a missing role.
+    pub(super) fn explain_by_rejected_password(&self, what: &str) -> Option<String> {
+        let is_refusal = what.contains("permission denied") || what.contains("user name not found");
+        let warning = self.rejected_password_warning().filter(|_| is_refusal)?;
+        Some(format!("{what}: {warning}"))
     }
 
     pub(super) fn missing_root_message(&self, what: &str) -> Message {

@@ -340,6 +340,9 @@ impl Cluster {
                 return Failure::Refused(self.missing_login_message(status.message()).into());
             }
         }
+        if let Some(why) = self.explain_by_rejected_password(status.message()) {
+            return Failure::Refused(why.into());
+        }
         if status.message().contains("permission denied") {
             return Failure::Refused(self.missing_root_message(status.message()));
         }
@@ -356,7 +359,10 @@ impl Cluster {
             && let Err(failure) = self.log_in(&connection).await
         {
             // Send the request anyway, with the old token or as the client certificate's user.
-            tracing::debug!(%failure, "cannot log in");
+            match self.rejected_password_warning() {
+                Some(warning) => tracing::warn!("{warning}"),
+                None => tracing::debug!(%failure, "cannot log in"),
+            }
         }
         Ok(connection)
     }

@@ -39,6 +39,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct MemberClients(Vec<Cluster>);
 
 impl MemberClients {
+    /// See [`Cluster::rejected_password_warning`].
+    #[must_use]
+    pub fn rejected_password_warning(&self) -> Option<String> {
+        self.0.first()?.rejected_password_warning()
+    }
+
     /// Creates clients that do not retry, and that work without a leader.
     #[must_use]
     pub fn new(endpoints: Vec<String>, session: &AuthSession) -> Self {

@@ -80,6 +80,7 @@ fn plain(text: &str) -> Option<&str> {
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 const OUR_PEER_PORT: u16 = 2390;
+const STATUS_PORT: u16 = 2391;
 
 fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Urls, String> {
     // Check this before splitting, because a password may contain a space.
@@ -169,7 +170,9 @@ fn socket_address(text: &str) -> Result<SocketAddr, String> {
 }
 
 fn status_address(text: &str) -> Result<String, String> {
-    match Target::parse(&format!("http://{text}")) {
+    let url = bracketed(&format!("http://{text}"), STATUS_PORT)?;
+    let text = url.strip_prefix("http://").unwrap_or(&url);
+    match Target::parse(&url) {
         Ok(target) if target.authority() == text => Ok(text.to_owned()),
         _ => Err("expected HOST:PORT, such as 127.0.0.1:2391".to_owned()),
     }
@@ -178,6 +181,14 @@ fn status_address(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_status_address_gets_brackets_for_ipv6() {
+        for text in ["fd00::1:2391", "[fd00::1]:2391"] {
+            assert_eq!(status_address(text).as_deref(), Ok("[fd00::1]:2391"));
+        }
+        assert!(status_address("http://host:2391").is_err());
+    }
 
     #[test]
     fn errors_quote_only_urls_that_cannot_contain_a_password() {

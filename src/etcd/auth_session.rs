@@ -220,6 +220,12 @@ impl AuthSession {
             && self.certificate_user().is_some()
     }
 
+    /// Like `has_unused_password`, because the cluster rejected the password.
+    #[must_use]
+    pub fn has_rejected_password(&self) -> bool {
+        self.has_unused_password() && self.token.lock_state().is_password_rejected
+    }
+
     pub fn clear_token(&self) {
         *self.token.lock_state() = TokenState::default();
     }
@@ -253,7 +259,11 @@ impl AuthSession {
                 self.clear_token();
                 return Ok(LoginOutcome::AuthIsOff);
             }
-            Err(status) => return Err(status),
+            Err(status) => {
+                let is_rejected = status.message().contains("authentication failed");
+                self.token.lock_state().is_password_rejected |= is_rejected;
+                return Err(status);
+            }
         };
         *self.token.lock_state() = TokenState::of(&answer.token)?;
         Ok(LoginOutcome::Done)
@@ -342,6 +352,7 @@ struct TokenState {
     fresh_at: Option<Instant>,
     is_refused: bool,
     is_login_advised: bool,
+    is_password_rejected: bool,
     /// When the token was obtained, or last suspected of blocking a request.
     trusted_since: Option<Instant>,
 }

@@ -14,7 +14,7 @@ use super::json_schema::Page;
 use super::scope_keys::KeysPage;
 use crate::client::Cluster;
 use crate::etcd::range::KeyRange;
-use crate::pipeline::scope::Scope;
+use crate::pipeline::scope::{Prefixes, Scope};
 use crate::text::without_hints;
 
 const COUNT_EVERY: Duration = Duration::from_secs(60);
@@ -38,7 +38,8 @@ impl Page {
     /// The note shown beside "in sync" if the scope matches no key.
     pub(super) fn empty_scope_warning(&self) -> Option<String> {
         let is_empty = self.not_in_sync.is_none() && self.scope_keys.is_empty_scope();
-        is_empty.then(|| {
+        // Without prefixes, the primary is simply empty.
+        (is_empty && self.scope != Prefixes::default().to_string()).then(|| {
             format!(
                 "no key is in scope ({}), so nothing is replicated; hint: compare the prefixes \
                  with the primary's keys",

@@ -133,13 +133,22 @@ impl Process {
 
     /// The peak resident set size so far. Fails if the process has exited.
     pub fn peak_rss_bytes(&self) -> Result<u64> {
+        self.memory_bytes("VmHWM:")
+    }
+
+    /// The resident memory that is not mapped from a file.
+    pub fn heap_bytes(&self) -> Result<u64> {
+        self.memory_bytes("RssAnon:")
+    }
+
+    fn memory_bytes(&self, field: &str) -> Result<u64> {
         let status = self.proc_file("status")?;
         let kib: u64 = status
             .lines()
-            .find_map(|line| line.strip_prefix("VmHWM:"))
+            .find_map(|line| line.strip_prefix(field))
             .and_then(|rest| rest.trim().strip_suffix(" kB"))
             .and_then(|number| number.parse().ok())
-            .with_context(|| format!("no peak memory of {}; has it ended?", self.name))?;
+            .with_context(|| format!("no {field} of {}; has it ended?", self.name))?;
         Ok(kib * 1024)
     }
 

@@ -422,6 +422,10 @@ impl Syncer {
         self.process.peak_rss_bytes()
     }
 
+    pub fn heap_bytes(&self) -> Result<u64> {
+        self.process.heap_bytes()
+    }
+
     /// The user and system CPU time so far. Fails if the process has exited.
     pub fn cpu_seconds(&self) -> Result<f64> {
         self.process.cpu_seconds()

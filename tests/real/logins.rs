@@ -57,5 +57,27 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
     ];
     let switched = command("switch", &standby, &args.each_ref().map(String::as_str)).await?;
     ensure!(switched.status.success(), "{switched:?}");
+
+    // A wrong password is reported as such, although etcd accepts the certificate.
+    std::fs::write(&password, "wrong")?;
+    let rejected = "cannot log in to the primary as \"root\"";
+    let switched = command("switch", &standby, &args.each_ref().map(String::as_str)).await?;
+    let text = String::from_utf8(switched.stderr)?;
+    ensure!(
+        !switched.status.success() && text.contains(rejected),
+        "{text}"
+    );
+    syncer.terminate()?;
+    syncer.wait_exit(SOON).await?;
+    std::fs::write(
+        security.password_file()?.context("no password file")?,
+        "wrong",
+    )?;
+    syncer.respawn()?;
+    let is_reported = |status: &serde_json::Value| status["primary_login_error"].is_string();
+    syncer
+        .wait_status("the login error", SOON, is_reported)
+        .await?;
+    ensure!(syncer.log()?.contains("cannot log in to the primary as"));
     Ok(())
 }

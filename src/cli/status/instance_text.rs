@@ -317,6 +317,11 @@ fn warnings(page: &Page) -> Vec<String> {
         .map(|row| format!("{}: {}", row.label, row.text))
         .collect();
     warnings.extend(page.promotion.iter().flat_map(|it| it.warnings.clone()));
+    warnings.extend(
+        page.primary_login_error
+            .clone()
+            .filter(|_| page.not_in_sync.is_none()),
+    );
     let ordered = page.ordered_writes.as_ref();
     if let Some(why) = ordered.and_then(|it| it.fallback.as_ref()) {
         warnings.push(format!(

@@ -17,6 +17,8 @@ use crate::status::{Page, PhaseName, StoredStream, stored_streams};
 
 /// How long the primary or an instance may take to respond. One dead host must not delay the table.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// A guess may reach another stream's instance, which would log a failed TLS handshake.
+const GUESS_AFTER: Duration = Duration::from_millis(500);
 /// Each query needs a few file descriptors.
 const CONCURRENT_STREAMS: usize = 100;
 
@@ -108,23 +110,24 @@ fn revisions_behind(
     Ok(primary.revision.saturating_sub(checkpoint.revision).max(0))
 }
 
-/// The addresses at which the active instance may listen: the published ones, `given`, and their
-/// ports on the host of each known instance. A previous version publishes no address, and an idle
-/// aligned stream publishes a takeover only with its next write.
-fn candidates(stream: &StoredStream, given: &str) -> BTreeSet<String> {
+/// Other addresses at which the active instance may listen: `given`, and the known ports on the
+/// host of each known instance. A previous version publishes no address, and an idle aligned stream
+/// publishes a takeover only with its next write.
+fn guesses(stream: &StoredStream, given: &str) -> BTreeSet<String> {
     let known = stream.status_addresses.iter().map(String::as_str);
     let known: Vec<&str> = known.chain([given]).collect();
-    let mut addresses: BTreeSet<String> = known.iter().map(|&it| it.to_owned()).collect();
+    let mut addresses = BTreeSet::from([given.to_owned()]);
     let authorities = stream.replicas.iter();
     let authorities = authorities.filter_map(|it| it.url.split_once("://")?.1.rsplit_once(':'));
     for (host, _) in authorities {
         let ports = known.iter().filter_map(|address| address.rsplit_once(':'));
         addresses.extend(ports.map(|(_, port)| format!("{host}:{port}")));
     }
+    addresses.retain(|address| !stream.status_addresses.contains(address));
     addresses
 }
 
-/// Queries all candidates at once for the instance that holds the lock.
+/// Finds the instance that holds the lock, at a published address or else at a guessed one.
 async fn find_active(
     client: &StatusClient,
     stream: &StoredStream,
@@ -134,8 +137,17 @@ async fn find_active(
     if !stream.is_locked {
         return Err("no instance is running".to_owned());
     }
-    let queries = candidates(stream, given).into_iter().map(async |address| {
-        let page = client.fetch(&address, RESPONSE_TIMEOUT).await;
+    let published = stream.status_addresses.iter().cloned();
+    let published = published.map(|address| (address, Duration::ZERO));
+    let delay = GUESS_AFTER * u32::from(!stream.status_addresses.is_empty());
+    let guessed = guesses(stream, given)
+        .into_iter()
+        .map(|address| (address, delay));
+    let queries = published.chain(guessed).map(async |(address, delay)| {
+        tokio::time::sleep(delay).await;
+        let page = client
+            .fetch(&address, RESPONSE_TIMEOUT.saturating_sub(delay))
+            .await;
         (address, page.map(|(_, page)| page))
     });
     let mut queries: FuturesUnordered<_> = queries.collect();

@@ -48,6 +48,7 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     };
     describe(&found, &mut io::stderr()).map_err(output::output_error)?;
     if args.dry_run {
+        writeln!(io::stderr(), "Dry run: nothing was changed.").map_err(output::output_error)?;
         return Ok(Exit::Ok);
     }
     if !args.yes && !found.is_standby() {
@@ -149,9 +150,9 @@ fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
     }
     writeln!(
         out,
-        "{}\n\nNext steps:\n- Start `etcd-syncer run` with these --standby-endpoints and \
-         --primary-endpoints, and with peer URLs or --source watch. Any --standby-peer-urls must \
-         belong to this cluster.\n- Once the standby is in sync, run `etcd-syncer switch` with the \
+        "{}\n\nNext steps:\n- Run `etcd-syncer attach` unless the learner exists, and start \
+         `etcd-syncer run`, with these --standby-endpoints and --primary-endpoints. Any \
+         --standby-peer-urls must belong to this cluster.\n- Once the standby is in sync, run `etcd-syncer switch` with the \
          same endpoints to move the clients back.",
         if report.is_aligned {
             "It preserves the primary's revisions. `etcd-syncer switch --dry-run` shows the effect \

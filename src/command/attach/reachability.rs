@@ -84,7 +84,7 @@ impl TestListener {
 }
 
 /// Checks that the members can reach the advertised URL, before anything is added. Returns `None`
-/// if a waiting `etcd-syncer run` already listens on the port.
+/// if a waiting `etcd-syncer run` already listens at one of the learner's URLs.
 pub(super) async fn check(
     peers: &RaftSettings,
     primary: &PrimaryMembers,
@@ -102,15 +102,19 @@ pub(super) async fn check(
         url: &peers.advertise,
         limit: RESPONSE_TIMEOUT,
     };
+    let waiting = |url| format!("`etcd-syncer run` is listening at {url}, waiting to be added");
+    // The members will connect to the active instance, which need not be the one on this host.
+    for url in peers.learner_urls.iter().skip(1) {
+        if (ReachabilityProbe { url, ..knock }).is_waiting().await {
+            report.ok("peer port", waiting(url));
+            return Ok(None);
+        }
+    }
     let address = peers.listen;
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => listener,
         Err(_) if knock.is_waiting().await => {
-            let found = format!(
-                "`etcd-syncer run` is listening at {}, waiting to be added",
-                knock.url
-            );
-            report.ok("peer port", found);
+            report.ok("peer port", waiting(&peers.advertise));
             return Ok(None);
         }
         Err(error) => {

@@ -45,7 +45,7 @@ const RESTART: &str = "RESTART EVERY CLIENT before moving it: the new cluster's 
                        error";
 const LEASED: &str = "keys with a lease get a new mod revision and version: a comparison with the \
                       old values fails once";
-const WITH_PASSWORD: &str = "clients that log in with a password and only write may hang: restart \
+const WITH_PASSWORD: &str = "write-only clients that log in with a password may hang: restart \
                              them if they do";
 
 impl ClientImpact {

@@ -180,7 +180,8 @@ impl Instance {
             return Next::Replicate;
         }
         tracing::info!(
-            "exiting: the standby was promoted, and no guard of the old primary is needed"
+            "exiting: the standby was promoted, and the guard of the old primary has ended; hint: \
+             stop the old primary's members, and do not clear its alarms"
         );
         Next::End(if exit == Exit::Fenced {
             Ok(exit)

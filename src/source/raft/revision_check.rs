@@ -106,6 +106,7 @@ async fn read_status(
         Err(failure) if failure.is_login_rejected() => {
             (Ok(Vec::new()), Some(failure.reason().to_owned()))
         }
+        Ok(readings) if !readings.is_empty() => (Ok(readings), members.rejected_password_warning()),
         result => (result, None),
     };
     board.primary_login_error.send_replace(rejection);

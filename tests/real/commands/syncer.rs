@@ -307,12 +307,7 @@ async fn commands_of_etcd_syncer_are_executed() -> Result<()> {
     let mut scene = Scene::start(&named).await?;
     scene.operator.covered.extend(elsewhere(&named)?);
     scene.run("etcd-syncer attach", &[]).await?;
-    let url = scene.peer_url.clone();
-    let run = "etcd-syncer run --standby-endpoints \"$OLD\" --primary-endpoints \"$NEW\" \
-               --primary-peer-urls \"$NEW_PEERS\" --listen-peer-url http://0.0.0.0:2390 \
-               --advertise-peer-url http://THIS_HOST:2390";
-    let values = ["http://0.0.0.0:2390", "http://THIS_HOST:2390"].map(|word| (word, url.as_str()));
-    let syncer = scene.follow(run, &values).await?;
+    let syncer = scene.follow("etcd-syncer run", &[]).await?;
     scene.look().await?;
     let syncer = scene.resync(syncer).await?;
     scene.promote(syncer).await?;

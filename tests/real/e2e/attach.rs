@@ -144,7 +144,7 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
         ),
         (
             vec![("primary-endpoints", primary.peer_urls()[0].clone())],
-            "does not answer",
+            "does not respond",
         ),
         (
             vec![("advertise-peer-url", primary.peer_urls()[0].clone())],
@@ -355,6 +355,29 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
         ensure!(primary.member_list().await?.len() == 3, "{output:?}");
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -> Result<()> {
+    let (primary, standby) = tokio::try_join!(one().start(), one().start())?;
+    let folder = tempfile::tempdir()?;
+    let mut options = right(&primary, &standby, &folder)?;
+    let other = format!("--replica-peer-urls={}", options["advertise-peer-url"]);
+    let mut syncer = Syncer::builder(&primary, &standby)?.args([other]).spawn()?;
+    let both = format!("{},{}", syncer.peer_url(), options["advertise-peer-url"]);
+    let suggested = eventually("the log suggests both URLs", SOON, async || {
+        ensure!(syncer.log()?.contains(&format!("--peer-urls={both}")));
+        Ok(())
+    });
+    suggested.await?;
+    options.insert("replica-peer-urls", both);
+    let output = run("attach", &options, &["--yes"]).await?;
+    let text = String::from_utf8(output.stdout)?;
+    ensure!(
+        output.status.success() && text.contains("waiting to be added"),
+        "{text}"
+    );
+    wait_phase(&mut syncer, "streaming").await
 }
 
 /// `attach` must detect the standby's request limit even if no flag sets it. The limit that it

@@ -6,7 +6,9 @@ use anyhow::{Result, ensure};
 use etcd_client::{Txn, TxnOp};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Version, attach, cases, connect, wait_same_keys_and_values};
+use crate::harness::{
+    Cluster, Version, attach, cases, connect, eventually, wait_same_keys_and_values,
+};
 
 const VALUE_BYTES: usize = 100_000;
 const VALUES: usize = 1_000;
@@ -31,6 +33,33 @@ async fn write_backlog(endpoints: &[String]) -> Result<()> {
         done??;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_memory_of_a_backlog_is_returned() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
+    let syncer = attach(&primary, &standby, &["--lock-ttl=1m"]).await?;
+    let at_rest = syncer.heap_bytes()?;
+    standby.pause(0)?;
+    write_backlog(&primary.client_endpoints()).await?;
+    let (within, margin) = (Duration::from_secs(90), 15 << 20);
+    let buffered = eventually("the backlog is buffered", within, async || {
+        ensure!(syncer.heap_bytes()? > at_rest + 3 * margin);
+        Ok(())
+    });
+    buffered.await?;
+    standby.resume(0)?;
+    wait_same_keys_and_values(&primary, &standby, within).await?;
+    let returned = eventually("the memory is returned", within, async || {
+        let bytes = syncer.heap_bytes()?;
+        ensure!(
+            bytes < at_rest + margin,
+            "{bytes} bytes, and {at_rest} at rest"
+        );
+        Ok(())
+    });
+    returned.await
 }
 
 async fn backlog(version: Version) -> Result<()> {

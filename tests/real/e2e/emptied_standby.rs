@@ -68,7 +68,7 @@ async fn a_switch_does_not_lose_a_key_that_was_deleted_in_the_standby() -> Resul
     let refused = command("switch", &standby, &["--yes", &urls]).await?;
     let said = String::from_utf8_lossy(&refused.stderr);
     ensure!(
-        !refused.status.success() && said.contains("lacks 1 key"),
+        !refused.status.success() && said.contains("is missing 1 key"),
         "{said}"
     );
     report("check", &standby, &["--repair", &urls]).await?;

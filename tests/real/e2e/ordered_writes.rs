@@ -84,7 +84,7 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         let builder = builder.args(standby.ordered_args_via(&urls)?);
         let (mut syncer, _) = Box::pin(attach_within(&primary, builder, SOON)).await?;
         wait_proposals(&primary, &mut syncer).await?;
-        ensure!(status_text(&syncer).await?.contains("writes ordered"));
+        ensure!(status_text(&syncer).await?.contains("with ordered writes"));
 
         let before = syncer.log()?.matches("falling back").count();
         relays.iter().for_each(|relay| relay.redirect_to(None));

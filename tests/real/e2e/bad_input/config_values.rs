@@ -148,7 +148,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
         assert_contains_all(&refused.err().context(typed)?, &[&full(typed), &meant])?;
     }
     let of_kubernetes = "SERVICE_HOST SERVICE_PORT_PEER PORT PORT_2390_TCP_ADDR STANDBY_PORT";
-    let of_ours = "REPLICA_PEER_URLS STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
+    let of_ours = "STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
     // `STREAMS` resembles `STREAM`, but a script may use it for itself and pass `--stream`.
     let names = [of_kubernetes, of_ours, "VERSION OPTS STREAMS"];
     let names: Vec<String> = names

@@ -133,7 +133,7 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
     assert_shows(&far, 2, &words).await?;
     one.resume()?;
     // The headroom is derived from the primary's flag for catch-up entries.
-    assert_shows(&[&writer], 0, &["70,000 entries"]).await?;
+    assert_shows(&[&writer], 0, &["70,000 log entries"]).await?;
 
     for replica in [&mut two, &mut one] {
         replica.terminate()?;
@@ -179,7 +179,7 @@ async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
         "no status from",
         &address,
         "refused",
-        "is etcd-syncer running",
+        "check that etcd-syncer is running",
     ];
     assert_contains_all(&said, &words)?;
     let output = run(folder.path(), &["status", "--listen-status", "x"], &[]).await?;

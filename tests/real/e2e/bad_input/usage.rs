@@ -242,7 +242,7 @@ async fn invalid_config_file_is_reported_with_path_and_line() -> Result<()> {
         ),
         (
             "primary-peer-urls: {a: b}\n",
-            &["a comma-separated string, or a list of strings"],
+            &["a comma-separated string or a list of strings"],
         ),
         ("stream: [\n", &["line"]),
     ] {

@@ -124,7 +124,7 @@ async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
         (&["s0.yaml", "late.yaml"], 1, "never started"),
         (&["far.yaml", "s0.yaml"], 2, "2 streams, 2 in sync"),
         (&["far.yaml", "s0.yaml", "--json"], 2, "\"standbys\""),
-        (&["absent.yaml"], 64, "absent.yaml"),
+        (&["./absent.yaml"], 64, "absent.yaml"),
     ] {
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
         let command = command

@@ -106,9 +106,9 @@ async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
         etcd.binaries()?.etcd.with_file_name("").display()
     );
     for (verb, args, reason) in [
-        ("promote", vec!["--yes"], "follows ZooKeeper"),
-        ("switch", vec!["--yes", &primary], "follows ZooKeeper"),
-        ("drill", vec![&tools], "follows ZooKeeper"),
+        ("promote", vec!["--yes"], "replicates ZooKeeper"),
+        ("switch", vec!["--yes", &primary], "replicates ZooKeeper"),
+        ("drill", vec![&tools], "replicates ZooKeeper"),
         ("resync", vec![], "replicates ZooKeeper"),
         ("attach", vec![&servers], "needs no learner"),
         ("run", vec![&servers, &primary], "is for an etcd primary"),
