@@ -355,7 +355,13 @@ impl Cluster {
         let connection = self.connection_without_login().await?;
         if self.session.is_login_due() {
             self.log_in(&connection).await?;
-        } else if self.session.take_login_advice()
+            return Ok(connection);
+        }
+        let _first_login = match self.session.has_unused_password() {
+            true => Some(self.session.lock_login().await),
+            false => None,
+        };
+        if self.session.take_login_advice()
             && let Err(failure) = self.log_in(&connection).await
         {
             // Send the request anyway, with the old token or as the client certificate's user.

@@ -212,12 +212,16 @@ impl AuthSession {
         std::mem::take(&mut self.token.lock_state().is_login_advised)
     }
 
-    /// True if requests run as the client certificate's user although a password is configured.
+    /// True if requests may run as a client certificate's user although a password is configured.
     #[must_use]
     pub fn has_unused_password(&self) -> bool {
-        self.credentials.is_some()
-            && self.token.lock_state().text.is_none()
-            && self.certificate_user().is_some()
+        self.credentials.is_some() && self.token.lock_state().text.is_none() && self.tls.is_some()
+    }
+
+    /// Held during an advised login, so that no request is sent as the certificate's user.
+    pub async fn lock_login(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = Arc::clone(&self.token.lock_state().login_lock);
+        lock.lock_owned().await
     }
 
     /// Like `has_unused_password`, because the cluster rejected the password.
@@ -353,6 +357,7 @@ struct TokenState {
     is_refused: bool,
     is_login_advised: bool,
     is_password_rejected: bool,
+    login_lock: Arc<tokio::sync::Mutex<()>>,
     /// When the token was obtained, or last suspected of blocking a request.
     trusted_since: Option<Instant>,
 }

@@ -13,6 +13,7 @@ use crate::client::{Cluster, ClusterHeader, Failure, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
+use crate::replica::promoted_user;
 use crate::status::{Page, PhaseName, StoredStream, stored_streams};
 
 /// How long the primary or an instance may take to respond. One dead host must not delay the table.
@@ -25,6 +26,8 @@ const CONCURRENT_STREAMS: usize = 100;
 /// One standby. The connections are kept between refreshes, so that their logins are reused.
 pub(super) struct Standby {
     cluster: Cluster,
+    /// The same cluster, as the user that a promotion creates in place of the stream's.
+    promoted: Cluster,
     primary: Option<Cluster>,
     /// The names and status addresses of the streams from configuration files.
     pub(super) expected: Vec<(String, String)>,
@@ -32,8 +35,10 @@ pub(super) struct Standby {
 
 impl Standby {
     pub(super) fn new(standby: &ClusterConfig, primary: Option<&ClusterConfig>) -> Self {
+        let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
         Self {
-            cluster: standby.cluster(Role::STANDBY, Duration::ZERO),
+            promoted: cluster.as_user(&promoted_user(&standby.user)),
+            cluster,
             primary: primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO)),
             expected: Vec::new(),
         }
@@ -54,10 +59,10 @@ impl Standby {
             ..self.cluster.fatal("read the streams of", &failure)
         };
         // Read the primary before the checkpoints, so that later writes do not count as lag.
-        let finding = self.cluster.find_reachable_endpoint();
-        let (standby, primary) = tokio::join!(finding, self.primary_header());
-        let standby = standby.map_err(failed)?.cluster.to_string();
-        let stored = stored_streams(&self.cluster).await.map_err(failed)?;
+        let (connected, primary) = tokio::join!(self.connect(), self.primary_header());
+        let (cluster, header) = connected.map_err(failed)?;
+        let standby = header.cluster.to_string();
+        let stored = stored_streams(cluster).await.map_err(failed)?;
         let expected = self.expected.iter().map(|(name, _)| name.clone());
         let missing = expected.filter(|name| stored.iter().all(|it| it.name != *name));
         let missing_streams = missing.collect();
@@ -83,9 +88,20 @@ impl Standby {
         })
     }
 
+    async fn connect(&self) -> Result<(&Cluster, ClusterHeader), Failure> {
+        match self.cluster.find_reachable_endpoint().await {
+            Ok(header) => Ok((&self.cluster, header)),
+            Err(failure @ Failure::Refused(_)) => {
+                let header = self.promoted.find_reachable_endpoint().await;
+                Ok((&self.promoted, header.map_err(|_| failure)?))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
     async fn primary_header(&self) -> Result<ClusterHeader, String> {
         let primary = self.primary.as_ref();
-        let primary = primary.ok_or("--primary-endpoints is not set")?;
+        let primary = primary.ok_or("the primary is queried only with --primary-endpoints")?;
         let found = timeout(RESPONSE_TIMEOUT, primary.find_reachable_endpoint()).await;
         let found = found.map_err(|_| "the primary does not respond")?;
         found.map_err(|failure| primary.fatal("query", &failure).to_string())

@@ -181,7 +181,17 @@ async fn preflight(streams: &Streams, kind: Move) -> Result<Vec<Preflight>, Fata
             locked_out,
         })
     });
-    checking.await
+    let checks = checking.await?;
+    let is_group = streams
+        .selected
+        .iter()
+        .any(|it| !it.group.names().is_empty());
+    let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
+    if let Some(check) = unfinished.filter(|_| is_switchover && is_group) {
+        let checking = Box::pin(streams.require_all_failed_back(check.assessment.cluster));
+        log_if_slow("reading the primary's streams", checking).await?;
+    }
+    Ok(checks)
 }
 
 fn print_summary(

@@ -99,8 +99,25 @@ async fn thaw_unless_fenced(
     {
         return Ok(false);
     }
+    Box::pin(require_own_primary(clusters)).await?;
     thaw(clusters, cluster, steps).await?;
     Ok(true)
+}
+
+/// Another primary may be frozen for the same standby, by a switchover that has finished.
+async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let expected = clusters.checkpoint(&mut standby).await?.0.primary;
+    let status = clusters.connect_primary().await?.status().await?;
+    let found = ClusterId(status.header().map_or(0, |header| header.cluster_id()));
+    if found == expected {
+        return Ok(());
+    }
+    let message = format!(
+        "--primary-endpoints belong to cluster {found}, but the stream's primary is {expected}, so \
+         no cluster was unfrozen"
+    );
+    Err(Fatal::new(Exit::ClusterMismatch, message))
 }
 
 async fn roll_back(

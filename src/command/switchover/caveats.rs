@@ -100,7 +100,7 @@ fn polled_users_caveat(has_auth: bool) -> String {
     let effect = match has_auth {
         true => "Without role root, a watch source replicates no users",
         false => {
-            "THE STANDBY OPENS WITHOUT AUTH: a watch source without role root does not enable auth"
+            "THE STANDBY OPENS WITHOUT AUTH: the primary had none, or the source lacked role root"
         }
     };
     format!(

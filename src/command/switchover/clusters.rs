@@ -240,9 +240,9 @@ impl Clusters {
     /// write to two clusters.
     pub(super) fn frozen_for_another() -> Fatal {
         let message = message![
-            "the primary is frozen for another standby, which clients may already be using; hint: \
-             continue with the --standby-endpoints and the --stream or --all-streams of that \
-             switchover; hint: ONLY IF NO STANDBY WAS EVER OPEN for writes, ",
+            "the primary is frozen for another standby or stream, which clients may already be \
+             using; hint: continue with the --standby-endpoints and the --stream or \
+             --all-streams of that switchover; hint: ONLY IF NO STANDBY WAS EVER OPEN for writes, ",
             disarm_hint()
         ];
         Fatal::new(Exit::Failed, message)

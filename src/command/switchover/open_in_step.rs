@@ -44,6 +44,7 @@ async fn replace_user(
     clusters: &Clusters,
     promoting: &mut Promoting<EtcdStandby>,
 ) -> Result<Option<String>, Fatal> {
+    promoting.expect_siblings();
     clusters.reach(Stage::LoggedOut).await?;
     let (once, is_shared) = (
         &clusters.group.user,

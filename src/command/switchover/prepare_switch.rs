@@ -67,7 +67,14 @@ pub async fn ready_to_switch(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<CatchUpMode, Fatal> {
-    if assessment.promotion.is_some() {
+    if let Some((promotion, _)) = &assessment.promotion {
+        let is_stale = promotion.is_open() && assessment.primary.accepts_writes();
+        if is_stale && !clusters.group.names().is_empty() {
+            let message = "this stream was promoted earlier and no longer replicates, so the \
+                           standby would open without the primary's later writes; hint: make it \
+                           replicate again with `etcd-syncer switch --back`";
+            return Err(Fatal::new(Exit::Failed, message));
+        }
         return Ok(CatchUpMode::Exact);
     }
     if assessment.checkpoint.is_marked_diverged() {

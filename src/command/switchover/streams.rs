@@ -8,6 +8,7 @@ use itertools::Itertools as _;
 use super::clusters::Clusters;
 use super::group::Group;
 use crate::command::primary_status::PrimaryStatus;
+use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::status::{StoredState, StoredStream, stored_streams};
@@ -104,13 +105,47 @@ impl Streams {
         results.into_iter().flatten().collect()
     }
 
+    /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
+    /// switchover would leave its keys behind on the frozen primary.
+    pub async fn require_all_failed_back(&self, standby: ClusterId) -> Result<(), Fatal> {
+        let Some(first) = self.selected.first() else {
+            return Ok(());
+        };
+        let primary = first.connect_primary().await?;
+        let stored = Box::pin(stored_streams(&primary)).await;
+        let mut left = stored.map_err(|failure| primary.fatal("read the streams of", &failure))?;
+        left.retain(|stream| {
+            let source = stream.checkpoint.as_ref().map(|it| &it.primary_cluster_id);
+            stream.state == StoredState::Promoted
+                && source == Some(&standby.to_string())
+                && !first.group.names().contains(&stream.name)
+        });
+        if left.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<_> = left.iter().map(|stream| &stream.name).collect();
+        let message = format!(
+            "the standby would open without the later writes of {}, which moved to the primary and \
+             do not replicate back: {}; hint: run `etcd-syncer switch --back` for each, and start \
+             its instance",
+            pluralize(names.len(), "stream"),
+            list_of_streams(&names)
+        );
+        Err(Fatal::new(Exit::Failed, message))
+    }
+
     /// The warning about the streams that still write to the standby, if there are any.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
+        let mut selected = self.selected.iter();
+        let alternative = match selected.all(|it| it.group.names().is_empty()) {
+            true => ", or move all streams with --all-streams",
+            false => "",
+        };
         (!self.others.is_empty()).then(|| {
             format!(
-                "the standby has {} that will keep writing to it: {}; hint: keep clients away \
-                 from those keys, or move all streams with --all-streams",
+                "the standby has {} that will keep writing keys, and any users and roles that they \
+                 replicate: {}; hint: keep clients away from those keys{alternative}",
                 pluralize(self.others.len(), "other stream"),
                 list_of_streams(&self.others)
             )

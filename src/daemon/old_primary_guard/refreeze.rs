@@ -220,7 +220,7 @@ async fn freeze_again(
     if frozen.is_ok() {
         context.page.send_modify(|page| page.freezes += 1);
         tracing::warn!(
-            "froze the old primary: any write that it accepted since the promotion is not replicated"
+            "froze the old primary: any write to it since the promotion is not replicated"
         );
     }
     Signal::Freezing.lower(new, &name).await?;

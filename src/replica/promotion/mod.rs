@@ -60,6 +60,8 @@ pub struct Promoting<S> {
     kept: LeaseKeeper,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
+    /// Set by `--all-streams`.
+    has_siblings: bool,
     /// Stray writes up to this point have been repaired or reported.
     verified: Option<super::Watermark>,
     /// The error that currently blocks a write, if any.
@@ -113,6 +115,7 @@ impl<S: Standby> Replica<S> {
             txn_ops_max: self.txn_ops_max,
             kept: LeaseKeeper::default(),
             fences_primary: false,
+            has_siblings: false,
             verified: None,
             trouble: self.status.write_error.subscribe(),
         };
@@ -149,6 +152,7 @@ impl<S: Standby> Promoting<S> {
             txn_ops_max,
             kept: LeaseKeeper::default(),
             fences_primary: false,
+            has_siblings: false,
             verified: None,
             trouble: receiver,
         };

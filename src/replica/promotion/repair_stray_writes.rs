@@ -132,6 +132,11 @@ impl<S: Standby> Promoting<S> {
         Ok(())
     }
 
+    /// Declares that other streams are being promoted too, whose writes and compactions are normal.
+    pub fn expect_siblings(&mut self) {
+        self.has_siblings = true;
+    }
+
     /// Reads the current watermark. `None` for a shared scope.
     pub async fn stray_reading(&mut self) -> Result<Option<WatermarkReading>, WriteError> {
         self.retry(async |this| {
@@ -169,7 +174,7 @@ impl<S: Standby> Promoting<S> {
         if found.is_partial {
             // With a partial scope, other writers are normal, and do not justify reading all keys.
             if *scope.prefixes() != Prefixes::default() || !self.record.checkpoint.is_consistent() {
-                return Ok(Some(keys).filter(|keys| !keys.is_empty()));
+                return Ok(Some(keys).filter(|keys| self.has_siblings || !keys.is_empty()));
             }
             let note = |difference: Difference| {
                 if difference.found == KeyMismatch::OtherValue || !is_leased(&difference.name) {

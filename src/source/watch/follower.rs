@@ -103,7 +103,12 @@ impl<'a> Follower<'a> {
 
     fn forward(&self, updates: Vec<Update>) {
         let (progress, deferred) = (&self.primary.progress, self.idle().range());
-        progress.send_modify(|progress| progress.deferred = deferred);
+        progress.send_modify(|progress| {
+            if let (Some((_, last)), None) = (progress.deferred, deferred) {
+                progress.released = last;
+            }
+            progress.deferred = deferred;
+        });
         if updates.is_empty() {
             return;
         }

@@ -13,7 +13,7 @@ use super::mirror::index_lead;
 use super::session::WatchSession;
 use super::{CopyAttempt, Follower, IdleScope, Interruption, Mirror, Reader, UserPoller, target};
 use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::RaftIndex;
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Exit, Halt};
 use crate::ledger::checkpoint::{self, RecordedSource};
 use crate::pipeline::resolve::Rules;
@@ -99,6 +99,7 @@ impl WatchSession<'_> {
             self.primary.progress.send_modify(|progress| {
                 progress.comparisons += 1;
                 progress.users_changed = RaftIndex(0);
+                progress.released = Revision(0);
                 progress.verified = None;
             });
             let comparing = Box::pin(self.compare(replica, why, backoff.next_wait()));

@@ -31,6 +31,8 @@ pub struct Progress {
     pub awaited_until: Option<Instant>,
     /// False while the standby needs a transaction for each revision.
     pub(super) may_defer: bool,
+    /// The last revision that was deferred and then released. It must not wait for another one.
+    pub(super) released: Revision,
     /// The revisions between which updates are deferred, because no key in scope changed.
     pub(super) deferred: Option<(Revision, Revision)>,
     /// A lower bound of the primary's raft index minus its revision.

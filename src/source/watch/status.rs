@@ -23,6 +23,9 @@ impl WatchSession<'_> {
                 let replica = board.replica.follow.borrow();
                 (replica.primary_revision, replica.may_defer)
             };
+            if durable < progress.borrow().released {
+                self.flush.notify_waiters();
+            }
             let durable = progress.borrow().covered(durable);
             let mut behind_since = None;
             progress.send_modify(|progress| {

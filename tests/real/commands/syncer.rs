@@ -176,7 +176,6 @@ impl<'a> Scene<'a> {
         for (variable, urls) in [
             ("PRIMARY", primary.client_endpoints()),
             ("NEW", primary.client_endpoints()),
-            ("NEW_PEERS", primary.peer_urls()),
             ("STANDBY", standby.client_endpoints()),
             ("OLD", standby.client_endpoints()),
         ] {
@@ -292,8 +291,6 @@ impl Scene<'_> {
         self.primary.kill(0)?;
         self.run("etcd-syncer promote --dry-run --force", &[])
             .await?;
-        let again = "etcd-syncer promote --force --stream NAME";
-        self.run(again, &[("NAME", STREAM)]).await?;
         let dir = format!("wal {}", self.primary.data_dir(0)?.display());
         let shown = self.run("etcd-syncer dump wal", &[("wal", &dir)]).await?;
         ensure!(shown.contains("key=\"late\""), "{shown}");

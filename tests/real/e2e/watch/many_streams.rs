@@ -3,15 +3,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::{GetOptions, PutOptions};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::{SOON, clusters, endpoints};
 use crate::harness::{
-    Cluster, Source, Syncer, Version, eventually, read_keys, wait_in_sync, wait_phase,
-    wait_same_keys_and_values,
+    Cluster, Login, Source, Syncer, Version, command, eventually, read_keys, wait_in_sync,
+    wait_phase, wait_same_keys_and_values,
 };
 
 /// The first stream starts on an empty standby, and is aligned until the others write.
@@ -40,7 +40,16 @@ async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<V
 async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
     let endpoints = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
-    let output = command.args(args).arg(endpoints).output().await?;
+    command.args(args);
+    if let Some(security) = standby.security() {
+        command.args(security.standby_args()?);
+        command.envs(
+            security
+                .password()
+                .map(|it| ("ETCD_SYNCER_STANDBY_PASSWORD", it)),
+        );
+    }
+    let output = command.arg(endpoints).output().await?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     Ok((output.status.code(), text))
 }
@@ -174,6 +183,11 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
     let from = endpoints(&primary);
     let switch = ["switch", "--all-streams", "--yes", &from];
 
+    // A single write outside all scopes is deferred, and must not block the command.
+    primary.client().await?.put("other", "", None).await?;
+    let (code, text) = run(&standby, &["switch", "--all-streams", "--dry-run", &from]).await?;
+    ensure!(code == Some(0), "{text}");
+
     // One stream that cannot follow stops all, before the primary is frozen.
     syncers[2].terminate()?;
     syncers[2].wait_exit(SOON).await?;
@@ -224,5 +238,104 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
         ensure!(code == Some(1), "{text}");
         ensure!(client.put("/0/late", "", None).await.is_err());
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
+    let (old, new) = clusters(Version::V3_7).await?;
+    let syncers = streams(&old, &new, 2).await?;
+    let (from_old, from_new) = (endpoints(&old), endpoints(&new));
+    let (code, text) = run(&new, &["switch", "--all-streams", "--yes", &from_old]).await?;
+    ensure!(code == Some(0), "{text}");
+    drop(syncers);
+    let directory = tempfile::tempdir()?;
+    let dir = format!("--dir={}", directory.path().display());
+    let fail_back = async |(to, from): (&Cluster, &Cluster), number: usize| {
+        let (stream, urls) = (format!("s{number}"), endpoints(from));
+        let back = [
+            "switch", "--back", "--yes", &dir, "--stream", &stream, &urls,
+        ];
+        let (code, text) = run(to, &back).await?;
+        ensure!(code == Some(0), "{text}");
+        let builder = Syncer::builder(from, to)?
+            .source(Source::Watch)
+            .stream(&stream);
+        let mut syncer = builder
+            .args([format!("--include-prefix=/{number}/")])
+            .spawn()?;
+        wait_in_sync(&mut syncer, from).await?;
+        Ok(syncer)
+    };
+
+    // Only s0 replicates back.
+    let first = fail_back((&old, &new), 0).await?;
+    let home = ["switch", "--all-streams", "--yes", &from_new];
+    let (code, text) = run(&old, &home).await?;
+    ensure!(
+        code == Some(1) && text.contains("replicate back: s1"),
+        "{text}"
+    );
+    let second = fail_back((&old, &new), 1).await?;
+    let (code, text) = run(&old, &home).await?;
+    ensure!(code == Some(0), "{text}");
+    drop((first, second));
+
+    // Only s0 replicates again in the original direction, and s1 keeps its old promotion.
+    let _again = fail_back((&new, &old), 0).await?;
+    let (code, text) = run(&new, &["switch", "--all-streams", "--yes", &from_old]).await?;
+    ensure!(code == Some(1) && text.contains("stream \"s1\""), "{text}");
+    old.client().await?.put("/1/key", "", None).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abort_never_unfreezes_the_primary_of_a_forgotten_stream() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let other = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let moved = streams(&primary, &standby, 1).await?;
+    let builder = Syncer::builder(&other, &standby)?.source(Source::Watch);
+    let mut syncer = builder.args(["--include-prefix=/other/"]).spawn()?;
+    wait_in_sync(&mut syncer, &other).await?;
+    let from = endpoints(&primary);
+    let (code, text) = run(&standby, &["switch", "--all-streams", "--yes", &from]).await?;
+    ensure!(
+        code == Some(0) && text.contains("Only the keys of s0"),
+        "{text}"
+    );
+    drop(moved);
+    let (code, text) = run(&standby, &["promote", "--forget", "--stream=s0", "--yes"]).await?;
+    ensure!(code == Some(0), "{text}");
+    let (code, text) = run(&standby, &["switch", "--all-streams", "--abort", &from]).await?;
+    ensure!(code == Some(11), "{text}");
+    ensure!(
+        primary
+            .client()
+            .await?
+            .put("/0/key", "", None)
+            .await
+            .is_err()
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_with_one_login_are_switched_together() -> Result<()> {
+    let cluster = || {
+        Cluster::builder(Version::V3_6)
+            .no_fsync()
+            .secured(Login::Both)
+    };
+    let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
+    let _syncers = streams(&primary, &standby, 3).await?;
+    let mut args = primary.security().context("not secured")?.primary_args()?;
+    args.extend([endpoints(&primary), "--all-streams".into(), "--yes".into()]);
+    let args: Vec<_> = args.iter().map(String::as_str).collect();
+    let output = command("switch", &standby, &args).await?;
+    ensure!(output.status.success(), "{output:?}");
+    assert_leases_attached(&standby, 3).await?;
+    // The promotion has replaced the user that `status` logs in as.
+    let (_, table) = run(&standby, &["status"]).await?;
+    ensure!(table.contains("3 streams, 3 promoted"), "{table}");
     Ok(())
 }
