@@ -220,7 +220,8 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     }
     writeln!(
         out,
-        "\nThen start replication, adding any TLS and auth options that the clusters \
+        "\nWith a configuration file, `etcd-syncer attach` and `etcd-syncer run` are enough. \
+         Otherwise start replication like this, adding any TLS and auth options that the clusters \
          need:\n\n    {}",
         next.run
     )

@@ -92,7 +92,7 @@ impl AuthSession {
     #[must_use]
     pub fn with_tls(self, tls: Option<Tls>) -> Self {
         let session = Self { tls, ..self };
-        let has_both = session.credentials.is_some() && session.certificate_user().is_some();
+        let has_both = session.has_unused_password();
         session.token.lock_state().is_login_advised = has_both;
         session
     }
@@ -215,7 +215,9 @@ impl AuthSession {
     /// True if requests may run as a client certificate's user although a password is configured.
     #[must_use]
     pub fn has_unused_password(&self) -> bool {
-        self.credentials.is_some() && self.token.lock_state().text.is_none() && self.tls.is_some()
+        self.credentials.is_some()
+            && self.token.lock_state().text.is_none()
+            && self.tls.as_ref().is_some_and(Tls::has_certificate)
     }
 
     /// Held during an advised login, so that no request is sent as the certificate's user.

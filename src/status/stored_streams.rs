@@ -61,6 +61,8 @@ pub struct StoredCheckpoint {
     pub seconds_ago: Option<f64>,
     #[serde(skip)]
     pub foreign_primary: Option<ForeignPrimary>,
+    #[serde(skip)]
+    pub is_shared: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -147,6 +149,7 @@ impl StoredCheckpoint {
             index: checkpoint.index.0,
             revision: checkpoint.revision.0,
             seconds_ago: (checkpoint.time > 0).then_some(age.max(0.0)),
+            is_shared: checkpoint.scope.mode.is_shared(),
             foreign_primary: checkpoint.scope.mode.traits().foreign_primary,
         }
     }

@@ -124,6 +124,11 @@ impl Tls {
         Ok(())
     }
 
+    #[must_use]
+    pub fn has_certificate(&self) -> bool {
+        self.settings.pair.is_some()
+    }
+
     /// The local certificate's common name, which etcd uses as the user name.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {

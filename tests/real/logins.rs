@@ -67,13 +67,7 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
         !switched.status.success() && text.contains(rejected),
         "{text}"
     );
-    syncer.terminate()?;
-    syncer.wait_exit(SOON).await?;
-    std::fs::write(
-        security.password_file()?.context("no password file")?,
-        "wrong",
-    )?;
-    syncer.respawn()?;
+    syncer.respawn_with(&args[..args.len() - 1])?;
     let is_reported = |status: &serde_json::Value| status["primary_login_error"].is_string();
     syncer
         .wait_status("the login error", SOON, is_reported)

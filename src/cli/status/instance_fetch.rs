@@ -41,7 +41,7 @@ impl StatusClient {
         let failed = |why: String| {
             let message = format!(
                 "no status from {address}: {why}; hint: check that etcd-syncer is running with \
-                 --listen-status {address}"
+                 --listen-status {address}; if it has exited, read its last log line"
             );
             Fatal::new(Exit::CannotTell, message)
         };

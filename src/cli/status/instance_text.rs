@@ -149,6 +149,9 @@ fn loss(page: &Page) -> String {
         return why.to_string();
     }
     match (loss.entries, loss.seconds) {
+        (Some(0), _) if page.not_in_sync.is_some() => {
+            "no write was unreplicated at the last contact with the primary".to_owned()
+        }
         (Some(0), _) => "nothing: no unreplicated writes".to_owned(),
         (Some(entries), seconds) => {
             let bytes = loss.bytes.map(|bytes| format!(" ({})", HumanBytes(bytes)));

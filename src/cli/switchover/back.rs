@@ -152,8 +152,8 @@ fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
         out,
         "{}\n\nNext steps:\n- Run `etcd-syncer attach` unless the learner exists, and start \
          `etcd-syncer run`, with these --standby-endpoints and --primary-endpoints. Any \
-         --standby-peer-urls must belong to this cluster.\n- Once the standby is in sync, run \
-         `etcd-syncer switch` with the same endpoints to move the clients back.",
+         --standby-peer-urls must belong to this cluster.\n- Only if clients should move to the \
+         standby, run `etcd-syncer switch` with the same endpoints once it is in sync.",
         if report.is_aligned {
             "It preserves the primary's revisions. `etcd-syncer switch --dry-run` shows the effect \
              of moving the clients back."

@@ -100,6 +100,7 @@ async fn select(args: &Common, mut options: Clusters, kind: Move) -> Result<Stre
         return Ok(Streams {
             selected: vec![options],
             others: Vec::new(),
+            user_sources: Vec::new(),
         });
     }
     Box::pin(Streams::select(&options, wanted)).await
@@ -187,9 +188,18 @@ async fn preflight(streams: &Streams, kind: Move) -> Result<Vec<Preflight>, Fata
         .iter()
         .any(|it| !it.group.names().is_empty());
     let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
-    if let Some(check) = unfinished.filter(|_| is_switchover && is_group) {
-        let checking = Box::pin(streams.require_all_failed_back(check.assessment.cluster));
-        log_if_slow("reading the primary's streams", checking).await?;
+    if let Some(Preflight { assessment, .. }) = unfinished.filter(|_| is_switchover) {
+        let checking = async {
+            match is_group {
+                true => streams.require_all_failed_back(assessment.cluster).await,
+                false => {
+                    streams
+                        .require_no_shared_login(&assessment.checkpoint)
+                        .await
+                }
+            }
+        };
+        log_if_slow("checking the other streams", Box::pin(checking)).await?;
     }
     Ok(checks)
 }

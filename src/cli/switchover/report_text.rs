@@ -190,8 +190,8 @@ fn print_clients(report: &PromotionReport, out: &mut impl Write) -> io::Result<(
         Some(revision) if !report.is_planned => writeln!(
             out,
             "- watches are cancelled only up to revision {revision}: if the standby was not in \
-             sync when the primary was lost, clients may have seen later revisions, so RESTART \
-             EVERY CLIENT"
+             sync when the primary was lost, restart every client, as it may have seen later \
+             revisions"
         ),
         Some(revision) if is_merged && revision >= report.revision => {
             writeln!(out, "- every watch is cancelled")

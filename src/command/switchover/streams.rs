@@ -11,6 +11,9 @@ use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::replica::is_replaceable;
+use crate::standby::{Auth as _, EtcdStandby};
 use crate::status::{StoredState, StoredStream, stored_streams};
 use crate::text::{Escape as _, message};
 
@@ -33,6 +36,8 @@ pub struct Streams {
     pub selected: Vec<Clusters>,
     /// The streams that are not selected and still replicate into the standby.
     pub others: Vec<String>,
+    /// The cluster ids of the primaries whose users those streams replicate.
+    pub user_sources: Vec<String>,
 }
 
 impl Streams {
@@ -59,8 +64,11 @@ impl Streams {
         let others = stored.into_iter();
         let others = others.filter(|it| it.state != StoredState::Promoted);
         let others = others.filter(|it| selected.iter().all(|own| own.stream != it.name));
+        let (others, checkpoints): (_, Vec<_>) = others.map(|it| (it.name, it.checkpoint)).unzip();
+        let exclusive = checkpoints.into_iter().flatten().filter(|it| !it.is_shared);
         Ok(Self {
-            others: others.map(|it| it.name).collect(),
+            others,
+            user_sources: exclusive.map(|it| it.primary_cluster_id).collect(),
             selected,
         })
     }
@@ -103,6 +111,29 @@ impl Streams {
         });
         let results = join_all(runs.map(Box::pin)).await;
         results.into_iter().flatten().collect()
+    }
+
+    /// Fails if switching one stream would delete the login of other streams of the frozen primary.
+    /// Streams that replicate users necessarily have the same login.
+    pub async fn require_no_shared_login(&self, checkpoint: &Checkpoint) -> Result<(), Fatal> {
+        let has_siblings = self.user_sources.contains(&checkpoint.primary.to_string());
+        let first = self.selected.first();
+        let first = first.filter(|_| has_siblings && !checkpoint.scope.mode.is_shared());
+        let Some((first, user)) = first.and_then(|it| Some((it, it.user()?))) else {
+            return Ok(());
+        };
+        let mut primary = EtcdStandby::new(first.connect_primary().await?);
+        if primary.users().await?.is_empty()
+            || !is_replaceable(&mut first.standby().await?.0, user).await?
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "a switchover of one stream would remove user {}, which the primary's other streams \
+             need to replicate its last writes; hint: pass --all-streams",
+            user.in_quotes()
+        );
+        Err(Fatal::new(Exit::Failed, message))
     }
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A

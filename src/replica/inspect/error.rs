@@ -82,7 +82,7 @@ pub enum ContactError {
     /// The checkpoint was created with different prefixes.
     #[error(
         "the checkpoint of stream {stream:?} has a different scope: it was created with {found}, \
-         but this instance is configured for {expected}; hint: pass the original prefixes, or \
+         but this instance is configured for {expected}; hint: restore the prefix options, or \
          use another --stream whose scope has no keys in the standby yet"
     )]
     OtherScope {

@@ -159,6 +159,7 @@ async fn how_to_add(
         cluster,
         members,
         url: &peers.advertise,
+        listen_port: peers.listen.port(),
         learner_urls: &config.learner_urls(),
         stream: &config.replica.stream,
         version,

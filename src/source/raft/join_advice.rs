@@ -16,6 +16,7 @@ pub(super) struct NotListed<'a> {
     pub(super) url: &'a str,
     /// The peer URLs of all instances, separated by commas.
     pub(super) learner_urls: &'a str,
+    pub(super) listen_port: u16,
     pub(super) stream: &'a str,
     /// The primary's etcd version, if known.
     pub(super) version: Option<Version>,
@@ -36,6 +37,15 @@ impl ToMessage for NotListed<'_> {
         advice.push(&format!(
             ", and learner {id} with {urls} occupies the learner slot"
         ));
+        let host = url.rsplit_once(':').map_or(url, |(host, _)| host);
+        let listened = format!("{host}:{}", self.listen_port);
+        if learner.peer_urls.contains(&listened) {
+            advice.push(&format!(
+                "; hint: this instance listens on the learner's port, so set \
+                 --advertise-peer-url={listened} and restart, unless the advertised port is \
+                 forwarded to it"
+            ));
+        }
         if !self.is_waiting {
             let replace = self
                 .primary
@@ -79,6 +89,7 @@ mod tests {
             members,
             url: "http://us:2390",
             learner_urls: "http://us:2390",
+            listen_port: 2391,
             stream: "s",
             is_waiting,
             version: Version::parse(release),
@@ -103,6 +114,16 @@ mod tests {
         let with_user = active_advice(&members, "3.5.33", true);
         let command = "`etcdctl --endpoints=http://a:2379 --user=root member add ";
         assert!(with_user.contains(command), "{with_user}");
+    }
+
+    #[test]
+    fn a_mistyped_port_is_pointed_out_first() {
+        let advice = active_advice(&[member(2, "http://us:2391", true)], "3.7.0", false);
+        let first = advice.split("; hint: ").nth(1).unwrap();
+        assert!(
+            first.contains("--advertise-peer-url=http://us:2391"),
+            "{advice}"
+        );
     }
 
     #[test]

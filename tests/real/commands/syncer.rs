@@ -270,8 +270,21 @@ impl Scene<'_> {
         let url = self.peer_url.clone();
         self.primary.add_learner(&url).await?;
         let standby_peers = self.standby.peer_urls().join(",");
-        let ordered = format!("run --standby-peer-urls {standby_peers} --data-dir syncer");
-        self.follow("etcd-syncer run", &[("run", &ordered)]).await
+        let run = "etcd-syncer run --primary-peer-urls=http://10.0.0.1:2380 \
+                   --primary-endpoints=http://10.0.0.1:2379 --listen-peer-url=http://0.0.0.0:2390 \
+                   --advertise-peer-url=http://10.0.0.9:2390 \
+                   --standby-endpoints=http://10.1.0.1:2379 \
+                   --standby-peer-urls=http://10.1.0.1:2380";
+        let primary_peers = self.primary.peer_urls().join(",");
+        let values = [
+            ("http://10.0.0.1:2380", primary_peers.as_str()),
+            ("http://10.0.0.1:2379", "$PRIMARY"),
+            ("http://0.0.0.0:2390", &url),
+            ("http://10.0.0.9:2390", &url),
+            ("http://10.1.0.1:2379", "$STANDBY"),
+            ("http://10.1.0.1:2380", &standby_peers),
+        ];
+        self.follow(run, &values).await
     }
 
     /// Promotes the standby while the primary has an unreplicated write.

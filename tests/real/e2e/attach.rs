@@ -374,7 +374,7 @@ async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -
     let output = run("attach", &options, &["--yes"]).await?;
     let text = String::from_utf8(output.stdout)?;
     ensure!(
-        output.status.success() && text.contains("waiting to be added"),
+        output.status.success() && text.contains("run` is listening at"),
         "{text}"
     );
     wait_phase(&mut syncer, "streaming").await

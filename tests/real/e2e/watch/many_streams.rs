@@ -246,8 +246,11 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
     let (old, new) = clusters(Version::V3_7).await?;
     let syncers = streams(&old, &new, 2).await?;
     let (from_old, from_new) = (endpoints(&old), endpoints(&new));
-    let (code, text) = run(&new, &["switch", "--all-streams", "--yes", &from_old]).await?;
-    ensure!(code == Some(0), "{text}");
+    // The remaining streams can follow a switchover of one.
+    for streams in ["--stream=s0", "--all-streams"] {
+        let (code, text) = run(&new, &["switch", streams, "--yes", &from_old]).await?;
+        ensure!(code == Some(0), "{text}");
+    }
     drop(syncers);
     let directory = tempfile::tempdir()?;
     let dir = format!("--dir={}", directory.path().display());
@@ -329,8 +332,14 @@ async fn streams_with_one_login_are_switched_together() -> Result<()> {
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     let _syncers = streams(&primary, &standby, 3).await?;
     let mut args = primary.security().context("not secured")?.primary_args()?;
-    args.extend([endpoints(&primary), "--all-streams".into(), "--yes".into()]);
-    let args: Vec<_> = args.iter().map(String::as_str).collect();
+    args.extend([endpoints(&primary), "--yes".into()]);
+    let mut args: Vec<_> = args.iter().map(String::as_str).collect();
+    let (code, text) = run(&standby, &[&["switch", "--stream=s0"], &args[..]].concat()).await?;
+    ensure!(
+        code == Some(1) && text.contains("pass --all-streams"),
+        "{text}"
+    );
+    args.push("--all-streams");
     let output = command("switch", &standby, &args).await?;
     ensure!(output.status.success(), "{output:?}");
     assert_leases_attached(&standby, 3).await?;
