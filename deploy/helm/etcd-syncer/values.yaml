@@ -50,7 +50,7 @@ defaults:
   # Enough for a small stream at rest. For a large database, see docs/sizing.md.
   resources:
     requests:
-      cpu: 10m
+      cpu: 15m
       memory: 64Mi
   # Receives snapshots, so it needs as much space as the primary's database. It need not persist.
   # An emptyDir if not set.

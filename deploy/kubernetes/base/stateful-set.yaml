@@ -91,7 +91,7 @@ spec:
           # Enough for a small stream at rest. For a large database, see docs/sizing.md.
           resources:
             requests:
-              cpu: 10m
+              cpu: 15m
               memory: 64Mi
           securityContext:
             allowPrivilegeEscalation: false
