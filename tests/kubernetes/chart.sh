@@ -117,7 +117,7 @@ END
   check "stopped and instances" '[set("b", "c").spec.replicas]' '[1, 0]'
   check "lists are replaced" '[set("b", "c") | pod.tolerations]' '[null, [{key: "inherited"}]]'
   check "maps are merged" '[set("b", "c") | pod.containers[0].resources.requests]' \
-    '[{cpu: "10m", memory: "1Gi"}, {cpu: "10m", memory: "64Mi"}]'
+    '[{cpu: "15m", memory: "1Gi"}, {cpu: "15m", memory: "64Mi"}]'
   check "false, 0 and null override" 'config("b") - config("c")' \
     '["shared: false", "stream: default", "watch-catch-up-max: 0"]'
   check "defaults are inherited" 'config("c") - config("b")' \
