@@ -57,7 +57,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     screen.say("   $ etcd-syncer status");
     screen.quote(&status);
     commands.show(screen, "check").await?;
-    if let Err(error) = switchover::run(screen, &commands, &clients, &standby).await {
+    if let Err(error) = Box::pin(switchover::run(screen, &commands, &clients, &standby)).await {
         // The log reports merged revisions, after which a watch can be cancelled or repeat a key.
         bail!("{error:#}\n\netcd-syncer's log:\n{}", syncer.log()?);
     }
