@@ -161,7 +161,7 @@ fn the_result_has_every_warning_that_applies() {
         "AUTH IS DISABLED",
         "\"alice\" needs a new password",
         "ALARM Nospace",
-        "restart every client",
+        "RESTART EVERY CLIENT",
         "split brain",
     ] {
         assert_eq!(result.matches(words).count(), 1, "{words}: {result}");
