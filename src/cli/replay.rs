@@ -23,7 +23,7 @@ use crate::status::Events;
     override_usage = "etcd-syncer replay [OPTIONS] --data-dir DIR|--snapshot FILE|--log FILE"
 )]
 pub(super) struct Args {
-    /// Data directory of a stopped member of the primary, or a log written by `run --capture`.
+    /// Data directory of a stopped member of the primary, or a log from `run --capture`.
     /// Repeat the option for each available directory. The directories of a majority of the voters
     /// contain every committed entry.
     #[arg(long, value_name = "DIR")]

@@ -92,7 +92,7 @@ pub struct StreamArgs {
     )]
     batch_ops_max: usize,
 
-    /// Maximum bytes of keys and values per batch. Must be below the standby's --max-request-bytes.
+    /// Maximum bytes of keys and values per batch; below the standby's --max-request-bytes.
     #[arg(
         long,
         env = "ETCD_SYNCER_BATCH_BYTES_MAX",

@@ -21,7 +21,7 @@ use crate::source::raft::learner::{Membership, conf_state_to_raft};
 /// Options of `dump wal`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// A member's data directory, its WAL directory, or a directory written by `run --capture`.
+    /// A member's data directory, its WAL directory, or the directory of `run --capture`.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// Evaluate the effect of each entry as this etcd version (such as 3.5.33) applies it, starting
