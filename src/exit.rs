@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use crate::etcd::command_hints::Connections;
-use crate::text::{Message, ToMessage, without_hints};
+use crate::text::{Message, ToMessage, with_detail};
 
 /// The reason why the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,8 +118,7 @@ impl Fatal {
     /// this only on an error that is about to be printed.
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
-        let (cause, hints) = self.message.split_at(without_hints(&self.message).len());
-        Self::new(self.exit, format!("{cause}{detail}{hints}"))
+        Self::new(self.exit, with_detail(&self.message, detail))
     }
 
     /// Appends text to the message.

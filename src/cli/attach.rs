@@ -157,7 +157,7 @@ async fn change(
     let cluster = known.cluster().map(|cluster| cluster.to_string());
     let question = format!(
         "\nAdd a learner with {} to the primary {}?",
-        attaching.urls().join(","),
+        attaching.learner_urls().join(","),
         cluster.unwrap_or_default()
     );
     if !verb.yes {

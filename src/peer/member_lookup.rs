@@ -18,8 +18,8 @@ use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::exit::with_causes;
-use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
-use crate::tls::{Tls, join_failures};
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, join_failures, message};
+use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {

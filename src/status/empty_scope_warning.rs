@@ -15,7 +15,7 @@ use super::scope_keys::KeysPage;
 use crate::client::Cluster;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::scope::{Prefixes, Scope};
-use crate::text::without_hints;
+use crate::text::with_detail;
 
 const COUNT_EVERY: Duration = Duration::from_secs(60);
 /// The interval while the standby has no keys in scope, or does not respond.
@@ -27,10 +27,7 @@ impl Page {
     pub fn sync_summary_with_warning(&self) -> String {
         let summary = self.sync_summary();
         match self.empty_scope_warning() {
-            Some(warning) => {
-                let (verdict, hints) = summary.split_at(without_hints(&summary).len());
-                format!("{verdict}, but {warning}{hints}")
-            }
+            Some(warning) => with_detail(&summary, &format!(", but {warning}")),
             None => summary,
         }
     }

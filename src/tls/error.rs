@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustls::AlertDescription;
 
 use super::certificate_error::CertificateFault;
-use crate::text::{Escape as _, without_hints};
+use crate::text::Escape as _;
 
 /// `who` is the remote end, as host and port or as an IP address.
 #[derive(Debug, thiserror::Error)]
@@ -83,30 +83,4 @@ pub enum ConnectionError {
     NoHost(String),
     #[error("TLS connection with {who} failed: {why}")]
     Other { who: String, why: io::Error },
-}
-
-/// Joins the failures of several servers into one message: all causes, then each hint once.
-#[must_use]
-pub fn join_failures(failures: impl IntoIterator<Item = String>) -> String {
-    let (mut causes, mut hints) = (Vec::new(), Vec::new());
-    for failure in failures {
-        let cause = without_hints(&failure);
-        let hint = failure[cause.len()..].to_owned();
-        causes.push(cause.to_owned());
-        if !hints.contains(&hint) {
-            hints.push(hint);
-        }
-    }
-    causes.join("; ") + &hints.concat()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hints_follow_all_causes_once() {
-        let failures = ["a: x; hint: h", "b: y", "c: x; hint: h"].map(str::to_owned);
-        assert_eq!(join_failures(failures), "a: x; b: y; c: x; hint: h");
-    }
 }

@@ -18,7 +18,8 @@ pub use connection::{Connection, Disconnect};
 
 use crate::etcd::ids::ClusterId;
 use crate::etcd::secret::Credentials;
-use crate::tls::{Target, Tls, join_failures};
+use crate::text::join_failures;
+use crate::tls::{Target, Tls};
 use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
 /// The cluster id used in checkpoints, as ZooKeeper has none: "zk" in ASCII.

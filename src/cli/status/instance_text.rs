@@ -68,7 +68,7 @@ fn rows(page: &Page, verdict: &str) -> Vec<(&'static str, Option<String>)> {
 }
 
 /// Formats a labelled row, with each hint on its own line.
-pub(super) fn line(screen: Screen, label: &str, text: &str) -> String {
+fn line(screen: Screen, label: &str, text: &str) -> String {
     let text = screen.wrapped(&with_hint_lines(text), INDENT);
     format!("{label:INDENT$}{text}")
 }
@@ -281,7 +281,7 @@ fn check(page: &Page) -> Option<String> {
 }
 
 /// Describes the last periodic check for changes that other clients made to the standby.
-pub(super) fn checked(check: Option<&CheckPage>) -> String {
+fn checked(check: Option<&CheckPage>) -> String {
     let Some(check) = check else {
         return "not finished yet".to_owned();
     };
@@ -377,7 +377,7 @@ fn count(number: usize) -> String {
 }
 
 /// Formats seconds as a human-readable duration.
-pub(super) fn time(seconds: f64) -> String {
+fn time(seconds: f64) -> String {
     let time = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     if time < Duration::from_secs(2) {
         return format!("{seconds:.1} s");

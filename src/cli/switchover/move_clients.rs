@@ -183,22 +183,9 @@ async fn preflight(streams: &Streams, kind: Move) -> Result<Vec<Preflight>, Fata
         })
     });
     let checks = checking.await?;
-    let is_group = streams
-        .selected
-        .iter()
-        .any(|it| !it.group.names().is_empty());
     let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
     if let Some(Preflight { assessment, .. }) = unfinished.filter(|_| is_switchover) {
-        let checking = async {
-            match is_group {
-                true => streams.require_all_failed_back(assessment.cluster).await,
-                false => {
-                    streams
-                        .require_no_shared_login(&assessment.checkpoint)
-                        .await
-                }
-            }
-        };
+        let checking = streams.require_none_left_behind(assessment);
         log_if_slow("checking the other streams", Box::pin(checking)).await?;
     }
     Ok(checks)

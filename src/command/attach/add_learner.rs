@@ -22,8 +22,8 @@ pub struct Added {
 impl AttachOptions {
     /// The learner's peer URLs: those of this instance and of all other instances of the stream.
     #[must_use]
-    pub fn urls(&self) -> Vec<String> {
-        self.peers.learner_urls.clone()
+    pub fn learner_urls(&self) -> &[String] {
+        &self.peers.learner_urls
     }
 
     /// Adds the learner to the primary, and waits a few seconds for the members to connect.
@@ -37,8 +37,8 @@ impl AttachOptions {
                 "cannot add a learner: no client connection to the primary",
             ));
         };
-        let (urls, since) = (self.urls(), Instant::now());
-        let member = match open.cluster.add_learner(&urls).await {
+        let (urls, since) = (self.learner_urls(), Instant::now());
+        let member = match open.cluster.add_learner(urls).await {
             Ok(None) => self.find_learner().await,
             Ok(member) => member,
             // The response may have been lost although the learner was added.
@@ -56,7 +56,7 @@ impl AttachOptions {
         let unreached = unreached.filter(|member| missing.contains(&member.id));
         Ok(Added {
             member,
-            urls,
+            urls: urls.to_vec(),
             unreached_by: unreached.map(|member| member.name.escaped()).collect(),
         })
     }

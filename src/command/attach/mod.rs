@@ -55,7 +55,7 @@ impl AttachOptions {
             &self.config,
             Checklist::new(self.config.connections(), show),
         );
-        for url in self.urls().iter().skip(1) {
+        for url in self.learner_urls().iter().skip(1) {
             if let Some(why) = check_rules::malformed(url) {
                 let found = format!("--replica-peer-urls {url}: {why}");
                 report.error("our URL", found, None);
@@ -65,7 +65,7 @@ impl AttachOptions {
         let primary = report.passed(met);
         let (mut open, mut door) = (None, None);
         if let Some(primary) = &primary {
-            learner_checks::check(config, primary, &self.urls(), &mut report);
+            learner_checks::check(config, primary, self.learner_urls(), &mut report);
             let opened = Box::pin(PrimaryConnection::connect(config, primary, &mut report)).await;
             open = report.passed(opened);
             if let Some(open) = &open {

@@ -180,9 +180,9 @@ impl Clusters {
     /// The name under which the primary is frozen and unfrozen. A freeze for all streams belongs to
     /// none of them, so that a command for one stream cannot end it.
     pub(super) fn freeze_owner(&self) -> &str {
-        match self.group.names() {
-            [] => &self.stream,
-            _ => ALL_STREAMS,
+        match self.group.is_all_streams() {
+            true => ALL_STREAMS,
+            false => &self.stream,
         }
     }
 
@@ -200,14 +200,14 @@ impl Clusters {
 
     /// The options of every stream of the command, with this stream's primary.
     pub(super) fn members(&self) -> Vec<Self> {
+        if !self.group.is_all_streams() {
+            return vec![self.clone()];
+        }
         let members = self.group.names().iter().map(|stream| Self {
             stream: stream.clone(),
             ..self.clone()
         });
-        match self.group.names() {
-            [] => vec![self.clone()],
-            _ => members.collect(),
-        }
+        members.collect()
     }
 
     /// The promotion records of all streams of the command.

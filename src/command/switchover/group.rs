@@ -51,7 +51,7 @@ struct State {
 pub struct Group {
     /// Empty without `--all-streams`.
     names: Vec<String>,
-    /// The streams whose promotion had started before this command.
+    /// The streams that were already open before this command.
     pub(super) promoted: Vec<String>,
     state: watch::Sender<State>,
     turn: tokio::sync::Mutex<()>,
@@ -99,6 +99,12 @@ impl Group {
         &self.names
     }
 
+    /// True with `--all-streams`, even if the standby has only one stream.
+    #[must_use]
+    pub fn is_all_streams(&self) -> bool {
+        !self.names.is_empty()
+    }
+
     /// True if the stream does the steps that are needed only once.
     pub(super) fn is_first(&self, stream: &str) -> bool {
         self.names.first().is_none_or(|first| first == stream)
@@ -111,7 +117,7 @@ impl Group {
 
     /// A login for a user. Several streams share it, because each login costs a password hash.
     pub(super) fn session(&self, base: &AuthSession, user: &str) -> AuthSession {
-        if self.names.is_empty() {
+        if !self.is_all_streams() {
             return base.as_user(user);
         }
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);

@@ -18,9 +18,9 @@ pub(super) async fn open_in_step(
     primary_check: impl Future<Output = Result<(), Fatal>>,
     steps: &mut Steps<'_>,
 ) -> Result<Opened, Fatal> {
-    let (user, shared_user) = match clusters.group.names() {
-        [] => (clusters.user(), None),
-        _ => (None, Box::pin(replace_user(clusters, promoting)).await?),
+    let (user, shared_user) = match clusters.group.is_all_streams() {
+        true => (None, Box::pin(replace_user(clusters, promoting)).await?),
+        false => (clusters.user(), None),
     };
     let turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
     let before_opening = async {

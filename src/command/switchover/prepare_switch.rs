@@ -69,7 +69,7 @@ pub async fn ready_to_switch(
 ) -> Result<CatchUpMode, Fatal> {
     if let Some((promotion, _)) = &assessment.promotion {
         let is_stale = promotion.is_open() && assessment.primary.accepts_writes();
-        if is_stale && !clusters.group.names().is_empty() {
+        if is_stale && clusters.group.is_all_streams() {
             let message = "this stream was promoted earlier and no longer replicates, so the \
                            standby would open without the primary's later writes; hint: make it \
                            replicate again with `etcd-syncer switch --back`";

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 
+use super::assessment::Assessment;
 use super::clusters::Clusters;
 use super::group::Group;
 use crate::command::primary_status::PrimaryStatus;
@@ -73,6 +74,18 @@ impl Streams {
         })
     }
 
+    fn is_all_streams(&self) -> bool {
+        self.selected.iter().any(|it| it.group.is_all_streams())
+    }
+
+    /// Fails if a switchover of the selected streams would lose the writes of another stream.
+    pub async fn require_none_left_behind(&self, assessment: &Assessment) -> Result<(), Fatal> {
+        match self.is_all_streams() {
+            true => self.require_all_failed_back(assessment.cluster).await,
+            false => self.require_no_shared_login(&assessment.checkpoint).await,
+        }
+    }
+
     /// Runs a check for all streams at once, and fails with the first stream's error.
     pub async fn check<'a, T>(
         &'a self,
@@ -115,7 +128,7 @@ impl Streams {
 
     /// Fails if switching one stream would delete the login of other streams of the frozen primary.
     /// Streams that replicate users necessarily have the same login.
-    pub async fn require_no_shared_login(&self, checkpoint: &Checkpoint) -> Result<(), Fatal> {
+    async fn require_no_shared_login(&self, checkpoint: &Checkpoint) -> Result<(), Fatal> {
         let has_siblings = self.user_sources.contains(&checkpoint.primary.to_string());
         let first = self.selected.first();
         let first = first.filter(|_| has_siblings && !checkpoint.scope.mode.is_shared());
@@ -138,7 +151,7 @@ impl Streams {
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
     /// switchover would leave its keys behind on the frozen primary.
-    pub async fn require_all_failed_back(&self, standby: ClusterId) -> Result<(), Fatal> {
+    async fn require_all_failed_back(&self, standby: ClusterId) -> Result<(), Fatal> {
         let Some(first) = self.selected.first() else {
             return Ok(());
         };
@@ -168,10 +181,9 @@ impl Streams {
     /// The warning about the streams that still write to the standby, if there are any.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        let mut selected = self.selected.iter();
-        let alternative = match selected.all(|it| it.group.names().is_empty()) {
-            true => ", or move all streams with --all-streams",
-            false => "",
+        let alternative = match self.is_all_streams() {
+            true => "",
+            false => ", or move all streams with --all-streams",
         };
         (!self.others.is_empty()).then(|| {
             format!(
@@ -194,7 +206,7 @@ pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
 }
 
 fn naming(clusters: &Clusters, error: Fatal) -> Fatal {
-    if clusters.group.names().is_empty() {
+    if !clusters.group.is_all_streams() {
         return error;
     }
     let stream = clusters.stream.in_quotes();

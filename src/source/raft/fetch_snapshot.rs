@@ -28,7 +28,7 @@ use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile, RaftPosition};
-use crate::tls::join_failures;
+use crate::text::join_failures;
 
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]

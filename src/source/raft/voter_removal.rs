@@ -22,8 +22,7 @@ use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment};
 use crate::source::Stop;
 use crate::status::{Board, Joined, Phase};
-use crate::text::{Command, Side, ToMessage as _, message};
-use crate::tls::join_failures;
+use crate::text::{Command, Side, ToMessage as _, join_failures, message};
 
 /// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
 /// the member is removed, losing the leader may leave the primary without one.
