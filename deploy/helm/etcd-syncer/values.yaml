@@ -31,7 +31,7 @@ defaults:
 
   image:
     repository: etcd-syncer
-    tag: 0.2.0
+    tag: 0.3.0
     pullPolicy: IfNotPresent
   imagePullSecrets: []
 
