@@ -90,7 +90,6 @@ impl Setup {
 
     pub(crate) fn primary(&self, log: Log) -> ClusterBuilder {
         let builder = self.standby().members(self.conditions.primary_members);
-        let builder = builder.extra_args(["--strict-reconfig-check=false"]);
         let kept = match log {
             Log::Default => return builder,
             Log::Whole => LOG_ENTRIES,
@@ -106,8 +105,8 @@ impl Setup {
         let mut builder = Cluster::builder(self.version)
             .log_level("warn")
             .extra_args(QUOTA);
-        if !self.conditions.fsync {
-            builder = builder.no_fsync();
+        if self.conditions.fsync {
+            builder = builder.with_fsync();
         }
         builder
     }

@@ -158,10 +158,7 @@ fn mirror(
     let to = standby.client_address(0)?;
     let mut command = Command::new(&setup.binaries.etcdctl);
     command
-        .arg(format!(
-            "--endpoints={}",
-            primary.client_endpoints().join(",")
-        ))
+        .arg(format!("--endpoints={}", primary.endpoints()))
         .args(["make-mirror", "--no-dest-prefix=true"])
         .arg(to)
         .env("ETCDCTL_API", "3")

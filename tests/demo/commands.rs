@@ -30,7 +30,7 @@ impl Commands {
 
     /// Runs a command, and returns its stdout. Fails unless it exits with code 0.
     pub(crate) async fn run(&self, args: &str) -> Result<String> {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let mut command = tokio::process::Command::new(crate::harness::binary());
         command.args(args.split(' ')).current_dir(self.0.path());
         command.env(CONFIG_VARIABLE, CONFIG).kill_on_drop(true);
         let output = command.output().await.context("cannot run etcd-syncer")?;

@@ -29,12 +29,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
         "\n1. Start a primary of 3 members and a standby of {members}, and write etcd-syncer's \
          configuration file."
     ));
-    let start = |members| {
-        Cluster::builder(version)
-            .members(members)
-            .no_fsync()
-            .start()
-    };
+    let start = |members| Cluster::builder(version).members(members).start();
     let (mut primary, mut standby) = tokio::try_join!(start(3), start(members))?;
     let builder = Syncer::builder(&primary, &standby)?;
     let config = config(&primary, &standby, &builder);
@@ -74,9 +69,9 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
 fn config(primary: &Cluster, standby: &Cluster, builder: &SyncerBuilder) -> String {
     let settings = [
         ("stream", STREAM.to_owned()),
-        ("primary-endpoints", primary.client_endpoints().join(",")),
+        ("primary-endpoints", primary.endpoints()),
         ("primary-peer-urls", primary.peer_urls().join(",")),
-        ("standby-endpoints", standby.client_endpoints().join(",")),
+        ("standby-endpoints", standby.endpoints()),
         ("standby-peer-urls", standby.peer_urls().join(",")),
         ("listen-peer-url", builder.listen_url()),
         ("advertise-peer-url", builder.peer_url()),

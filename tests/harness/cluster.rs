@@ -31,6 +31,12 @@ pub struct ClusterBuilder {
     flags: Flags,
 }
 
+impl From<Version> for ClusterBuilder {
+    fn from(version: Version) -> Self {
+        Cluster::builder(version)
+    }
+}
+
 impl ClusterBuilder {
     /// The default is 1.
     #[must_use]
@@ -82,10 +88,19 @@ impl ClusterBuilder {
         self
     }
 
-    /// Skips fsync. This is faster, and only a crash of the machine could reveal it.
+    /// Enables fsync, as in production. The harness skips it by default, which only a measurement
+    /// or a crash of the machine can reveal.
     #[must_use]
-    pub fn no_fsync(mut self) -> Self {
-        self.flags.no_fsync = true;
+    pub fn with_fsync(mut self) -> Self {
+        self.flags.fsync = true;
+        self
+    }
+
+    /// Enables `--strict-reconfig-check`, as in production: the cluster rejects membership changes
+    /// until its members have been connected for 5 seconds, and those that endanger its quorum.
+    #[must_use]
+    pub fn with_reconfig_check(mut self) -> Self {
+        self.flags.reconfig_check = true;
         self
     }
 
@@ -186,7 +201,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Returns a builder for a single-member cluster with etcd's default settings.
+    /// Returns a builder for a single-member cluster without fsync and without etcd's
+    /// reconfiguration check.
     pub fn builder(version: Version) -> ClusterBuilder {
         ClusterBuilder {
             version,
@@ -197,7 +213,8 @@ impl Cluster {
             flags: Flags {
                 token: String::new(),
                 log_level: "info".to_owned(),
-                no_fsync: false,
+                fsync: false,
+                reconfig_check: false,
                 snapshot_count: None,
                 catch_up_entries: None,
                 host: None,
@@ -270,6 +287,11 @@ impl Cluster {
     /// The client URLs, such as `http://127.0.0.1:12379`, of the members that were not removed.
     pub fn client_endpoints(&self) -> Vec<String> {
         self.present().map(Member::client_url).collect()
+    }
+
+    /// [`Cluster::client_endpoints`] as the value of a flag: separated by commas.
+    pub fn endpoints(&self) -> String {
+        self.client_endpoints().join(",")
     }
 
     /// The peer URLs of the members that were not removed.

@@ -26,7 +26,8 @@ const STOP_WITHIN: Duration = Duration::from_secs(15);
 pub struct Flags {
     pub token: String,
     pub log_level: String,
-    pub no_fsync: bool,
+    pub fsync: bool,
+    pub reconfig_check: bool,
     pub snapshot_count: Option<u64>,
     pub catch_up_entries: Option<u64>,
     /// The address to listen on. The default is the loopback address.
@@ -153,9 +154,10 @@ impl Member {
                 .args(["--logger", "zap", "--log-outputs", "stderr"])
                 .args(["--log-level", &flags.log_level]);
         }
-        if flags.no_fsync {
+        if !flags.fsync {
             command.arg("--unsafe-no-fsync");
         }
+        command.arg(format!("--strict-reconfig-check={}", flags.reconfig_check));
         if let Some(count) = flags.snapshot_count {
             command.arg(format!("--snapshot-count={count}"));
         }

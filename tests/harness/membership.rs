@@ -30,7 +30,7 @@ impl Cluster {
     /// id. Starts no process.
     ///
     /// Retries for 20 seconds: a cluster of several members rejects the request for 5 seconds after
-    /// a start or an outage, unless it runs with `--strict-reconfig-check=false`.
+    /// a start or an outage, if it runs with etcd's reconfiguration check.
     pub async fn add_learner(&self, peer_url: &str) -> Result<u64> {
         self.add(peer_url, MemberAddOptions::new().with_is_learner())
             .await

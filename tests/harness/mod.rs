@@ -5,11 +5,9 @@
 //! "../harness/mod.rs"] mod harness;`.
 //!
 //! ```ignore
-//! let primary = Cluster::builder(Version::V3_6).members(3).start().await?;
-//! let standby = Cluster::builder(Version::V3_6).start().await?;
-//! let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
-//! let counters = Workload::new(1).run(&primary).await?;
-//! wait_same_keys_and_values(&primary, &standby, Duration::from_secs(30)).await?;
+//! let pair = Pair::start(Cluster::builder(Version::V3_6).members(3), Version::V3_7).await?;
+//! Workload::new(1).run(&pair.primary).await?;
+//! pair.wait_same().await?;
 //! ```
 //!
 //! Dropping a [`Cluster`] or a [`Syncer`] kills its processes and deletes its directory, even when
@@ -30,18 +28,20 @@ mod certificates;
 mod client;
 mod cluster;
 mod compare;
+mod grpc_proxy;
 mod haproxy;
 mod http;
 mod interrupt;
 mod ledger;
+mod link;
 mod member;
 mod membership;
 mod observer;
+mod pair;
 mod poll;
 mod ports;
 mod prefix_check;
 mod process;
-mod proxies;
 mod restore;
 mod scene;
 mod secured_cluster;
@@ -67,16 +67,18 @@ pub use compare::{
     damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
     read_leases, read_standby_leases, wait_same, wait_same_keys_and_values,
 };
+pub use grpc_proxy::GrpcProxy;
 pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};
 pub use interrupt::unless_interrupted;
 pub use ledger::ledger;
+pub use link::Link;
 pub use observer::{Observations, Observer};
-pub use poll::{Fatal, eventually};
+pub use pair::{Pair, PairBuilder, as_strs, clusters};
+pub use poll::{Fatal, PATIENCE, eventually};
 pub use ports::free_port;
 pub use prefix_check::{PrefixCheck, compare_at_checkpoint};
 pub use process::Process;
-pub use proxies::{GrpcProxy, SlowLink};
 pub use scene::{Scene, SceneOutcome};
 pub use secured_cluster::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
 pub use sites::Sites;
@@ -89,6 +91,6 @@ pub use subcommand::{
     STREAM, command, report, report_via, run_killed_at_each_step, run_quoted_commands,
     run_until_step, run_until_step_with,
 };
-pub use syncer::{Host, Syncer, SyncerBuilder};
+pub use syncer::{Host, Syncer, SyncerBuilder, binary};
 pub use terminal::Terminal;
 pub use workload::{Counters, Op, OpStream, Workload};

@@ -24,6 +24,10 @@ impl std::fmt::Display for Fatal {
 
 impl std::error::Error for Fatal {}
 
+/// How long a test waits for a condition before it fails. This only detects a hang: a bound on how
+/// long something may take belongs in a soak test or the benchmark.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
 /// The longest pause after a slow attempt.
 const REST_MAX: Duration = Duration::from_secs(1);
 

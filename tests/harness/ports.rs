@@ -1,29 +1,54 @@
-//! Allocates free TCP ports on the loopback address for test processes.
+//! Allocates TCP ports on the loopback address that no concurrent test process uses.
 
-use std::collections::HashSet;
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::Mutex;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result};
 
 /// Below Linux's ephemeral port range, so that the kernel does not assign a member's port to
 /// another socket while the member is down.
-const CANDIDATES: std::ops::Range<u16> = 10_240..32_768;
+const CANDIDATES: Range<u16> = 10_240..32_768;
+const BLOCK_SIZE: u16 = 64;
 
-/// Returns a port that is currently free on 127.0.0.1 and that this process has not returned
-/// before. Another process can still take it, so the caller must expect a bind to fail.
+/// Consecutive ports that belong to this process until it exits.
+struct Block {
+    /// A UDP socket on the block's first port. The kernel grants it to one process at a time, and
+    /// it does not conflict with TCP.
+    _lock: UdpSocket,
+    unused: Range<u16>,
+}
+
+impl Block {
+    /// Starts at a random block, so that a process is unlikely to inherit the ports of a test that
+    /// has just finished.
+    fn reserve() -> Result<Self> {
+        let mut firsts: Vec<u16> = CANDIDATES.step_by(BLOCK_SIZE.into()).collect();
+        fastrand::shuffle(&mut firsts);
+        let block = firsts.into_iter().find_map(|first| {
+            Some(Self {
+                _lock: UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?,
+                unused: first..first + BLOCK_SIZE,
+            })
+        });
+        block.with_context(|| format!("all ports in {CANDIDATES:?} are reserved"))
+    }
+}
+
+/// Returns a port that is free on 127.0.0.1, and that neither this process nor another running test
+/// process has been given.
 pub fn free_port() -> Result<u16> {
-    static HANDED_OUT: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
-    let mut handed_out = HANDED_OUT
-        .lock()
-        .map_err(|_| anyhow!("looking for a free port panicked before"))?;
-    let handed_out = handed_out.get_or_insert_default();
-    for _ in 0..1000 {
-        let port = fastrand::u16(CANDIDATES);
-        if !handed_out.contains(&port) && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            handed_out.insert(port);
+    static BLOCKS: Mutex<Vec<Block>> = Mutex::new(Vec::new());
+    let mut blocks = BLOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+    loop {
+        let mut unused = blocks.iter_mut().flat_map(|block| &mut block.unused);
+        if let Some(port) = unused.find(|port| is_free(*port)) {
             return Ok(port);
         }
+        blocks.push(Block::reserve()?);
     }
-    bail!("no free port on 127.0.0.1 in {CANDIDATES:?} after 1000 tries")
+}
+
+fn is_free(port: u16) -> bool {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }

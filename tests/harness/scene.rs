@@ -43,7 +43,7 @@ impl Scene {
         args: &[&str],
     ) -> Result<Self> {
         let start = |builder: ClusterBuilder| {
-            let builder = builder.no_fsync().secured(Login::Certificates);
+            let builder = builder.secured(Login::Certificates);
             builder.start()
         };
         let (primary, standby) = tokio::try_join!(start(primary), start(standby))?;

@@ -44,10 +44,8 @@ impl Sites {
         let cluster = || {
             Cluster::builder(version)
                 .members(3)
-                .no_fsync()
                 .secured(Login::Certificates)
                 .signed_by(&ca)
-                .extra_args(["--strict-reconfig-check=false"])
                 .extra_args(etcd_args.iter().copied())
                 .start()
         };

@@ -18,6 +18,14 @@ impl Source {
             _ => Self::Raft,
         }
     }
+
+    /// The arguments with which `seed` prepares a standby for this source.
+    pub(super) fn seed_args(self) -> &'static [&'static str] {
+        match self {
+            Self::Raft => &[],
+            Self::Watch => &["--source=watch"],
+        }
+    }
 }
 
 /// The options for watching `primary`. They are environment variables, so that a test's flags
@@ -26,10 +34,7 @@ pub(super) fn watch_variables(primary: &Cluster) -> Result<Vec<(String, String)>
     let mut options = vec![
         "--source=watch".to_owned(),
         "--watch-poll-every=1s".to_owned(),
-        format!(
-            "--primary-endpoints={}",
-            primary.client_endpoints().join(",")
-        ),
+        format!("--primary-endpoints={}", primary.endpoints()),
     ];
     if let Some(security) = primary.security() {
         options.extend(security.primary_args()?);

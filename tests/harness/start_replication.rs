@@ -24,18 +24,14 @@ pub async fn attach(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Resu
 /// Like [`attach`], but first restores the standby from a `seed` file, so that the standby is
 /// aligned.
 pub async fn attach_seeded(primary: &Cluster, standby: &mut Cluster) -> Result<Syncer> {
-    let args: &[&str] = match Source::chosen() {
-        Source::Raft => &[],
-        Source::Watch => &["--source=watch"],
-    };
-    seed(primary, standby, args).await?;
+    seed(primary, standby, Source::chosen().seed_args()).await?;
     attach(primary, standby, &[]).await
 }
 
 /// The flags for connecting to the primary's client API. A password must be passed in the
 /// environment.
 pub fn primary_args(primary: &Cluster) -> Result<Vec<String>> {
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let mut args = vec![format!("--primary-endpoints={urls}")];
     if let Some(security) = primary.security() {
         args.extend(security.primary_args()?);

@@ -171,7 +171,7 @@ pub async fn run_quoted_commands(message: &str) -> Result<()> {
     let commands = message.split('`').skip(1).step_by(2);
     let commands: Vec<&str> = commands.filter(|named| named.starts_with("etcd")).collect();
     ensure!(!commands.is_empty(), "no command in {message:?}");
-    let ours = Path::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let ours = Path::new(super::syncer::binary());
     let etcdctl = Version::V3_7.binaries()?.etcdctl;
     let folders = [ours, &etcdctl].map(Path::parent);
     let folders = folders.into_iter().flatten().map(Path::to_owned);

@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use super::cluster::Cluster;
 use super::http;
-use super::poll::{Fatal, eventually};
+use super::poll::{Fatal, PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::Process;
 use super::source::{Source, watch_variables};
@@ -22,8 +23,12 @@ use super::test_dir::TestDir;
 const REPLAY_LIMIT: &str = "ETCD_SYNCER_EXACT_REPLAY_MAX";
 
 /// The path of the binary under test.
-pub(super) fn binary() -> String {
-    std::env::var("ETCD_SYNCER_TEST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_etcd-syncer").to_owned())
+pub fn binary() -> &'static str {
+    static OTHER: LazyLock<Option<String>> =
+        LazyLock::new(|| std::env::var("ETCD_SYNCER_TEST_BINARY").ok());
+    OTHER
+        .as_deref()
+        .unwrap_or(env!("CARGO_BIN_EXE_etcd-syncer"))
 }
 
 /// The network location of a [`Syncer`].
@@ -240,7 +245,7 @@ impl Syncer {
             envs.extend(password.map(|word| ("ETCD_SYNCER_STANDBY_PASSWORD".into(), word.into())));
         }
         Ok(SyncerBuilder {
-            program: binary(),
+            program: binary().to_owned(),
             source: Source::chosen(),
             watch_variables: watch_variables(primary)?,
             primary_peer_urls: primary.peer_urls(),
@@ -278,7 +283,7 @@ impl Syncer {
 
     /// Like [`Syncer::respawn`], but switches to the binary under test.
     pub fn upgrade(&mut self) -> Result<()> {
-        self.settings.program = binary();
+        binary().clone_into(&mut self.settings.program);
         self.respawn()
     }
 
@@ -408,13 +413,30 @@ impl Syncer {
         self.process.log()
     }
 
+    /// The log lines of the event with this identifier, across restarts.
+    pub fn events(&self, id: &str) -> Result<Vec<String>> {
+        let (log, field) = (self.log()?, format!(" event=\"{id}\""));
+        let lines = log.lines().filter(|line| line.contains(&field));
+        Ok(lines.map(str::to_owned).collect())
+    }
+
+    /// Whether the log contains the event with this identifier.
+    pub fn has_logged(&self, id: &str) -> Result<bool> {
+        Ok(!self.events(id)?.is_empty())
+    }
+
+    /// Waits until the log contains the event with this identifier, and returns its last line.
+    pub async fn wait_logged(&self, id: &str) -> Result<String> {
+        let logged = eventually(&format!("{id} is logged"), PATIENCE, async || {
+            self.events(id)?.pop().context("no such event")
+        });
+        let excerpt = || format!("etcd-syncer's log:\n{}\n", self.process.log_excerpt());
+        logged.await.with_context(excerpt)
+    }
+
     /// The log line of each completed snapshot installation, across restarts.
     pub fn installations(&self) -> Result<Vec<String>> {
-        let log = self.log()?;
-        let lines = log
-            .lines()
-            .filter(|line| line.contains("installed the snapshot"));
-        Ok(lines.map(str::to_owned).collect())
+        self.events("snapshot-installed")
     }
 
     /// The peak resident set size so far. Fails if the process has exited.

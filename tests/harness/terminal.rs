@@ -24,7 +24,7 @@ pub struct Terminal {
 impl Terminal {
     /// Creates a terminal that inherits this process's environment.
     pub fn new(binaries: &Binaries) -> Result<Self> {
-        let programs = [Path::new(env!("CARGO_BIN_EXE_etcd-syncer")), &binaries.etcd];
+        let programs = [Path::new(super::syncer::binary()), &binaries.etcd];
         let folders = programs.into_iter().filter_map(Path::parent);
         let path = std::env::var_os("PATH").context("PATH is not set")?;
         let folders = folders

@@ -471,7 +471,7 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
 }
 
 async fn start(version: Version, args: &[&str]) -> Result<Cluster> {
-    let builder = Cluster::builder(version).no_fsync();
+    let builder = Cluster::builder(version);
     builder.extra_args(args.iter().copied()).start().await
 }
 
@@ -504,7 +504,7 @@ async fn real_etcd_passes_the_auth_suite() -> Result<()> {
 /// not help.
 #[tokio::test]
 async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
-    let cluster = Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = Cluster::builder(Version::V3_6);
     let cluster = cluster.secured(Login::Certificates).start().await?;
     let files = cluster.security().context("secured")?.issue(SYNCER)?;
     let tls = Tls::load(TlsSettings {
@@ -585,7 +585,7 @@ async fn outlives_its_token(cluster: &Cluster) -> Result<()> {
 /// A 3.4 member stores an empty password when it applies a hash that a newer member has accepted.
 #[tokio::test]
 async fn standby_partly_upgraded_from_3_4_accepts_no_password_hashes() -> Result<()> {
-    let builder = Cluster::builder(Version::V3_4).members(2).no_fsync();
+    let builder = Cluster::builder(Version::V3_4).members(2);
     let mut cluster = builder.start().await?;
     wait_takes_hashes(&cluster, false).await?;
     cluster.restart_as(0, Version::V3_5).await?;

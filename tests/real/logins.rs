@@ -14,7 +14,7 @@ const SOON: Duration = Duration::from_secs(45);
 /// A simple token ends in a raft index, and etcd blocks a request until its log reaches that index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_from_before_a_restore_is_replaced() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let standby = cluster().secured(Login::Passwords);
     let (primary, mut standby) = tokio::try_join!(cluster().start(), standby.start())?;
     let mut client = standby.client().await?;
@@ -36,7 +36,7 @@ async fn a_token_from_before_a_restore_is_replaced() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_is_used_although_the_certificate_names_another_user() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let secured = || cluster().secured(Login::Both).start();
     let (primary, standby) = tokio::try_join!(secured(), secured())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;

@@ -10,7 +10,7 @@ fn run(folder: &Path, script: &str) -> Result<String> {
     let mut shell = Command::new("sh");
     shell.args(["-ec", script]).current_dir(folder);
     shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
-    shell.env("NATIVE", env!("CARGO_BIN_EXE_etcd-syncer"));
+    shell.env("NATIVE", crate::harness::binary());
     let output = shell.output()?;
     ensure!(output.status.success(), "{script}: {output:?}");
     Ok(String::from_utf8(output.stdout)?)

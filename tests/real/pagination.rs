@@ -40,7 +40,7 @@ async fn read_all(cluster: &Cluster) -> Result<usize> {
 
 #[tokio::test]
 async fn values_that_grow_are_read_in_smaller_pages() -> Result<()> {
-    let cluster = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let cluster = Cluster::builder(Version::V3_6).start().await?;
     let client = cluster.client().await?;
     let mut count = 0;
     for bytes in [10, 60_000, 10, 1_000_000] {
@@ -53,7 +53,7 @@ async fn values_that_grow_are_read_in_smaller_pages() -> Result<()> {
 
 #[tokio::test]
 async fn a_value_beyond_the_default_limits_is_read() -> Result<()> {
-    let cluster = Cluster::builder(Version::V3_5).no_fsync();
+    let cluster = Cluster::builder(Version::V3_5);
     let cluster = cluster.extra_args(["--max-request-bytes=20000000"]);
     let cluster = cluster.start().await?;
     let client = cluster.client().await?;
@@ -67,7 +67,7 @@ async fn a_value_beyond_the_default_limits_is_read() -> Result<()> {
 async fn etcd_visits_each_key_a_few_times_only() -> Result<()> {
     const KEYS: usize = 20_000;
     const LIMIT: usize = 50;
-    let cluster = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let cluster = Cluster::builder(Version::V3_6).start().await?;
     let mut client = cluster.client().await?;
     fill(&client, 0, KEYS, 10).await?;
     let range = KeyRange::prefix(&Bytes::from_static(b"p/"));

@@ -324,7 +324,7 @@ fn assert_state(contents: &Contents, file: &DbFile, answers: &Answers) -> Result
 
 async fn check(version: Version) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::builder(version).no_fsync().start().await?;
+    let mut cluster = Cluster::builder(version).start().await?;
     let reput = fill(&cluster).await?;
     let mut client = cluster.client().await?;
     // Use the raft index: etcd responds to a write just before its applied index advances.
@@ -409,7 +409,7 @@ fn assert_damage_is_found(saved: &[u8], contents: &Contents) -> Result<()> {
 
 /// Checks a database whose last revision is a deletion that has been compacted.
 async fn check_compacted_tail(version: Version) -> Result<()> {
-    let mut cluster = Cluster::builder(version).no_fsync().start().await?;
+    let mut cluster = Cluster::builder(version).start().await?;
     let mut client = cluster.client().await?;
     client.put("kept", "1", None).await?;
     client.put("gone", "1", None).await?;
@@ -437,7 +437,7 @@ async fn check_compacted_tail(version: Version) -> Result<()> {
 /// Checks a database restored with `--bump-revision`, before its member has started.
 async fn check_bumped(version: Version) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let cluster = Cluster::builder(version).no_fsync().start().await?;
+    let cluster = Cluster::builder(version).start().await?;
     let mut client = cluster.client().await?;
     for value in ["1", "2"] {
         client.put("a", value, None).await?;

@@ -50,7 +50,7 @@ pub(crate) struct Real {
 
 impl Real {
     pub(crate) async fn start(version: Version, args: &[&str]) -> Result<Self> {
-        let builder = Cluster::builder(version).no_fsync();
+        let builder = Cluster::builder(version);
         let cluster = builder.extra_args(args.iter().copied()).start().await?;
         Ok(Self {
             id: ClusterId(cluster.cluster_id().await?),

@@ -77,12 +77,9 @@ async fn change(mut root: Client) -> Result<()> {
 }
 
 async fn under_load(from: Version, to: Version) -> Result<()> {
-    let primary = Cluster::builder(from).no_fsync().start().await?;
-    let standby = Cluster::builder(to).no_fsync().start().await?;
-    let endpoints = format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    );
+    let primary = Cluster::builder(from).start().await?;
+    let standby = Cluster::builder(to).start().await?;
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let builder = Syncer::builder(&primary, &standby)?
         .args([endpoints.as_str(), "--primary-user=root"])
         .env("ETCD_SYNCER_STANDBY_PASSWORD", "Qw3-our-own-word")

@@ -19,7 +19,12 @@ async fn holds(syncer: &mut Syncer, revision: i64) -> Result<Value> {
 /// 64 clients put and delete 200 keys for 10 s. Each cluster has three members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revisions_are_preserved_through_a_burst() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).members(3).start();
+    let cluster = || {
+        Cluster::builder(Version::V3_6)
+            .members(3)
+            .with_fsync()
+            .start()
+    };
     let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
     let client = primary.client().await?;
     client.kv_client().put("first", "", None).await?;

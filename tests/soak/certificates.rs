@@ -15,7 +15,7 @@ const SOON: Duration = Duration::from_secs(60);
 
 async fn clusters() -> Result<(Cluster, Cluster)> {
     let cluster = |version| {
-        let cluster = Cluster::builder(version).members(3).no_fsync();
+        let cluster = Cluster::builder(version).members(3);
         cluster.secured(Login::Certificates).start()
     };
     tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_7))

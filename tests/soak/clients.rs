@@ -84,7 +84,7 @@ async fn switched(
 ) -> Result<Value> {
     println!("{from:?} -> {to:?}");
     let cluster = |version| {
-        let builder = Cluster::builder(version).no_fsync();
+        let builder = Cluster::builder(version);
         match login {
             Some(login) => builder.secured(login).start(),
             None => builder.start(),
@@ -104,7 +104,7 @@ async fn switched(
     clients.ask("cut").await?;
     clients.ask(BURST).await?;
 
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let mut args = vec!["--yes".to_owned(), format!("--primary-endpoints={urls}")];
     if let Some(security) = primary.security() {
         let password = primary.data_dir(0)?.with_file_name("password");
@@ -159,7 +159,7 @@ async fn switchover_only_pauses_clients_with_a_password() -> Result<()> {
 /// The primary is killed, and its last thousand revisions never reach the standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_with_data_loss_cancels_watches() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let mut clients = Clients::start(&primary, &standby, 30).await?;

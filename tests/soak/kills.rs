@@ -77,18 +77,14 @@ impl World {
     async fn start(from: Version, to: Version, seed: u64, dump: &str) -> Result<Self> {
         let primary = Cluster::builder(from)
             .members(3)
-            .no_fsync()
             .snapshot_count(LOG_ENTRIES)
             .catch_up_entries(LOG_ENTRIES)
             .extra_args(["--bcrypt-cost=4"])
             .start()
             .await?;
-        let standby = Cluster::builder(to).no_fsync().extra_args(STANDBY);
+        let standby = Cluster::builder(to).extra_args(STANDBY);
         let standby = standby.start().await?;
-        let endpoints = format!(
-            "--primary-endpoints={}",
-            primary.client_endpoints().join(",")
-        );
+        let endpoints = format!("--primary-endpoints={}", primary.endpoints());
         let builder = Syncer::builder(&primary, &standby)?
             .args([&endpoints, "--primary-user=root", "--history=keep"])
             .args(["--dump-state", dump])

@@ -51,7 +51,7 @@ struct World {
 impl World {
     /// A leader steps down after two thirds of `lease` without a response.
     async fn start(lease: &str) -> Result<Self> {
-        let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+        let cluster = || Cluster::builder(Version::V3_6).start();
         let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
         let etcd = Forwarder::to(primary.client_address(0)?).await?;
         let servers = format!("--etcd-servers=http://{}", etcd.address());
@@ -186,7 +186,7 @@ async fn switched(server: Server, is_busy: bool) -> Result<()> {
     } else {
         tokio::time::sleep(WORK).await;
     }
-    let urls = world.primary.client_endpoints().join(",");
+    let urls = world.primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let done = report("switch", &world.standby, &args).await;
     let done = done.with_context(|| world.syncer.log().unwrap_or_default())?;

@@ -90,9 +90,9 @@ async fn costs(version: Version, case: Case, lasting: Duration) -> Result<Figure
         "--quota-backend-bytes=8589934592",
         "--enable-pprof",
     ];
-    let primary = Cluster::builder(version).no_fsync().snapshot_count(1_000);
+    let primary = Cluster::builder(version).snapshot_count(1_000);
     let mut primary = primary.extra_args(flags).start().await?;
-    let standby = Cluster::builder(version).no_fsync();
+    let standby = Cluster::builder(version);
     let small = (case == Case::Full).then_some("--quota-backend-bytes=16777216");
     let mut standby = standby.extra_args(small).start().await?;
     let mut _syncer: Option<Syncer> = None;

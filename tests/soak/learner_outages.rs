@@ -80,12 +80,8 @@ async fn leader_terms(primary: &Cluster) -> Result<u64> {
 
 async fn harmless(version: Version) -> Result<()> {
     println!("primary and standby of {version:?}, three members and one");
-    let mut primary = Cluster::builder(version)
-        .members(3)
-        .no_fsync()
-        .start()
-        .await?;
-    let standby = Cluster::builder(version).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).members(3).start().await?;
+    let standby = Cluster::builder(version).start().await?;
     let term = leader_terms(&primary).await?;
     let ten = Duration::from_secs(10);
     let mut phases = Vec::new();

@@ -44,8 +44,8 @@ const END: &str = "the end";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ledger_writes_less_than_half_as_much_as_the_keys() -> Result<()> {
     let version = Version::V3_6;
-    let primary = Cluster::builder(version).no_fsync().start().await?;
-    let standby = Cluster::builder(version).no_fsync().start().await?;
+    let primary = Cluster::builder(version).start().await?;
+    let standby = Cluster::builder(version).start().await?;
     fill(&primary, KEYS).await?;
     let builder = Syncer::builder(&primary, &standby)?;
     let (syncer, _) = attach_within(&primary, builder, Duration::from_secs(60)).await?;

@@ -111,7 +111,7 @@ async fn write(client: Client, writer: usize, total: Arc<AtomicUsize>) -> Vec<(S
 
 async fn lose(from: Version, to: Version) -> Result<()> {
     let cluster = |version| {
-        let builder = Cluster::builder(version).members(MEMBERS).no_fsync();
+        let builder = Cluster::builder(version).members(MEMBERS);
         builder.secured(Login::Passwords).start()
     };
     let (mut primary, mut standby) = tokio::try_join!(cluster(from), cluster(to))?;
@@ -156,7 +156,7 @@ async fn lose(from: Version, to: Version) -> Result<()> {
     for member in 0..primary.size() {
         primary.kill(member)?;
     }
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let ca = primary.security().context("it is secured")?.ca_file();
     let args = [
         "--yes",

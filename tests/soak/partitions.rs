@@ -86,7 +86,7 @@ async fn lose(pair: &mut Pair, network: &Network, cut: &[To]) -> Result<()> {
 
 async fn partitions(network: &Network, from: Version, to: Version) -> Result<()> {
     let cluster = |version, address: &str| {
-        let cluster = Cluster::builder(version).members(3).no_fsync();
+        let cluster = Cluster::builder(version).members(3);
         cluster.on(address).start()
     };
     let (there, here) = (network.primary(), network.standby());

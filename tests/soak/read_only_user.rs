@@ -13,7 +13,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let primary = cluster().start_from(Binaries::of("3.6.11")?).await?;
     let standby = cluster().start().await?;
     let mut client = primary.client().await?;

@@ -98,7 +98,7 @@ async fn plant(standby: &Cluster) -> Result<()> {
 }
 
 async fn check(primary: &Cluster, standby: &Cluster, more: &[&str]) -> Result<(i32, Value)> {
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let args = [&["--json", "--primary-endpoints", &urls][..], more].concat();
     let output = command("check", standby, &args).await?;
     let code = output.status.code().context("a code")?;
@@ -119,10 +119,10 @@ async fn drift(primary: &mut Cluster, member: usize) -> Result<()> {
 }
 
 async fn compare(from: Version, to: Version) -> Result<()> {
-    let primary = Cluster::builder(from).members(3).no_fsync().start();
-    let standby = Cluster::builder(to).no_fsync().start();
+    let primary = Cluster::builder(from).members(3).start();
+    let standby = Cluster::builder(to).start();
     let (mut primary, standby) = tokio::try_join!(primary, standby)?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let _syncer = attach(&primary, &standby, &["--primary-endpoints", &urls]).await?;
     let mut client = primary.client().await?;
     fill(&mut client).await?;

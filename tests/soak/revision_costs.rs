@@ -48,9 +48,11 @@ async fn read(standby: &mut Cluster) -> Result<Reading> {
 async fn costs(revisions: &str) -> Result<()> {
     let seconds = std::env::var("ETCD_SYNCER_TEST_SECONDS").ok();
     let seconds: u64 = seconds.map_or(Ok(60), |seconds| seconds.parse())?;
-    let primary = Cluster::builder(Version::V3_6).no_fsync().start();
-    let (primary, mut standby) =
-        tokio::try_join!(primary, Cluster::builder(Version::V3_6).start())?;
+    let primary = Cluster::builder(Version::V3_6).start();
+    let (primary, mut standby) = tokio::try_join!(
+        primary,
+        Cluster::builder(Version::V3_6).with_fsync().start()
+    )?;
     let _syncer = attach(&primary, &standby, &[&format!("--revisions={revisions}")]).await?;
     let load = Load::start(&primary, PUTS_PER_SECOND, 1_000_000);
     tokio::time::sleep(SETTLED_AFTER).await;

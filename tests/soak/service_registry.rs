@@ -104,16 +104,8 @@ async fn registry(from: Version, to: Version) -> Result<()> {
     let seconds = setting("ETCD_SYNCER_TEST_SECONDS", 60);
     let rate = setting("ETCD_SYNCER_TEST_RATE", 200);
     println!("{from:?} -> {to:?}: {instances} leases, {rate} come and go each second");
-    let primary = Cluster::builder(from)
-        .no_fsync()
-        .log_level("error")
-        .start()
-        .await?;
-    let standby = Cluster::builder(to)
-        .no_fsync()
-        .log_level("error")
-        .start()
-        .await?;
+    let primary = Cluster::builder(from).log_level("error").start().await?;
+    let standby = Cluster::builder(to).log_level("error").start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let alive = Arc::new(Alive::default());
     for keeper in 0..KEEPERS {

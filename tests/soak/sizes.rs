@@ -43,11 +43,7 @@ async fn wait_in_sync(syncer: &mut Syncer) -> Result<()> {
 }
 
 async fn sizes(source: Source, keys: usize) -> Result<()> {
-    let cluster = || {
-        Cluster::builder(Version::V3_6)
-            .no_fsync()
-            .log_level("error")
-    };
+    let cluster = || Cluster::builder(Version::V3_6).log_level("error");
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     fill(&primary, keys).await?;
     let builder = Syncer::builder(&primary, &standby)?.source(source);

@@ -150,16 +150,11 @@ async fn large(version: Version) -> Result<()> {
     println!("{version:?}: {keys} keys of {VALUE_BYTES} bytes");
     let quota = ["--quota-backend-bytes", "8589934592"];
     let primary = Cluster::builder(version)
-        .no_fsync()
         .snapshot_count(1_000)
         .extra_args(quota)
         .start()
         .await?;
-    let standby = Cluster::builder(version)
-        .no_fsync()
-        .extra_args(quota)
-        .start()
-        .await?;
+    let standby = Cluster::builder(version).extra_args(quota).start().await?;
     fill(&primary, keys).await?;
     let load = Load::start(&primary, 500, keys);
     let (mut syncer, took) = attach_within(
@@ -196,13 +191,13 @@ async fn large(version: Version) -> Result<()> {
 /// Stops the instance for a minute under 2,000 writes/s, and expects this number of snapshots.
 async fn away(version: Version, expected: usize) -> Result<()> {
     let (keys, changing) = (200_000, 20_000);
-    let mut builder = Cluster::builder(version).members(3).no_fsync();
+    let mut builder = Cluster::builder(version).members(3);
     if expected == 0 {
         // A minute of writes exceeds what etcd 3.5 retains by default.
         builder = builder.snapshot_count(200_000);
     }
     let primary = builder.start().await?;
-    let standby = Cluster::builder(version).no_fsync().start().await?;
+    let standby = Cluster::builder(version).start().await?;
     fill(&primary, keys).await?;
     let (mut syncer, _) = attach_within(
         &primary,
@@ -261,8 +256,8 @@ async fn away(version: Version, expected: usize) -> Result<()> {
 /// Afterwards every field of every key must be as if there had been no outage, except for up to two
 /// keys whose revisions were merged.
 async fn exact_after(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).no_fsync().start();
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start();
+    let primary = Cluster::builder(version).start();
+    let standby = Cluster::builder(Version::V3_6).start();
     let (primary, standby) = tokio::try_join!(primary, standby)?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let load = Load::start(&primary, 500, 2_000);
@@ -295,12 +290,8 @@ async fn exact_after(version: Version) -> Result<()> {
 /// Restarts all members one after the other under 1,000 writes/s.
 async fn rolling(version: Version) -> Result<()> {
     let keys = 20_000;
-    let mut primary = Cluster::builder(version)
-        .members(3)
-        .no_fsync()
-        .start()
-        .await?;
-    let standby = Cluster::builder(version).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).members(3).start().await?;
+    let standby = Cluster::builder(version).start().await?;
     fill(&primary, keys).await?;
     let (syncer, _) = attach_within(
         &primary,

@@ -106,7 +106,7 @@ impl World {
     /// write downtime in milliseconds.
     async fn switch(&mut self, from: usize) -> Result<u128> {
         let to = 1 - from;
-        let urls = self.clusters[from].0.client_endpoints().join(",");
+        let urls = self.clusters[from].0.endpoints();
         let args = ["--yes", "--primary-endpoints", &urls];
         if let Some(syncer) = &mut self.clusters[from].1 {
             let in_sync = |status: &serde_json::Value| status["not_in_sync"].is_null();
@@ -130,7 +130,7 @@ impl World {
         let longest = lock(&self.pulse).longest;
         self.check(&self.clusters[to].0).await?;
 
-        let urls = self.clusters[to].0.client_endpoints().join(",");
+        let urls = self.clusters[to].0.endpoints();
         let folder = self.folder.path().display().to_string();
         let args = [
             "--back",
@@ -185,7 +185,7 @@ async fn leases(client: &Client) -> Result<()> {
 async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
     let switches = std::env::var("ETCD_SYNCER_TEST_SWITCHES");
     let switches = switches.ok().map_or(Ok(SWITCHES), |count| count.parse())?;
-    let cluster = |version| Cluster::builder(version).no_fsync().start();
+    let cluster = |version| Cluster::builder(version).start();
     let (one, other) = tokio::try_join!(cluster(Version::V3_5), cluster(Version::V3_6))?;
     let first = attach(&one, &other, &[]).await?;
     leases(&one.client().await?).await?;

@@ -49,7 +49,7 @@ async fn takeovers(from: Version, to: Version, how: End, rounds: usize) -> Resul
     let chosen = std::env::var("ETCD_SYNCER_TEST_TAKEOVERS");
     let rounds = chosen.ok().map_or(Ok(rounds), |rounds| rounds.parse())?;
     let cluster = |version| {
-        let cluster = Cluster::builder(version).members(3).no_fsync();
+        let cluster = Cluster::builder(version).members(3);
         cluster.secured(Login::Certificates).start()
     };
     let (primary, standby) = tokio::try_join!(cluster(from), cluster(to))?;

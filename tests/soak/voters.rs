@@ -21,7 +21,7 @@ async fn rate(primary: &mut Cluster) -> Result<f64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_primary_keeps_a_fifth_of_its_rate() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let (mut primary, mut standby) =
         tokio::try_join!(cluster().members(3).start(), cluster().start())?;
     let args = ["--receive-bytes-max=16777216", "--lock-ttl=2s"];

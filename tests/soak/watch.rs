@@ -36,7 +36,7 @@ async fn watching(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
 }
 
 async fn pair(from: Version, members: usize, to: Version) -> Result<(Cluster, Cluster)> {
-    let builder = |version| Cluster::builder(version).no_fsync().log_level("error");
+    let builder = |version| Cluster::builder(version).log_level("error");
     tokio::try_join!(builder(from).members(members).start(), builder(to).start())
 }
 
@@ -199,9 +199,7 @@ async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> R
 /// full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
-    let builder = Cluster::builder(Version::V3_4)
-        .no_fsync()
-        .extra_args(["--max-request-bytes=10000000"]);
+    let builder = Cluster::builder(Version::V3_4).extra_args(["--max-request-bytes=10000000"]);
     let (primary, mut standby) = tokio::try_join!(builder.clone().start(), builder.start())?;
     let mut proxies = Proxies::default();
     let url = proxies.open(ROUTE, &primary.client_endpoints()[0]).await?;
@@ -336,7 +334,7 @@ async fn etcd_3_3_moves_to_3_7() -> Result<()> {
         Workload::new(2).run(&primary).await?;
         wait_in_sync(&mut syncer, &primary).await?;
         assert_aligned(&primary, &standby).await?;
-        let urls = primary.client_endpoints().join(",");
+        let urls = primary.endpoints();
         report("check", &standby, &["--primary-endpoints", &urls]).await?;
         let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
         ensure!(done["clients"] == "same", "{done}");

@@ -80,7 +80,7 @@ impl Folder {
 }
 
 fn dump(what: &str, paths: &[&Path], options: &[&str]) -> (Option<i32>, String, String) {
-    let program = env!("CARGO_BIN_EXE_etcd-syncer");
+    let program = crate::harness::binary();
     let output = Command::new(program)
         .args(["dump", what])
         .args(paths)
@@ -300,7 +300,7 @@ fn closed_stdout_pipe_is_not_an_error() {
     let folder = Folder::new();
     let history = History::random(&mut Rng::with_seed(3), 3000, 3000, 10);
     let path = folder.write("db", &history.buckets());
-    let mut child = Command::new(env!("CARGO_BIN_EXE_etcd-syncer"))
+    let mut child = Command::new(crate::harness::binary())
         .args(["dump", "snapshot"])
         .arg(&path)
         .stdout(Stdio::piped())

@@ -27,7 +27,7 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 pub type Tree = BTreeMap<String, String>;
 
 pub async fn etcd(version: Version) -> Result<Cluster> {
-    Cluster::builder(version).no_fsync().start().await
+    Cluster::builder(version).start().await
 }
 
 pub fn stream(servers: &str, etcd: &Cluster) -> Result<SyncerBuilder> {

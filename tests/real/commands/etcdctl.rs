@@ -36,11 +36,11 @@ struct Scene<'a> {
 
 impl<'a> Scene<'a> {
     async fn start(release: Version, named: &'a [DocumentedCommand]) -> Result<Self> {
-        let cluster = Cluster::builder(release).no_fsync();
+        let cluster = Cluster::builder(release);
         let cluster = cluster.extra_args(["--bcrypt-cost=4"]).start().await?;
         let mut operator = Operator::new(named, cluster.binaries()?, PASSWORD)?;
         for variable in ["ETCD", "MEMBER", "OLD", "PRIMARY", "STANDBY"] {
-            let endpoint = cluster.client_endpoints().join(",");
+            let endpoint = cluster.endpoints();
             operator.terminal.export(variable, endpoint);
         }
         let client = cluster.client().await?;

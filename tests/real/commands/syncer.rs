@@ -167,7 +167,7 @@ struct Scene<'a> {
 
 impl<'a> Scene<'a> {
     async fn start(named: &'a [DocumentedCommand]) -> Result<Self> {
-        let cluster = |release| Cluster::builder(release).no_fsync().start();
+        let cluster = |release| Cluster::builder(release).start();
         let (primary, standby) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_7))?;
         let mut operator = Operator::new(named, standby.binaries()?, "yes")?;
         operator
@@ -188,8 +188,8 @@ impl<'a> Scene<'a> {
              listen-peer-url: {url}\nadvertise-peer-url: {url}\n\
              primary-peer-urls: {}\nprimary-endpoints: {}\nstandby-endpoints: {}\n",
             primary.peer_urls().join(","),
-            primary.client_endpoints().join(","),
-            standby.client_endpoints().join(","),
+            primary.endpoints(),
+            standby.endpoints(),
         );
         std::fs::write(operator.terminal.folder().join("etcd-syncer.yaml"), config)?;
         primary.client().await?.put("a", "1", None).await?;

@@ -31,7 +31,7 @@ async fn assert_exact(primary: &Cluster, standby: &Cluster, merged_max: usize) -
 async fn exact(from: Version, to: Version) -> Result<()> {
     println!("{from:?} -> {to:?}");
     let primary = Cluster::builder(from).start();
-    let standby = Cluster::builder(to).no_fsync().start();
+    let standby = Cluster::builder(to).start();
     let (primary, standby) = tokio::try_join!(primary, standby)?;
     let _syncer = attach(&primary, &standby, &[]).await?;
     // The pauses keep a brief disk stall from building a backlog that would be merged.
@@ -45,7 +45,7 @@ async fn exact(from: Version, to: Version) -> Result<()> {
 /// down right after receiving it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_adds_no_revision_to_the_standby() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let mut client = primary.client().await?;
@@ -91,9 +91,9 @@ async fn write(mut client: Client, seed: u64) -> Result<()> {
 /// history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revisions_match_after_an_outage_that_needs_a_snapshot() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_7).no_fsync();
+    let primary = Cluster::builder(Version::V3_7);
     let primary = primary.snapshot_count(100).catch_up_entries(100).start();
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start();
+    let standby = Cluster::builder(Version::V3_6).start();
     let (primary, standby) = tokio::try_join!(primary, standby)?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     for seed in 1..=3 {
@@ -131,8 +131,8 @@ async fn every_key_keeps_the_primary_revisions() -> Result<()> {
 /// the standby, the next lock key would get a different revision there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).no_fsync().start();
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start();
+    let primary = Cluster::builder(Version::V3_6).start();
+    let standby = Cluster::builder(Version::V3_6).start();
     let (primary, mut standby) = tokio::try_join!(primary, standby)?;
     let mut client = primary.client().await?;
     client.put("a", "", None).await?;
@@ -165,7 +165,7 @@ async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
     client.put("lock", "mine", Some(options)).await?;
     assert_exact(&primary, &standby, 0).await?;
     let late = client.lease_grant(600, None).await?.id();
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let done = report("switch", &standby, &args).await;
     let done = done.with_context(|| syncer.log().unwrap_or_default())?;
@@ -187,8 +187,8 @@ struct Held {
 /// Runs 8 writers beside a lock holder, then a switchover. A client that resumes from a revision of
 /// the primary must get every later change, and end up with the current state.
 async fn moved(from: Version, to: Version) -> Result<()> {
-    let primary = Cluster::builder(from).no_fsync().start();
-    let standby = Cluster::builder(to).no_fsync().start();
+    let primary = Cluster::builder(from).start();
+    let standby = Cluster::builder(to).start();
     let (primary, mut standby) = tokio::try_join!(primary, standby)?;
     let mut client = primary.client().await?;
     client.put("first", "", None).await?;
@@ -213,7 +213,7 @@ async fn moved(from: Version, to: Version) -> Result<()> {
     }
     client.delete("late/7", None).await?;
 
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let done = report("switch", &standby, &args).await;
     let done = done.with_context(|| syncer.log().unwrap_or_default())?;

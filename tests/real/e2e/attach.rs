@@ -10,8 +10,8 @@ use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    CertificateSpec, Cluster, Login, PASSWORD, Syncer, Version, cases, eventually, free_port,
-    wait_phase,
+    CertificateSpec, Cluster, Login, PASSWORD, Syncer, Version, binary, cases, eventually,
+    free_port, wait_phase,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -32,17 +32,17 @@ fn right(primary: &Cluster, standby: &Cluster, folder: &tempfile::TempDir) -> Re
     let data = folder.path().join("data").display().to_string();
     Ok(BTreeMap::from([
         ("primary-peer-urls", primary.peer_urls().join(",")),
-        ("primary-endpoints", primary.client_endpoints().join(",")),
+        ("primary-endpoints", primary.endpoints()),
         ("listen-peer-url", ours.clone()),
         ("advertise-peer-url", ours),
-        ("standby-endpoints", standby.client_endpoints().join(",")),
+        ("standby-endpoints", standby.endpoints()),
         ("data-dir", data),
         ("stream", "test".to_owned()),
     ]))
 }
 
 async fn run(verb: &str, options: &Options, more: &[&str]) -> Result<Output> {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut command = tokio::process::Command::new(binary());
     let options = options
         .iter()
         .map(|(name, value)| format!("--{name}={value}"));
@@ -96,7 +96,7 @@ async fn revision(cluster: &Cluster) -> Result<i64> {
 }
 
 fn one() -> crate::harness::ClusterBuilder {
-    Cluster::builder(Version::V3_6).no_fsync()
+    Cluster::builder(Version::V3_6)
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     let right = right(&primary, &standby, &folder)?;
     std::fs::write(folder.path().join("file"), "")?;
     let file = folder.path().join("file/data").display().to_string();
-    let endpoints = |cluster: &Cluster| cluster.client_endpoints().join(",");
+    let endpoints = |cluster: &Cluster| cluster.endpoints();
     let both = |one: String, other: String| format!("{one},{other}");
     let (nobody, taken) = (local(free_port()?), endpoints(&standby));
     let mistakes = vec![
@@ -307,7 +307,7 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
 #[tokio::test]
 async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
     for &version in cases(&Version::ALL) {
-        let primary = Cluster::builder(version).members(3).no_fsync();
+        let primary = Cluster::builder(version).members(3);
         let (mut primary, standby) = tokio::try_join!(primary.start(), one().start())?;
         let (leader, term) = (
             primary.leader().await?,
@@ -433,12 +433,7 @@ async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
 
 #[tokio::test]
 async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
-    let cluster = |members| {
-        Cluster::builder(Version::V3_6)
-            .no_fsync()
-            .members(members)
-            .start()
-    };
+    let cluster = |members| Cluster::builder(Version::V3_6).members(members).start();
     let (primary, mut standby) = tokio::try_join!(cluster(1), cluster(3))?;
     let (folder, urls) = (tempfile::tempdir()?, standby.peer_urls());
     let follower = urls[(standby.leader().await? + 1) % 3].clone();
@@ -447,11 +442,7 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
         (None, "warning", "off"),
         (Some(urls.join(",")), "ok", "accepts ordered writes"),
         (Some(follower), "warning", "is not the leader"),
-        (
-            Some(standby.client_endpoints().join(",")),
-            "warning",
-            "not a peer URL",
-        ),
+        (Some(standby.endpoints()), "warning", "not a peer URL"),
     ] {
         let mut options = right(&primary, &standby, &folder)?;
         options.extend(given.map(|urls| ("standby-peer-urls", urls)));

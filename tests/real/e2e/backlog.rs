@@ -37,7 +37,7 @@ async fn write_backlog(endpoints: &[String]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_of_a_backlog_is_returned() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
     let syncer = attach(&primary, &standby, &["--lock-ttl=1m"]).await?;
     let at_rest = syncer.heap_bytes()?;
@@ -63,8 +63,8 @@ async fn the_memory_of_a_backlog_is_returned() -> Result<()> {
 }
 
 async fn backlog(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).no_fsync().start().await?;
-    let standby = Cluster::builder(version).no_fsync().start().await?;
+    let primary = Cluster::builder(version).start().await?;
+    let standby = Cluster::builder(version).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let before = received(&syncer.status().await?);
     syncer.pause()?;
@@ -117,8 +117,8 @@ async fn a_backlog_of_100_mb() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_of_large_entries_is_received_without_repeated_probes() -> Result<()> {
     const ENTRIES: usize = 300;
-    let primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let primary = Cluster::builder(Version::V3_5).start().await?;
+    let standby = Cluster::builder(Version::V3_5).start().await?;
     let mut client = primary.client().await?;
     for entry in 0..ENTRIES {
         let put = |n| TxnOp::put(format!("key/{entry:04}/{n:03}"), vec![b'v'; 256], None);

@@ -25,7 +25,7 @@ use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::reserved;
 use serde_json::Value;
 
-use crate::harness::{Cluster, ClusterBuilder, Syncer, SyncerBuilder, Version};
+use crate::harness::{Cluster, ClusterBuilder, Syncer, SyncerBuilder, Version, binary};
 
 /// The stream name that the harness uses.
 const STREAM: &str = "test";
@@ -33,7 +33,7 @@ const STREAM: &str = "test";
 const SOON: Duration = Duration::from_secs(20);
 
 fn one_member() -> ClusterBuilder {
-    Cluster::builder(Version::V3_7).no_fsync()
+    Cluster::builder(Version::V3_7)
 }
 
 /// Starts a primary and a standby with one member each.
@@ -159,7 +159,7 @@ async fn store_checkpoint(client: &mut Client, value: impl Into<Vec<u8>>) -> Res
 
 /// Runs etcd-syncer to completion in `folder`, without inherited `ETCD_SYNCER_` variables.
 async fn run(folder: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut command = tokio::process::Command::new(binary());
     command.current_dir(folder).args(args);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("ETCD_SYNCER_") {

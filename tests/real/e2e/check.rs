@@ -23,7 +23,7 @@ async fn check(
     standby: &Cluster,
     more: &[&str],
 ) -> Result<(Option<i32>, Value)> {
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let args = [&["--json", "--primary-endpoints", &urls][..], more].concat();
     let output = command("check", standby, &args).await?;
     let report = serde_json::from_slice(&output.stdout);
@@ -63,10 +63,10 @@ fn has_found(report: &Value) -> Result<()> {
 
 /// Starts a stream that rewrites a prefix, and waits until `KEYS` keys are replicated.
 async fn start(from: Version, to: Version, args: &[&str]) -> Result<(Cluster, Cluster, Syncer)> {
-    let primary = Cluster::builder(from).no_fsync().start();
-    let standby = Cluster::builder(to).no_fsync().start();
+    let primary = Cluster::builder(from).start();
+    let standby = Cluster::builder(to).start();
     let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let scope = ["--exclude-prefix=not/,copy/", "--rewrite-prefix=k/=copy/"];
     let args = [&["--primary-endpoints", &urls][..], &scope, args].concat();
     let syncer = attach(&primary, &standby, &args).await?;
@@ -126,7 +126,7 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
     let theirs = meddler.get("not/ours", None).await?;
     ensure!(theirs.count() == 1, "it is not ours");
 
-    let [there, here] = [&primary, &standby].map(|one| one.client_endpoints().join(","));
+    let [there, here] = [&primary, &standby].map(|one| one.endpoints());
     let nobody = format!("http://127.0.0.1:{}", free_port()?);
     for (urls, code, says) in [
         (format!("{there},{here}"), 11, "but the stream's primary is"),
@@ -221,7 +221,7 @@ fn damage(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn check_members_reports_the_member_that_diverged() -> Result<()> {
     for &version in cases(&[Version::V3_5, Version::V3_4, Version::V3_7]) {
-        let builder = Cluster::builder(version).members(3).no_fsync();
+        let builder = Cluster::builder(version).members(3);
         let mut cluster = builder.start().await?;
         let mut client = cluster.client().await?;
         for number in 0..100 {
@@ -229,7 +229,7 @@ async fn check_members_reports_the_member_that_diverged() -> Result<()> {
                 .put(format!("k/{number}"), "as it should be", None)
                 .await?;
         }
-        let urls = cluster.client_endpoints().join(",");
+        let urls = cluster.endpoints();
         let args = ["--members", "--json", "--primary-endpoints", &urls];
         let same = command("check", &cluster, &args).await?;
         ensure!(same.status.success(), "{same:?}");

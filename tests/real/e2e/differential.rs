@@ -27,8 +27,8 @@ async fn differential(from: Version, to: Version, seed: u64) -> Result<()> {
     let operations = setting("ETCD_SYNCER_TEST_OPERATIONS", OPERATIONS);
     let seed = setting("ETCD_SYNCER_TEST_SEED", usize::try_from(seed)?) as u64;
     println!("{from:?} -> {to:?}: seed {seed}, {operations} operations");
-    let mut primary = Cluster::builder(from).members(3).no_fsync().start().await?;
-    let standby = Cluster::builder(to).no_fsync().start().await?;
+    let mut primary = Cluster::builder(from).members(3).start().await?;
+    let standby = Cluster::builder(to).start().await?;
     let dump = tempfile::tempdir()?;
     let dump_file = dump.path().join("state");
     let file = dump_file.to_str().context("a path")?;

@@ -16,9 +16,9 @@ const SOON: Duration = Duration::from_secs(30);
 /// standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn emptied_standby_is_refilled_by_the_suggested_commands() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let urls = format!("--primary-endpoints={urls}");
     let mut syncer = attach(&primary, &standby, &[&urls]).await?;
     let mut client = primary.client().await?;
@@ -54,12 +54,9 @@ async fn emptied_standby_is_refilled_by_the_suggested_commands() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switch_does_not_lose_a_key_that_was_deleted_in_the_standby() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let urls = format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    );
+    let urls = format!("--primary-endpoints={}", primary.endpoints());
     let _syncer = attach(&primary, &standby, &[&urls]).await?;
     primary.client().await?.put("a", "1", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;

@@ -26,10 +26,7 @@ async fn primary_args(primary: &Cluster, folder: &Path) -> Result<Vec<String>> {
     std::fs::write(&password, PASSWORD)?;
     Ok(vec![
         "--yes".to_owned(),
-        format!(
-            "--primary-endpoints={}",
-            primary.client_endpoints().join(",")
-        ),
+        format!("--primary-endpoints={}", primary.endpoints()),
         format!("--primary-cacert={}", security.ca_file()),
         "--primary-user=root".to_owned(),
         format!("--primary-password-file={}", password.display()),
@@ -206,7 +203,7 @@ async fn check_saved(folder: &Path, old: &Cluster, release: Version) -> Result<(
         .context("nothing was saved")?
         .display()
         .to_string();
-    let empty = Cluster::builder(release).no_fsync().start().await?;
+    let empty = Cluster::builder(release).start().await?;
     let id = format!("{:x}", old.cluster_id().await?);
     let args = ["--snapshot", &file, "--primary-cluster-id", &id];
     let replayed = command("replay", &empty, &args).await?;
@@ -226,7 +223,7 @@ async fn has_new_standby(old: &mut Cluster, first: Syncer, release: Version) -> 
         old.remove_member(learner.id()).await?;
     }
     drop(first);
-    let empty = Cluster::builder(release).no_fsync().start().await?;
+    let empty = Cluster::builder(release).start().await?;
     let _syncer = attach(old, &empty, &[]).await?;
     wait_same_keys_and_values(old, &empty, SOON).await
 }
@@ -234,7 +231,7 @@ async fn has_new_standby(old: &mut Cluster, first: Syncer, release: Version) -> 
 async fn there_and_back(from: Version, to: Version) -> Result<()> {
     println!("{from:?} -> {to:?}");
     let cluster = |version| {
-        let builder = Cluster::builder(version).no_fsync();
+        let builder = Cluster::builder(version);
         builder.secured(Login::Passwords).start()
     };
     let (mut old, mut new) = tokio::try_join!(cluster(from), cluster(to))?;

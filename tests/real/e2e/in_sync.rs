@@ -69,9 +69,9 @@ fn log_begins_well(syncer: &Syncer) -> Result<()> {
 
 #[tokio::test]
 async fn in_sync_is_verified_by_revision_and_a_mismatch_halts() -> Result<()> {
-    let one = || Cluster::builder(Version::V3_7).no_fsync();
+    let one = || Cluster::builder(Version::V3_7);
     let (primary, standby) = tokio::try_join!(one().start(), one().start())?;
-    let endpoints = primary.client_endpoints().join(",");
+    let endpoints = primary.endpoints();
     let builder = Syncer::builder(&primary, &standby)?.args(["--primary-endpoints", &endpoints]);
     let builder = builder.env("ETCD_SYNCER_STANDBY_LEASE_TTL", "24h");
     let url = builder.peer_url();

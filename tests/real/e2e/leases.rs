@@ -49,8 +49,8 @@ struct Pair {
 
 impl Pair {
     async fn start(from: Version, to: Version, args: &[&str]) -> Result<Self> {
-        let primary = Cluster::builder(from).no_fsync().start().await?;
-        let standby = Cluster::builder(to).no_fsync().start().await?;
+        let primary = Cluster::builder(from).start().await?;
+        let standby = Cluster::builder(to).start().await?;
         let syncer = attach(&primary, &standby, args).await?;
         Ok(Self {
             client: primary.client().await?,
@@ -226,16 +226,16 @@ async fn keys_of_a_large_lease_vanish_in_one_revision_despite_a_kill() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ttl_that_the_primary_raised_is_learned() -> Result<()> {
     let slow = ["--heartbeat-interval=500", "--election-timeout=5000"];
-    let primary = Cluster::builder(Version::V3_6).no_fsync().extra_args(slow);
+    let primary = Cluster::builder(Version::V3_6).extra_args(slow);
     let primary = primary.start().await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     let client = primary.client().await?;
     let renewed = async |id| -> Result<()> {
         client.lease_client().keep_alive(id).await?;
         Ok(())
     };
     grant(&client, 1, 5).await?;
-    let endpoints = primary.client_endpoints().join(",");
+    let endpoints = primary.endpoints();
     let _syncer = attach(&primary, &standby, &["--primary-endpoints", &endpoints]).await?;
     for (id, ttl) in [(2, 5), (3, 7), (4, 60)] {
         grant(&client, id, ttl).await?;
@@ -263,7 +263,7 @@ async fn regranted_lease_id_does_not_raise_other_ttls() -> Result<()> {
         grant(&pair.client, id, ttl).await?;
         put(&pair.client, &format!("k{id}"), id).await?;
     }
-    let endpoints = pair.primary.client_endpoints().join(",");
+    let endpoints = pair.primary.endpoints();
     pair.syncer
         .add_arg(format!("--primary-endpoints={endpoints}"));
     pair.syncer.respawn()?;
@@ -378,7 +378,7 @@ async fn an_id_that_is_granted_again_during_a_switch_gets_its_new_ttl() -> Resul
     let pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
     grant(&pair.client, 7, 100).await?;
     put(&pair.client, "first", 0).await?;
-    let urls = pair.primary.client_endpoints().join(",");
+    let urls = pair.primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let switching = run_until_step("switch", &pair.standby, &args, "granted 1 lease").await?;
     revoke(&pair.client, 7).await?;

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
 use crate::harness::{
-    Cluster, Syncer, Version, attach, cases, command, eventually, primary_args, read_keys, report,
-    run_until_step, wait_in_sync, wait_phase,
+    Cluster, Syncer, Version, attach, binary, cases, command, eventually, primary_args, read_keys,
+    report, run_until_step, wait_in_sync, wait_phase,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -86,7 +86,7 @@ async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()>
         let printed = said.split('`').nth(1).with_context(|| said.to_string())?;
         let file = syncer.data_dir().join("unfinished.db");
         let printed = printed.replace("unfinished.db", &file.to_string_lossy());
-        let mut replay = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let mut replay = tokio::process::Command::new(binary());
         let replayed = replay.args(printed.split(' ').skip(1)).output().await?;
         ensure!(replayed.status.success(), "{replayed:?}");
         let done = report("promote", &standby, &["--yes"]).await?;
@@ -100,7 +100,7 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
     let (mut primary, standby, _syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_6, false)).await?;
     let last = burst(&primary.client().await?, 400).await?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let args = ["--yes", "--force", "--primary-endpoints", &urls];
     drop(run_until_step("promote", &standby, &args, "fenced").await?);
     primary.kill(0)?;
@@ -120,7 +120,7 @@ async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()
     syncer
         .wait_status("in sync", SOON, |status| status["not_in_sync"].is_null())
         .await?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let dry = report(
         "switch",
         &standby,
@@ -135,7 +135,7 @@ async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
     for (is_running, lost) in [(false, "1 entry"), (true, "21 entries")] {
-        let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+        let cluster = || Cluster::builder(Version::V3_6);
         let standby = cluster().extra_args(["--max-request-bytes=65536"]).start();
         let (mut primary, standby) = tokio::try_join!(cluster().start(), standby)?;
         let mut syncer = attach(&primary, &standby, &[&primary_args(&primary)?[0]]).await?;

@@ -13,7 +13,9 @@ use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::standby::{EtcdStandby, Leases as _};
 use tokio::sync::watch;
 
-use crate::harness::{Cluster, STREAM, Version, attach, eventually, report, standby, wait_phase};
+use crate::harness::{
+    Cluster, STREAM, Version, attach, binary, eventually, report, standby, wait_phase,
+};
 
 /// The number of leases, unless `ETCD_SYNCER_TEST_LEASES` is set. `make soak` uses 50,000.
 const LEASES: i64 = 2_000;
@@ -128,7 +130,7 @@ async fn leased(cluster: &Cluster) -> Result<i64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     let count = count()?;
-    let cluster = |version| Cluster::builder(version).no_fsync().start();
+    let cluster = |version| Cluster::builder(version).start();
     let (primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
     // Not aligned by default: under full load, catching up on revisions would add to the write
     // outage.
@@ -148,7 +150,7 @@ async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     tokio::time::sleep(Duration::from_secs(3)).await;
     ensure!(leased(&primary).await? == count, "before the switch-over");
 
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let done = report("switch", &other, &["--yes", "--primary-endpoints", &urls]).await?;
     // Leases that expired before the freeze are not the switchover's fault.
     let expected = leased(&primary).await?;
@@ -184,7 +186,7 @@ async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
 /// grpc-proxy responds on behalf of all members, and hides which one served a request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_is_promoted_through_a_proxy() -> Result<()> {
-    let cluster = |version| Cluster::builder(version).no_fsync().start();
+    let cluster = |version| Cluster::builder(version).start();
     let (mut primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
     let mut syncer = attach(&primary, &other, &[]).await?;
     begin(&primary, 20).await?;
@@ -200,7 +202,7 @@ async fn a_standby_is_promoted_through_a_proxy() -> Result<()> {
         .args(["grpc-proxy", "start", "--listen-addr", &port.to_string()])
         // The proxy connects to its own advertised URL, and exits after 5 s if it cannot.
         .args(["--advertise-client-url", &port.to_string()])
-        .args(["--endpoints", &other.client_endpoints().join(",")])
+        .args(["--endpoints", &other.endpoints()])
         .stdout(std::process::Stdio::null())
         .stderr(std::process::Stdio::null())
         .kill_on_drop(true)
@@ -212,7 +214,7 @@ async fn a_standby_is_promoted_through_a_proxy() -> Result<()> {
     })
     .await?;
     let url = format!("http://{port}");
-    let promoted = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"))
+    let promoted = tokio::process::Command::new(binary())
         .args([
             "promote",
             "--yes",

@@ -17,7 +17,7 @@ const SOON: Duration = Duration::from_secs(45);
 /// version it restarted with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_restarts_and_dies_does_not_stall_replication() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let (mut primary, standby) = tokio::try_join!(cluster().members(3).start(), cluster().start())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     wait_in_sync(&mut syncer, &primary).await?;
@@ -37,9 +37,8 @@ async fn a_member_that_restarts_and_dies_does_not_stall_replication() -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let primary = cluster().secured(Login::Certificates);
-    let primary = primary.extra_args(["--strict-reconfig-check=false"]);
     let standby = cluster().secured(Login::Certificates);
     let (mut primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
     let args = primary_args(&primary)?;
@@ -67,12 +66,8 @@ const POLLS: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_follows_members_that_replace_the_configured_ones() -> Result<()> {
-    let cluster = || {
-        Cluster::builder(Version::V3_6)
-            .no_fsync()
-            .secured(Login::Both)
-    };
-    let primary = cluster().extra_args(["--strict-reconfig-check=false"]);
+    let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
+    let primary = cluster();
     let (mut primary, standby) = tokio::try_join!(primary.start(), cluster().start())?;
     let mut syncer = Syncer::builder(&primary, &standby)?
         .source(Source::Watch)
@@ -100,7 +95,7 @@ async fn a_watch_follows_members_that_replace_the_configured_ones() -> Result<()
 /// If grpc-proxy has no URL to advertise, it returns the cluster's own member list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_does_not_bypass_a_proxy_that_is_down() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let proxy = GrpcProxy::start(&primary, &["--advertise-client-url="]).await?;
     let listed = connect(&[&proxy.url]).await?.member_list().await?;

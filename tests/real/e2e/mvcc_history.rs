@@ -59,11 +59,11 @@ pub(super) async fn seeded_with_stopped_instance(
     version: Version,
     cuts_log: bool,
 ) -> Result<(Cluster, Cluster, Syncer)> {
-    let mut primary = Cluster::builder(version).no_fsync();
+    let mut primary = Cluster::builder(version);
     if cuts_log {
         primary = primary.snapshot_count(100).catch_up_entries(100);
     }
-    let standby = Cluster::builder(version).no_fsync().start();
+    let standby = Cluster::builder(version).start();
     let (primary, mut standby) = tokio::try_join!(primary.start(), standby)?;
     primary.client().await?.put("k/first", "", None).await?;
     let mut syncer = attach_seeded(&primary, &mut standby).await?;
@@ -92,7 +92,7 @@ async fn standby_has_the_same_events_after_a_backlog() -> Result<()> {
         // The machine's speed must not decide whether revisions are merged.
         syncer.respawn_with(["--exact-replay-max=10m"])?;
         at_one_revision(&one, &other, 3 * SOON).await?;
-        let urls = primary.client_endpoints().join(",");
+        let urls = primary.endpoints();
         let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
         ensure!(done["clients"] == "same", "{done}\n{}", syncer.log()?);
         let wanted = events(&one, 2, last).await?;
@@ -124,7 +124,7 @@ async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
             .await?;
     }
 
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let dry = command(
         "switch",
         &standby,
@@ -201,7 +201,6 @@ async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
 async fn a_promotion_waits_for_a_backlog_of_users() -> Result<()> {
     let cluster = |cost| {
         Cluster::builder(Version::V3_6)
-            .no_fsync()
             .extra_args(["--bcrypt-cost", cost])
             .start()
     };

@@ -8,8 +8,8 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, attach_within, command, eventually, on, primary_args,
-    report, run_until_step, wait_in_sync, wait_phase, wait_same_keys_and_values,
+    Cluster, Login, Source, Syncer, Version, attach_within, binary, command, eventually, on,
+    primary_args, report, run_until_step, wait_in_sync, wait_phase, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) async fn start(version: Version, source: Source, args: &[&str]) -> Result<Self> {
-        let cluster = |login| Cluster::builder(version).no_fsync().secured(login).start();
+        let cluster = |login| Cluster::builder(version).secured(login).start();
         let (primary, standby) =
             tokio::try_join!(cluster(Login::Certificates), cluster(Login::Both))?;
         let primary_args = primary_args(&primary)?;
@@ -139,7 +139,7 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
         ensure!(listed["id"] == format!("{:x}", leases[0]), "{status}");
         ensure!(listed["keys"] == serde_json::json!(["held"]), "{status}");
         ensure!(pair.syncer.metric("etcd_syncer_leases_left_behind").await? == 1.0);
-        let mut status = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let mut status = tokio::process::Command::new(binary());
         status.args(["status", "--listen-status", &pair.syncer.status_address()]);
         let shown = String::from_utf8(status.output().await?.stdout)?;
         ensure!(
@@ -241,9 +241,9 @@ async fn a_lost_primary_that_returns_is_reported_and_frozen_only_on_request() ->
 async fn the_guard_never_freezes_another_cluster() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Source::Raft, &[STAY]).await?;
     pair.run("switch", &[]).await?;
-    let other = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let other = Cluster::builder(Version::V3_6).start().await?;
     other.client().await?.put("a", "", None).await?;
-    let endpoints = format!("--primary-endpoints={}", other.client_endpoints().join(","));
+    let endpoints = format!("--primary-endpoints={}", other.endpoints());
     pair.syncer.respawn_with([STAY, &endpoints])?;
     let status = pair.wait_guard("unreachable", 0).await?;
     let detail = status["promotion"]["detail"].as_str().unwrap_or_default();

@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
 use crate::harness::zookeeper::Relay;
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, assert_aligned, attach, attach_within, cases, command,
-    report, seed, wait_in_sync,
+    Cluster, Login, Source, Syncer, Version, assert_aligned, attach, attach_within, binary, cases,
+    command, report, seed, wait_in_sync,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ async fn wait_proposals(primary: &Cluster, syncer: &mut Syncer) -> Result<()> {
 }
 
 async fn status_text(syncer: &Syncer) -> Result<String> {
-    let mut status = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut status = tokio::process::Command::new(binary());
     let status = status.args(["status", "--listen-status", &syncer.status_address()]);
     let text = String::from_utf8(status.output().await?.stdout)?;
     Ok(Vec::from_iter(text.split_whitespace()).join(" "))
@@ -66,12 +66,7 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         (Version::V3_5, Login::Both),
         (Version::V3_7, Login::Certificates),
     ]) {
-        let cluster = |members| {
-            Cluster::builder(*version)
-                .no_fsync()
-                .members(members)
-                .secured(*login)
-        };
+        let cluster = |members| Cluster::builder(*version).members(members).secured(*login);
         let (primary, mut standby) = tokio::try_join!(cluster(1).start(), cluster(3).start())?;
         let first = burst(&primary.client().await?, 2).await?;
         seed(&primary, &mut standby, &[]).await?;
@@ -155,7 +150,7 @@ async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_watch_source_uses_the_peer_port() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_5).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_5).start();
     let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
     let first = burst(&primary.client().await?, 2).await?;
     seed(&primary, &mut standby, &["--source=watch"]).await?;
@@ -168,7 +163,7 @@ async fn the_watch_source_uses_the_peer_port() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_proposed_to_a_primary_passed_as_standby_peer_url() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_5).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_5).start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[&primary.ordered_args()?[0]]).await?;
     let reason = format!("belongs to cluster {:x}", primary.cluster_id().await?);
@@ -193,11 +188,7 @@ async fn nothing_is_proposed_to_a_primary_passed_as_standby_peer_url() -> Result
 /// The promotion removes the certificate's user, and continues as a user with a password.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()> {
-    let cluster = || {
-        Cluster::builder(Version::V3_6)
-            .no_fsync()
-            .secured(Login::Both)
-    };
+    let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
     let (mut primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     let args = standby.ordered_args()?;
     let args = Vec::from_iter(args.iter().map(String::as_str));

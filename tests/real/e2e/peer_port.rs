@@ -20,8 +20,8 @@ const SOON: Duration = Duration::from_secs(30);
 /// version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primary_upgrade_completes_while_the_standby_is_down() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
-    let mut standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_5).start().await?;
+    let mut standby = Cluster::builder(Version::V3_6).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     standby.kill(0)?;
     // Restart the instance: one that is already replicating keeps its peer port open anyway.
@@ -90,8 +90,8 @@ async fn pump(
 /// Simulates a restarted firewall, which drops what etcd-syncer sends on existing connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let proxy = format!("http://{}", listener.local_addr()?);
     let builder = Syncer::builder(&primary, &standby)?.advertise(proxy);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use crate::harness::{Cluster, Syncer, Version, attach, wait_same_keys_and_values};
+use crate::harness::{Cluster, Syncer, Version, attach, binary, wait_same_keys_and_values};
 
 /// Puts `count` values of 1 KiB.
 async fn write(primary: &Cluster, count: usize) -> Result<()> {
@@ -38,11 +38,10 @@ async fn received(syncer: &Syncer) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unresponsive_standby_does_not_block_raft_log_compaction() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6)
-        .no_fsync()
         .snapshot_count(100)
         .catch_up_entries(100);
     let primary = primary.start().await?;
-    let mut standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let mut standby = Cluster::builder(Version::V3_5).start().await?;
     let syncer = attach(
         &primary,
         &standby,
@@ -71,13 +70,13 @@ async fn unresponsive_standby_does_not_block_raft_log_compaction() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learner_waiting_for_a_snapshot_causes_little_traffic() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let primary = Cluster::builder(Version::V3_5).start().await?;
+    let standby = Cluster::builder(Version::V3_5).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     wait_same_keys_and_values(&primary, &standby, Duration::from_secs(10)).await?;
     syncer.kill()?;
-    let endpoints = standby.client_endpoints().join(",");
-    let mut resync = Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let endpoints = standby.endpoints();
+    let mut resync = Command::new(binary());
     resync.args(["resync", "--standby-endpoints", &endpoints]);
     ensure!(resync.args(["--stream", "test"]).status()?.success());
     write(&primary, 2_000).await?;

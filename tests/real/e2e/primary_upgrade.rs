@@ -51,12 +51,8 @@ fn watch_lag(syncer: &Syncer) -> Arc<Mutex<f64>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_5)
-        .members(3)
-        .no_fsync()
-        .start()
-        .await?;
-    let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_5).members(3).start().await?;
+    let standby = Cluster::builder(Version::V3_5).start().await?;
     let folder = tempfile::tempdir()?;
     let captured = folder.path().to_str().context("a path")?;
     let mut syncer = attach(&primary, &standby, &["--capture", captured]).await?;
@@ -106,7 +102,7 @@ async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Resu
     // A captured log records which etcd version applied each entry.
     syncer.terminate()?;
     syncer.wait_exit(SOON).await?;
-    let other = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let other = Cluster::builder(Version::V3_5).start().await?;
     replay_report(&other, &["--data-dir", captured]).await?;
     assert_same_keys_and_values(&primary, &other).await
 }
@@ -144,11 +140,11 @@ async fn put_blindly(cluster: &Cluster, key: &str) -> Result<()> {
 #[tokio::test]
 async fn entries_follow_the_rules_of_the_version_that_applied_them() -> Result<()> {
     let one = |version| {
-        let builder = Cluster::builder(version).no_fsync();
+        let builder = Cluster::builder(version);
         builder.extra_args(["--bcrypt-cost=4"]).start()
     };
     let (mut primary, standby) = tokio::try_join!(one(Version::V3_4), one(Version::V3_7))?;
-    let endpoints = primary.client_endpoints().join(",");
+    let endpoints = primary.endpoints();
     let builder = Syncer::builder(&primary, &standby)?
         .args(["--primary-user=root", "--primary-endpoints", &endpoints])
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", WORD);

@@ -73,7 +73,7 @@ pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let cluster = |version, members| {
-        let builder = Cluster::builder(version).members(members).no_fsync();
+        let builder = Cluster::builder(version).members(members);
         builder.secured(Login::Passwords).start()
     };
     let clusters = tokio::try_join!(cluster(Version::V3_5, 3), cluster(Version::V3_6, 1));
@@ -97,7 +97,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     ensure!(drilled["leases"]["keys"] == 1, "{drilled}");
     ensure!(theirs().await? == before, "it changed");
 
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let ca = primary.security().context("it is secured")?.ca_file();
     let asked = [
         "--yes",
@@ -169,8 +169,8 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
 /// The first endpoint that the commands get belongs to a member that is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_with_a_member_down_is_promoted() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).no_fsync().start();
-    let standby = Cluster::builder(Version::V3_6).members(3).no_fsync();
+    let primary = Cluster::builder(Version::V3_6).start();
+    let standby = Cluster::builder(Version::V3_6).members(3);
     let (mut primary, mut standby) = tokio::try_join!(primary, standby.start())?;
     let _syncer = attach(&primary, &standby, &[]).await?;
     primary.client().await?.put("a", "1", None).await?;
@@ -178,7 +178,7 @@ async fn standby_with_a_member_down_is_promoted() -> Result<()> {
     standby.kill(0)?;
     standby.leader().await?;
 
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let checked = report("check", &standby, &["--primary-endpoints", &urls]).await?;
     ensure!(checked["not_compared"].is_null(), "{checked}");
     let dry = ["--dry-run", "--primary-endpoints", &urls];
@@ -195,7 +195,7 @@ async fn standby_with_a_member_down_is_promoted() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_needs_no_password() -> Result<()> {
     for login in [None, Some(Login::Certificates)] {
-        let builder = || Cluster::builder(Version::V3_6).no_fsync();
+        let builder = || Cluster::builder(Version::V3_6);
         let primary = builder().secured(Login::Passwords).start();
         let standby = match login {
             Some(login) => builder().secured(login).start(),

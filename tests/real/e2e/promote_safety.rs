@@ -103,10 +103,10 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
          ON_OPEN_REVISION={}\nON_OPEN_STANDBY_CLUSTER_ID={:x}\nON_OPEN_STANDBY_ENDPOINTS={}\n\
          ON_OPEN_STREAM={STREAM}\n",
         pair.primary.cluster_id().await?,
-        pair.primary.client_endpoints().join(","),
+        pair.primary.endpoints(),
         repeated["revision"],
         pair.standby.cluster_id().await?,
-        pair.standby.client_endpoints().join(","),
+        pair.standby.endpoints(),
     );
     ensure!(repeated["on_open"]["output"] == expected, "{repeated}");
 
@@ -127,7 +127,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     wait_in_sync(&mut syncer, &primary).await?;
@@ -147,9 +147,9 @@ async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()
 /// A new primary sends a new learner its whole raft log, at the start of which auth is disabled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_5).no_fsync();
+    let primary = Cluster::builder(Version::V3_5);
     let primary = primary.extra_args(["--bcrypt-cost=4"]);
-    let standby = Cluster::builder(Version::V3_6).no_fsync();
+    let standby = Cluster::builder(Version::V3_6);
     let standby = standby.secured(Login::Passwords);
     let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
     let mut client = primary.client().await?;
@@ -184,7 +184,7 @@ async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> Result<()> {
     let cluster = || {
-        let cluster = Cluster::builder(Version::V3_6).no_fsync();
+        let cluster = Cluster::builder(Version::V3_6);
         cluster.secured(Login::Certificates).start()
     };
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
@@ -224,7 +224,7 @@ async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> R
 /// etcd 3.4 accepts no password hashes, so root cannot log in to this standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
-    let cluster = |version| Cluster::builder(version).no_fsync().secured(Login::Both);
+    let cluster = |version| Cluster::builder(version).secured(Login::Both);
     let (primary, standby) = tokio::try_join!(
         cluster(Version::V3_6).start(),
         cluster(Version::V3_4).start()

@@ -30,8 +30,8 @@ async fn freeze(client: &Client, standby: &Cluster) -> Result<()> {
 
 /// Returns a primary and its standby, after freezing the primary and then killing the instance.
 async fn frozen(version: Version) -> Result<(Cluster, Cluster)> {
-    let primary = Cluster::builder(version).members(3).no_fsync().start();
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start();
+    let primary = Cluster::builder(version).members(3).start();
+    let standby = Cluster::builder(Version::V3_7).start();
     let (primary, standby) = tokio::try_join!(primary, standby)?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let mut client = primary.client().await?;
@@ -48,7 +48,7 @@ async fn frozen(version: Version) -> Result<(Cluster, Cluster)> {
 /// standby, and the primary's last revision.
 async fn lost(version: Version) -> Result<(Cluster, Cluster, i64)> {
     let (mut primary, standby) = frozen(version).await?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let thaw = ["--abort", "--primary-endpoints", &urls];
     let thawed = command("switch", &standby, &thaw).await?;
     ensure!(thawed.status.success(), "{thawed:?}");
@@ -99,7 +99,7 @@ async fn has_all(standby: &Cluster) -> Result<()> {
 /// instance then has the only copy of the last writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn buffered_entries_survive_a_standby_outage_and_loss_of_the_primary() -> Result<()> {
-    let cluster = |version| Cluster::builder(version).no_fsync().start();
+    let cluster = |version| Cluster::builder(version).start();
     let (mut primary, mut standby) =
         tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
     let mut syncer = attach(&primary, &standby, &["--lock-ttl=2s"]).await?;
@@ -133,7 +133,7 @@ async fn buffered_entries_survive_a_standby_outage_and_loss_of_the_primary() -> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_recovers_unreplicated_writes_from_a_surviving_member() -> Result<()> {
     let (primary, standby, revision) = Box::pin(lost(Version::V3_6)).await?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     // A login is a raft proposal, so the password cannot be used without quorum.
     let password = tempfile::NamedTempFile::new()?;
     std::fs::write(&password, PASSWORD)?;
@@ -159,7 +159,7 @@ async fn promote_recovers_nothing_from_a_frozen_primary() -> Result<()> {
         let refused = client.put("late", "", None).await;
         ensure!(refused.is_err(), "a frozen primary takes writes");
         lose_quorum(&mut primary).await?;
-        let urls = primary.client_endpoints().join(",");
+        let urls = primary.endpoints();
         let args = ["--yes", "--primary-endpoints", &urls];
         let done = report("promote", &standby, &args).await?;
         ensure!(done["brought_over"] == 0, "{done}");
@@ -173,7 +173,7 @@ async fn promote_recovers_nothing_from_a_frozen_primary() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_writes_are_recovered_from_data_directories() -> Result<()> {
     let (mut primary, standby, revision) = Box::pin(lost(Version::V3_4)).await?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let refused = command("promote", &standby, &args).await?;
     let said = String::from_utf8_lossy(&refused.stderr);

@@ -35,9 +35,9 @@ async fn run(primary: &mut Cluster, name: &str, course: &Course) -> Result<()> {
 async fn restored(version: Version, copies: bool, lost: Course, new: Course) -> Result<()> {
     // One case has several members, each of which responds separately.
     let members = if version == Version::V3_4 { 3 } else { 1 };
-    let primary = Cluster::builder(version).members(members).no_fsync();
+    let primary = Cluster::builder(version).members(members);
     let mut primary = primary.start().await?;
-    let standby = Cluster::builder(version).no_fsync().start().await?;
+    let standby = Cluster::builder(version).start().await?;
     let args: &[_] = if copies {
         &["--on-new-history=copy"]
     } else {
@@ -152,8 +152,8 @@ async fn halts_when_the_primary_data_directory_is_rolled_back() -> Result<()> {
 }
 
 async fn files_put_back(restarts: usize, evidence: &str) -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let folder = tempfile::tempdir()?;
     let copy = folder.path().join("copy");
@@ -198,11 +198,11 @@ async fn halts_when_a_rolled_back_primary_has_accepted_new_writes() -> Result<()
 
 async fn written_on(version: Version, is_away: bool, puts: usize, evidence: &str) -> Result<()> {
     let start = || {
-        let cluster = Cluster::builder(version).no_fsync().snapshot_count(100);
+        let cluster = Cluster::builder(version).snapshot_count(100);
         cluster.catch_up_entries(100).start()
     };
     let (mut primary, standby) = tokio::try_join!(start(), start())?;
-    let endpoints = primary.client_endpoints().join(",");
+    let endpoints = primary.endpoints();
     let builder = Syncer::builder(&primary, &standby)?.args(["--primary-endpoints", &endpoints]);
     primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
@@ -252,8 +252,8 @@ async fn written_on(version: Version, is_away: bool, puts: usize, evidence: &str
 /// Removing the learner and adding it again does not change the primary's history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learner_that_is_added_again_resumes_without_a_snapshot() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_7).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_7).start().await?;
+    let standby = Cluster::builder(Version::V3_7).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let members = primary.member_list().await?;
     let learner = members.iter().find(|member| member.is_learner());

@@ -93,13 +93,11 @@ async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
     let mut rng = fastrand::Rng::with_seed(seed);
     // The primary keeps its whole log, so no restart needs a snapshot, however long it takes.
     let primary = Cluster::builder(from)
-        .no_fsync()
         .secured(Login::Certificates)
         .snapshot_count(1_000_000)
         .start()
         .await?;
     let standby = Cluster::builder(to)
-        .no_fsync()
         .secured(Login::Certificates)
         .start()
         .await?;

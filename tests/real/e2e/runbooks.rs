@@ -55,9 +55,9 @@ impl Operator {
              primary-endpoints: {}\nprimary-cacert: {}\n\
              primary-user: root\nprimary-password-file: {password}\n",
             terminal.folder().display(),
-            standby.client_endpoints().join(","),
+            standby.endpoints(),
             ca(standby)?,
-            primary.client_endpoints().join(","),
+            primary.endpoints(),
             ca(primary)?,
         );
         std::fs::write(terminal.folder().join("etcd-syncer.yaml"), text)?;
@@ -86,7 +86,7 @@ const EXPORT: &str = "export ETCD_SYNCER_CONFIG=\"${ETCD_SYNCER_CONFIG:-/etc/etc
 
 async fn start() -> Result<(Cluster, Cluster, [Syncer; 2], i64)> {
     let cluster = |version, members| {
-        let builder = Cluster::builder(version).members(members).no_fsync();
+        let builder = Cluster::builder(version).members(members);
         builder.secured(Login::Passwords).start()
     };
     let clusters = tokio::try_join!(cluster(Version::V3_5, 3), cluster(Version::V3_6, 1));

@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
-    Cluster, ClusterBuilder, Keys, Stored, Syncer, Version, Workload, attach, cases, eventually,
-    read_keys,
+    Cluster, ClusterBuilder, Keys, Stored, Syncer, Version, Workload, attach, binary, cases,
+    eventually, read_keys,
 };
 
 const SCOPE: [&str; 4] = [
@@ -213,8 +213,8 @@ async fn new_leader(primary: &mut Cluster) -> Result<()> {
 }
 
 async fn pair(from: ClusterBuilder, to: Version) -> Result<(Cluster, Cluster)> {
-    let standby = Cluster::builder(to).no_fsync();
-    tokio::try_join!(from.no_fsync().start(), standby.start())
+    let standby = Cluster::builder(to);
+    tokio::try_join!(from.start(), standby.start())
 }
 
 async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
@@ -361,7 +361,7 @@ async fn assert_ends(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     let (one, standby) = pair(Cluster::builder(Version::V3_7), Version::V3_6).await?;
-    let two = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let two = Cluster::builder(Version::V3_6).start().await?;
     let mut first = attach(&one, &standby, &["--rewrite-prefix==one/"]).await?;
     let mut client = one.client().await?;
     client.put("k", "1", None).await?;
@@ -503,7 +503,7 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     let (primary, standby) = pair(Cluster::builder(Version::V3_6), Version::V3_6).await?;
     let mut client = primary.client().await?;
     client.put("/registry/1", "", None).await?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let urls = format!("--primary-endpoints={urls}");
     let syncer = attach(&primary, &standby, &["--include-prefix=/registry/*", &urls]).await?;
     let soon = Duration::from_secs(20);
@@ -515,7 +515,7 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     })
     .await?;
     let address = format!("--listen-status={}", syncer.status_address());
-    let mut status = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut status = tokio::process::Command::new(binary());
     let status = status.args(["status", &address]).output().await?;
     let said = String::from_utf8_lossy(&status.stdout).replace("\n            ", " ");
     ensure!(

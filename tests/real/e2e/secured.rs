@@ -7,18 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{
-    Authority, CertificateSpec, Cluster, Files, Login, Version, attach, cases, eventually,
+    Authority, CertificateSpec, Cluster, Files, Login, Version, attach, binary, cases, eventually,
     free_port, on, wait_same_keys_and_values,
 };
 
 /// Replicates between two secured three-member clusters, which exercises every kind of connection.
 async fn replicate(version: Version, login: Login) -> Result<()> {
-    let cluster = || {
-        Cluster::builder(version)
-            .members(3)
-            .no_fsync()
-            .secured(login)
-    };
+    let cluster = || Cluster::builder(version).members(3).secured(login);
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     let syncer = attach(&primary, &standby, &[]).await?;
     primary.client_of(0).await?.put("a", "b", None).await?;
@@ -49,8 +44,8 @@ async fn secured_clusters_of_each_version_are_replicated() -> Result<()> {
 #[tokio::test]
 async fn primary_with_peer_auto_tls_is_replicated() -> Result<()> {
     on(&[Version::V3_6], async |version| {
-        let primary = Cluster::builder(version).no_fsync().peer_auto_tls();
-        let standby = Cluster::builder(Version::V3_7).no_fsync();
+        let primary = Cluster::builder(version).peer_auto_tls();
+        let standby = Cluster::builder(Version::V3_7);
         let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
         let syncer = attach(&primary, &standby, &[]).await?;
         primary.client().await?.put("a", "b", None).await?;
@@ -67,7 +62,7 @@ async fn primary_with_peer_auto_tls_is_replicated() -> Result<()> {
 
 /// Runs `resync` against `endpoint`, requires it to fail, and returns its error message.
 async fn asked(endpoint: &str, args: &[String]) -> Result<String> {
-    let mut resync = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut resync = tokio::process::Command::new(binary());
     let resync = resync.args(["resync", "--standby-endpoints", endpoint]);
     let output = resync.args(args).output().await?;
     ensure!(!output.status.success(), "{output:?}");
@@ -94,7 +89,7 @@ async fn tls_or_login_rejection_by_the_standby_is_explained() -> Result<()> {
         (Version::V3_7, Login::Certificates),
         (Version::V3_7, Login::Passwords),
     ] {
-        let standby = Cluster::builder(version).no_fsync().secured(login);
+        let standby = Cluster::builder(version).secured(login);
         let standby = standby.start().await?;
         let security = standby.security().expect("it is secured");
         let trusted = [format!("--standby-cacert={}", security.ca_file())];
@@ -155,7 +150,7 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
     let wanted = CertificateSpec::new("status", &["127.0.0.1"]);
     let Files { cert, key } = ca.issue(&wanted, folder.path(), "status")?;
     let address = format!("127.0.0.1:{}", free_port()?);
-    let program = || tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let program = || tokio::process::Command::new(binary());
     let mut running = program();
     running
         .args(["run", "--primary-peer-urls=http://127.0.0.1:1"])

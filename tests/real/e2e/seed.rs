@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::users::{ALICE_WORD, ROOT_WORD, World, builder, client, cluster};
 use crate::harness::{
-    self, Cluster, Keys, META_PREFIX, Stored, Version, Workload, attach, cases, read_leases,
+    self, Cluster, Keys, META_PREFIX, Stored, Version, Workload, attach, binary, cases, read_leases,
 };
 
 const ROOT: Option<(&str, &str)> = Some(("root", ROOT_WORD));
@@ -20,10 +20,10 @@ const HISTORY: i64 = 5;
 
 /// Runs `seed` against `primary`.
 async fn seed(primary: &Cluster, file: &Path, args: &[&str]) -> Result<Output> {
-    let mut seed = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut seed = tokio::process::Command::new(binary());
     seed.args(["seed", "--stream=test", "--json"])
         .arg(file)
-        .args(["--primary-endpoints", &primary.client_endpoints().join(",")])
+        .args(["--primary-endpoints", &primary.endpoints()])
         .args(args)
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", ROOT_WORD);
     Ok(seed.kill_on_drop(true).output().await?)
@@ -166,7 +166,7 @@ async fn seeded_standby_starts_with_the_primary_revisions() -> Result<()> {
 async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for version in [Version::V3_4, Version::V3_6] {
-        let primary = Cluster::builder(version).no_fsync().start().await?;
+        let primary = Cluster::builder(version).start().await?;
         primary.client().await?.put("a", "b", None).await?;
         let saved = folder.path().join(version.minor());
         let saved = saved.to_str().context("a path")?;
@@ -214,7 +214,7 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
     let _syncer = attach(&primary, &standby, &[]).await?;
     let work = Workload::new(4).clients(1).operations(300);
     work.run(&primary).await?;
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let done = harness::report("switch", &standby, &args).await?;
     ensure!(done["clients"] == "same", "{done}");

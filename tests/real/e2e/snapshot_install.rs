@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Cluster, Syncer, Version, Workload, assert_same_keys_and_values, assert_same_leases, attach,
-    cases, wait_same_keys_and_values,
+    binary, cases, wait_same_keys_and_values,
 };
 
 /// Waits until the clusters are equal, stops the instance, and compares its dumped state with the
@@ -59,10 +59,7 @@ async fn fill_log(primary: &Cluster) -> Result<()> {
 
 async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     println!("{from:?} -> {to:?}: seed {seed}");
-    let primary = Cluster::builder(from)
-        .members(3)
-        .no_fsync()
-        .snapshot_count(100);
+    let primary = Cluster::builder(from).members(3).snapshot_count(100);
     // etcd 3.4 always retains 5,000 entries, regardless of its flags.
     let keeps_many = from == Version::V3_4;
     let mut primary = if keeps_many {
@@ -70,7 +67,7 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     } else {
         primary.catch_up_entries(100).start().await?
     };
-    let standby = Cluster::builder(to).no_fsync().start().await?;
+    let standby = Cluster::builder(to).start().await?;
     let folder = tempfile::tempdir()?;
     let dump = folder.path().join("state");
     let file = dump.to_str().context("a path")?;
@@ -115,12 +112,11 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_ledger_is_replaced() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6)
-        .no_fsync()
         .snapshot_count(100)
         .catch_up_entries(100)
         .start()
         .await?;
-    let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let standby = Cluster::builder(Version::V3_5).start().await?;
     let folder = tempfile::tempdir()?;
     let dump = folder.path().join("state");
     let file = dump.to_str().context("a path")?;
@@ -173,8 +169,8 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
 /// from its first entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_5).start().await?;
+    let standby = Cluster::builder(Version::V3_7).start().await?;
     let folder = tempfile::tempdir()?;
     let dump = folder.path().join("state");
     let file = dump.to_str().context("a path")?;
@@ -185,8 +181,8 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     let mut client = standby.client().await?;
     client.put("not of the primary", "", None).await?;
 
-    let endpoints = standby.client_endpoints().join(",");
-    let mut resync = Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let endpoints = standby.endpoints();
+    let mut resync = Command::new(binary());
     resync.args(["resync", "--standby-endpoints", &endpoints, "--stream"]);
     let output = resync.arg("test").output()?;
     let said = String::from_utf8_lossy(&output.stdout);

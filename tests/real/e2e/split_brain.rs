@@ -25,16 +25,13 @@ struct World {
 
 impl World {
     async fn start() -> Result<Self> {
-        let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+        let cluster = || Cluster::builder(Version::V3_6).start();
         let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
         let syncer = attach(&primary, &standby, &[]).await?;
         primary.client().await?.put("before", "", None).await?;
         wait_same_keys_and_values(&primary, &standby, SOON).await?;
         Ok(Self {
-            urls: format!(
-                "--primary-endpoints={}",
-                primary.client_endpoints().join(",")
-            ),
+            urls: format!("--primary-endpoints={}", primary.endpoints()),
             primary,
             standby,
             syncer,

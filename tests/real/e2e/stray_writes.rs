@@ -46,7 +46,7 @@ impl Pair {
     /// aligned.
     async fn start(version: Version, setup: Setup<'_>) -> Result<Self> {
         let cluster = || {
-            let builder = Cluster::builder(version).no_fsync();
+            let builder = Cluster::builder(version);
             match setup.login {
                 Some(login) => builder.secured(login).start(),
                 None => builder.start(),
@@ -87,7 +87,7 @@ impl Pair {
     }
 
     fn primary_endpoints(&self) -> String {
-        let urls = self.primary.client_endpoints().join(",");
+        let urls = self.primary.endpoints();
         format!("--primary-endpoints={urls}")
     }
 

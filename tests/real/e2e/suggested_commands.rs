@@ -15,7 +15,7 @@ const SOON: Duration = Duration::from_secs(45);
 
 async fn secured_pair() -> Result<(Cluster, Cluster)> {
     let cluster = || {
-        let cluster = Cluster::builder(Version::V3_6).no_fsync();
+        let cluster = Cluster::builder(Version::V3_6);
         cluster.secured(Login::Passwords).start()
     };
     tokio::try_join!(cluster(), cluster())
@@ -60,7 +60,7 @@ async fn suggested_commands_add_the_learner_and_promote_with_the_hook() -> Resul
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switch_is_refused_before_it_freezes_a_restored_primary() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let endpoints = primary_args(&primary)?.concat();
     let mut syncer = attach(&primary, &standby, &[&endpoints]).await?;

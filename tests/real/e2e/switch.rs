@@ -54,12 +54,12 @@ struct World {
 
 impl World {
     async fn start(from: Version, to: Version) -> Result<Self> {
-        let primary = Cluster::builder(from).members(3).no_fsync().start();
-        let standby = Cluster::builder(to).no_fsync().start();
+        let primary = Cluster::builder(from).members(3).start();
+        let standby = Cluster::builder(to).start();
         let (primary, standby) = tokio::try_join!(primary, standby)?;
         let syncer = attach(&primary, &standby, &[]).await?;
         Ok(Self {
-            primary_urls: primary.client_endpoints().join(","),
+            primary_urls: primary.endpoints(),
             primary,
             standby,
             syncer,
@@ -252,7 +252,7 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> {
     let cluster = || {
-        let builder = Cluster::builder(Version::V3_6).no_fsync();
+        let builder = Cluster::builder(Version::V3_6);
         builder.secured(Login::Passwords).start()
     };
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
@@ -270,10 +270,7 @@ async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> 
     let password = format!("--primary-password-file={}", password.display());
     let security = primary.security().context("it is secured")?;
     let trusted = format!("--primary-cacert={}", security.ca_file());
-    let urls = format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    );
+    let urls = format!("--primary-endpoints={}", primary.endpoints());
     let user = "--primary-user=writer";
     let args = ["--dry-run", &urls, &trusted, user, &password];
     let output = command("switch", &standby, &args).await?;

@@ -28,7 +28,7 @@ async fn count(mut client: Client, stop: Arc<AtomicBool>) -> Result<()> {
 }
 
 async fn secured(version: Version) -> Result<Cluster> {
-    let cluster = Cluster::builder(version).no_fsync();
+    let cluster = Cluster::builder(version);
     cluster.secured(Login::Certificates).start().await
 }
 
@@ -169,8 +169,8 @@ async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_instances_exit_after_a_promotion() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    let standby = Cluster::builder(Version::V3_7).start().await?;
     let [mut one, mut two] = attach_pair(&primary, &standby, &[]).await?;
     primary.client().await?.put("a", "b", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;

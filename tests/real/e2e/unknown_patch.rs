@@ -17,7 +17,7 @@ async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Re
     let binaries = Version::V3_5
         .binaries()?
         .with_unknown_patch_version(folder.path())?;
-    let cluster = || Cluster::builder(Version::V3_5).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_5);
     let (primary, standby) = tokio::try_join!(cluster().start_from(binaries), cluster().start())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let mut client = primary.client().await?;
@@ -42,10 +42,7 @@ async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Re
     );
 
     syncer.kill()?;
-    syncer.add_arg(format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    ));
+    syncer.add_arg(format!("--primary-endpoints={}", primary.endpoints()));
     syncer.respawn()?;
     client.put("c", "4", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;

@@ -15,7 +15,7 @@ use crate::harness::{
 const SOON: Duration = Duration::from_secs(30);
 
 async fn pair(primary_flags: &[&str]) -> Result<(Cluster, Cluster)> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let primary = cluster().extra_args(primary_flags.iter().copied());
     tokio::try_join!(primary.start(), cluster().start())
 }
@@ -102,7 +102,7 @@ async fn the_promote_command_that_the_status_offers_can_be_pasted() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let primary = cluster().secured(Login::Certificates);
     let (primary, standby) = tokio::try_join!(primary.start(), cluster().start())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
@@ -133,7 +133,7 @@ async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_stream_and_unreachable_standby_are_distinguished() -> Result<()> {
-    let mut standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut standby = Cluster::builder(Version::V3_6).start().await?;
     let drilled = command("drill", &standby, &[]).await?;
     let said = String::from_utf8(drilled.stderr)?;
     let id = standby.cluster_id().await?;

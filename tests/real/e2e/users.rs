@@ -12,7 +12,9 @@ use etcd_syncer::pipeline::plan::auth::Store;
 use etcd_syncer::standby::{EtcdStandby, read_store};
 use serde_json::Value;
 
-use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, cases, eventually, on, standby};
+use crate::harness::{
+    Cluster, Syncer, SyncerBuilder, Version, binary, cases, eventually, on, standby,
+};
 
 const SOON: Duration = Duration::from_secs(30);
 /// etcd-syncer's own user on the standby.
@@ -32,7 +34,7 @@ pub(super) struct World {
 }
 
 pub(super) async fn cluster(version: Version) -> Result<Cluster> {
-    let builder = Cluster::builder(version).no_fsync();
+    let builder = Cluster::builder(version);
     builder.extra_args(["--bcrypt-cost=4"]).start().await
 }
 
@@ -53,10 +55,7 @@ async fn wait_version(standby: &Cluster) -> Result<()> {
 }
 
 pub(super) fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
-    let endpoints = format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    );
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     Ok(Syncer::builder(primary, standby)?
         .args([endpoints.as_str(), "--primary-user=root"])
         .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD)
@@ -105,7 +104,7 @@ impl World {
         standby_args: &[&str],
         with: impl FnOnce(SyncerBuilder) -> SyncerBuilder,
     ) -> Result<Self> {
-        let standby = Cluster::builder(to).no_fsync();
+        let standby = Cluster::builder(to);
         let standby = standby.extra_args(standby_args.iter().copied()).start();
         let (primary, standby) = tokio::try_join!(cluster(from), standby)?;
         wait_version(&standby).await?;
@@ -237,8 +236,8 @@ impl World {
     /// Runs `resync`, which invalidates the stream's checkpoint, and waits until the instance
     /// exits.
     async fn resync(&mut self) -> Result<()> {
-        let endpoints = self.standby.client_endpoints().join(",");
-        let mut resync = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let endpoints = self.standby.endpoints();
+        let mut resync = tokio::process::Command::new(binary());
         let resync = resync
             .args(["resync", "--standby-endpoints", &endpoints])
             .args(["--stream", "test"])
@@ -462,12 +461,12 @@ async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> Result<()> {
     // Only the 1,000 puts below make the primary compact its raft log.
-    let cut = Cluster::builder(Version::V3_5).no_fsync();
+    let cut = Cluster::builder(Version::V3_5);
     let cut = cut
         .snapshot_count(500)
         .catch_up_entries(10)
         .extra_args(["--bcrypt-cost=4"]);
-    let old = Cluster::builder(Version::V3_4).members(3).no_fsync();
+    let old = Cluster::builder(Version::V3_4).members(3);
     let old = old.extra_args(["--bcrypt-cost=4"]);
     let (primary, standby) = tokio::try_join!(cut.start(), old.start())?;
     wait_version(&standby).await?;
@@ -605,7 +604,7 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
 /// Users from a snapshot are reconciled in the same way as users from the raft log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
-    let cut = Cluster::builder(Version::V3_6).no_fsync();
+    let cut = Cluster::builder(Version::V3_6);
     let cut = cut
         .snapshot_count(50)
         .catch_up_entries(10)
@@ -745,14 +744,14 @@ async fn nothing_secret(from: Version) -> Result<()> {
     shown.insert("metrics", world.syncer.get("/metrics").await?.body);
     shown.insert("ready", world.syncer.get("/readyz").await?.body);
     let address = world.syncer.status_address();
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut command = tokio::process::Command::new(binary());
     let command = command.args(["status", "--listen-status", &address]);
     let printed = command.output().await?;
     shown.insert(
         "status command",
         String::from_utf8_lossy(&printed.stdout).into_owned(),
     );
-    let mut help = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut help = tokio::process::Command::new(binary());
     let help = help
         .args(["run", "--help"])
         .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD);

@@ -66,12 +66,9 @@ async fn goes_on(primary: &Cluster, standby: &Cluster, syncer: &mut Syncer) -> R
 /// k3s promotes every learner, even in a single-member cluster, which then cannot elect a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_removes_itself_before_the_primary_loses_quorum() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let endpoints = format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    );
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let mut syncer = attach(&primary, &standby, &[&endpoints]).await?;
     promote(&primary, &syncer).await?;
     let said = eventually("it says so", SOON, async || {
@@ -91,7 +88,7 @@ async fn voter_removes_itself_before_the_primary_loses_quorum() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_instances_exit_on_voter_removal_and_suggest_both_urls() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let cluster = || Cluster::builder(Version::V3_6).start();
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut both = attach_pair(&primary, &standby, &[]).await?;
     let id = promote(&primary, &both[0]).await?;
@@ -116,8 +113,8 @@ async fn both_instances_exit_on_voter_removal_and_suggest_both_urls() -> Result<
 /// acknowledgements to commit writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_does_not_exit_while_the_primary_needs_it_for_quorum() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let id = promote(&primary, &syncer).await?;
     let voter = |status: &Value| status["is_voter"] == true;
@@ -155,12 +152,9 @@ async fn voter_does_not_exit_while_the_primary_needs_it_for_quorum() -> Result<(
 /// treats it as a voter only after an upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_created_by_member_update_removes_itself() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_4).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let endpoints = format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    );
+    let primary = Cluster::builder(Version::V3_4).start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let mut syncer = attach(&primary, &standby, &[&endpoints]).await?;
     let id = format!("{:x}", learner_of(&primary, &syncer).await?);
     let urls = format!("--peer-urls={}", syncer.peer_url());
@@ -175,9 +169,9 @@ async fn voter_created_by_member_update_removes_itself() -> Result<()> {
 /// hangs, a member is lost, the receive buffer fills up, and the instance restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_never_stalls_the_primary_until_it_is_removed() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).no_fsync().members(3);
+    let primary = Cluster::builder(Version::V3_6).members(3);
     let mut primary = primary.start().await?;
-    let mut standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut standby = Cluster::builder(Version::V3_6).start().await?;
     let args = ["--receive-bytes-max=16777216", "--lock-ttl=2s"];
     let mut syncer = attach(&primary, &standby, &args).await?;
     writes_go_on(&mut primary, "a learner").await?;

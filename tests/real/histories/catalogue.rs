@@ -52,7 +52,6 @@ impl Stage {
         }
         let cluster = Cluster::builder(version)
             .members(part.members)
-            .no_fsync()
             .log_level("error")
             .extra_args(args)
             .start()

@@ -103,8 +103,6 @@ impl Plan {
         if self.is_small {
             args.push("--quota-backend-bytes=150000".to_owned());
         }
-        // Allows adding a learner immediately.
-        args.push("--strict-reconfig-check=false".to_owned());
         let entries = match (self.is_cut, self.upgrades.is_empty()) {
             (true, _) => 50,
             (false, true) => 1_000_000,
@@ -120,7 +118,6 @@ impl Plan {
         }
         builder
             .members(self.members)
-            .no_fsync()
             .snapshot_count(entries)
             .log_level("error")
             .extra_args(args)

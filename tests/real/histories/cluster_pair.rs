@@ -148,7 +148,7 @@ impl Pair {
 
     async fn start_standby(&self, folder: &Path) -> Result<Cluster> {
         let builder = Cluster::builder(self.to).members(self.standby_members);
-        let builder = builder.no_fsync().log_level("error").extra_args(FLAGS);
+        let builder = builder.log_level("error").extra_args(FLAGS);
         let builder = match self.tokens {
             Tokens::Simple => builder,
             Tokens::Short => builder.extra_args(["--auth-token-ttl=1"]),
@@ -171,7 +171,7 @@ impl Pair {
         }
         let mut prelude = injected_log::prelude();
         if self.history.is_unknown_patch {
-            let endpoints = primary.client_endpoints().join(",");
+            let endpoints = primary.endpoints();
             syncer = syncer
                 .args(["--primary-endpoints", &endpoints, "--primary-user", READER])
                 .env("ETCD_SYNCER_PRIMARY_PASSWORD", SYNCER_PASSWORD);

@@ -55,7 +55,6 @@ impl Injector {
     /// Like `start`. If `learner` is set, every log begins by adding a learner with that peer URL.
     pub(crate) async fn start_with(version: Version, learner: Option<&str>) -> Result<Self> {
         let mut cluster = Cluster::builder(version)
-            .no_fsync()
             .snapshot_count(1_000_000)
             .log_level("error")
             .extra_args(FLAGS)

@@ -13,7 +13,7 @@ const VALUE_BYTES: usize = 9 << 20;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_value_is_compared_by_order() -> Result<()> {
     let large = ["--max-request-bytes=20000000"];
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().extra_args(large);
+    let cluster = || Cluster::builder(Version::V3_6).extra_args(large);
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     let _syncer = attach(&primary, &standby, &[]).await?;
     let mut kv = primary.client().await?.kv_client();
@@ -32,7 +32,7 @@ async fn a_large_value_is_compared_by_order() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_entry_above_64_mib_reaches_the_standby() -> Result<()> {
     let large = ["--max-request-bytes=100000000"];
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync().extra_args(large);
+    let cluster = || Cluster::builder(Version::V3_6).extra_args(large);
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     // The entry also exceeds the receive buffer.
     let options = ["--standby-timeout=30s", "--receive-bytes-max=33554432"];

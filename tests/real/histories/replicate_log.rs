@@ -40,7 +40,7 @@ pub(crate) async fn differences(
     to: Version,
     requests: &[Request],
 ) -> Result<(Vec<String>, Vec<Committed>, MemberContents)> {
-    let standby = Cluster::builder(to).no_fsync().log_level("error");
+    let standby = Cluster::builder(to).log_level("error");
     let mut standby = standby.extra_args(FLAGS).start().await?;
     let builder = Syncer::builder(&standby, &standby)?;
     let url = builder.peer_url();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::Version;
+use crate::harness::{Version, binary};
 
 const WITHIN: Duration = Duration::from_secs(180);
 /// A line that stands for omitted lines in the output that a page shows.
@@ -120,7 +120,7 @@ fn script(page: &Page, directory: &Path) -> Result<String> {
 
 async fn run_script(script: &str, directory: &Path) -> Result<()> {
     let binaries = tokio::task::spawn_blocking(|| Version::V3_6.binaries()).await??;
-    let program = Path::new(env!("CARGO_BIN_EXE_etcd-syncer")).parent();
+    let program = Path::new(binary()).parent();
     let directories = [binaries.etcd.parent(), program].into_iter().flatten();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = directories

@@ -105,7 +105,7 @@ fn each(seed: u64, file: &[u8], check: impl Fn(Vec<u8>, bool) -> Result<bool>) -
 
 /// Returns a stopped member's WAL file, without most of its trailing zeros, and a snap file.
 async fn files(version: Version) -> Result<(SegmentName, Vec<u8>, SnapName, Vec<u8>)> {
-    let builder = Cluster::builder(version).no_fsync().snapshot_count(100);
+    let builder = Cluster::builder(version).snapshot_count(100);
     let mut cluster = builder.start().await?;
     Workload::new(9).operations(400).run(&cluster).await?;
     cluster.stop(0).await?;

@@ -10,10 +10,10 @@ use etcd_syncer::etcd::version::Version as Release;
 use etcd_syncer::etcd::wal::{self, HardState, SegmentName, Snapshot, Wal, WalWriter};
 use serde_json::Value;
 
-use crate::harness::{Cluster, Version, on};
+use crate::harness::{Cluster, Version, binary, on};
 
 pub(super) async fn dump(args: &[&str], path: &Path) -> Result<Output> {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut command = tokio::process::Command::new(binary());
     command.arg("dump").args(args).arg(path);
     Ok(command.output().await?)
 }
@@ -29,7 +29,7 @@ pub(super) async fn dump_json(args: &[&str], path: &Path) -> Result<Vec<Value>> 
 /// Returns a stopped member whose WAL has each important kind of entry, including values and
 /// secrets.
 async fn written(version: Version) -> Result<Cluster> {
-    let mut cluster = Cluster::builder(version).no_fsync().start().await?;
+    let mut cluster = Cluster::builder(version).start().await?;
     let mut client = cluster.client().await?;
     let lease = client.lease_grant(600, None).await?.id();
     client

@@ -28,7 +28,7 @@ async fn restore(cluster: &Cluster, saved: &Path, into: &Path) -> Result<()> {
 }
 
 async fn check(version: Version) -> Result<()> {
-    let mut cluster = Cluster::builder(version).no_fsync().start().await?;
+    let mut cluster = Cluster::builder(version).start().await?;
     Workload::new(11).operations(300).run(&cluster).await?;
     let folder = tempfile::tempdir()?;
     let saved = folder.path().join("saved.db");

@@ -14,7 +14,7 @@ use super::recovery;
 use crate::harness::{Cluster, Version, Workload, eventually, http_get, on};
 
 async fn busy(version: Version) -> Result<Cluster> {
-    let cluster = Cluster::builder(version).no_fsync().start().await?;
+    let cluster = Cluster::builder(version).start().await?;
     let counters = Workload::new(7).operations(900).run(&cluster).await?;
     let mut client = cluster.client().await?;
     client
@@ -76,7 +76,7 @@ async fn wal_of_a_stopped_or_killed_member_yields_its_content() -> Result<()> {
 
 /// Writes more than fits in one WAL file.
 async fn cut(version: Version) -> Result<()> {
-    let mut cluster = Cluster::builder(version).no_fsync().start().await?;
+    let mut cluster = Cluster::builder(version).start().await?;
     let client = cluster.client().await?;
     let mut kv = client.kv_client();
     for number in 0..75_u32 {
@@ -106,7 +106,7 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
     // etcd 3.6 does not start if it has to replay the entries of 3.4's health check, so a snapshot
     // must cover them.
     let builder = Cluster::builder(Version::V3_4).snapshot_count(40);
-    let mut cluster = builder.no_fsync().start().await?;
+    let mut cluster = builder.start().await?;
     for version in Version::ALL {
         if version != Version::V3_4 {
             cluster.restart_as(0, version).await?;
@@ -136,7 +136,7 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
 
 #[tokio::test]
 async fn data_directory_of_a_running_member_is_refused() -> Result<()> {
-    let cluster = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let cluster = Cluster::builder(Version::V3_6).start().await?;
     let error = recovery(&cluster, &[0])
         .err()
         .map(|error| error.to_string());

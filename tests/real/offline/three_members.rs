@@ -15,11 +15,7 @@ use crate::harness::{Cluster, Version, Workload, on};
 /// Kills all members under load. Any two data directories must contain every acknowledged write,
 /// and must agree with the cluster that restarts from only those two.
 async fn all_killed(version: Version) -> Result<()> {
-    let mut cluster = Cluster::builder(version)
-        .members(3)
-        .no_fsync()
-        .start()
-        .await?;
+    let mut cluster = Cluster::builder(version).members(3).start().await?;
     Workload::new(3).operations(200).run(&cluster).await?;
     for pair in [[0, 1], [0, 2], [1, 2]] {
         let load = Load::start(&cluster.client().await?);
@@ -79,11 +75,7 @@ async fn any_two_of_three_members_contain_every_acknowledged_write() -> Result<(
 /// A partitioned leader appends entries that no other member gets. They are overwritten when it
 /// rejoins.
 async fn overwritten(version: Version) -> Result<()> {
-    let mut cluster = Cluster::builder(version)
-        .members(3)
-        .no_fsync()
-        .start()
-        .await?;
+    let mut cluster = Cluster::builder(version).members(3).start().await?;
     Workload::new(4).operations(100).run(&cluster).await?;
     let leader = cluster.leader().await?;
     let others: Vec<usize> = (0..3).filter(|member| *member != leader).collect();
@@ -151,8 +143,8 @@ async fn uncommitted_tail_of_an_old_leader_is_not_recovered() -> Result<()> {
 
 #[tokio::test]
 async fn mismatched_data_directories_are_refused() -> Result<()> {
-    let mut one = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let mut other = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut one = Cluster::builder(Version::V3_6).start().await?;
+    let mut other = Cluster::builder(Version::V3_6).start().await?;
     one.stop(0).await?;
     other.stop(0).await?;
     let open = |cluster: &Cluster| -> Result<_> {

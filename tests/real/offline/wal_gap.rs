@@ -8,10 +8,7 @@ use super::{empty_checkpoint, recovery};
 use crate::harness::{Cluster, Version, Workload, on};
 
 async fn lagging(version: Version) -> Result<()> {
-    let mut builder = Cluster::builder(version)
-        .members(3)
-        .no_fsync()
-        .snapshot_count(100);
+    let mut builder = Cluster::builder(version).members(3).snapshot_count(100);
     if version != Version::V3_4 {
         builder = builder.catch_up_entries(10);
     }

@@ -8,7 +8,7 @@ use super::test_learner::{JoinedTransport, beginning, put};
 use crate::harness::{Cluster, Version, on};
 
 async fn resumes_after_restarts(version: Version) -> Result<()> {
-    let mut primary = Cluster::builder(version).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).start().await?;
     // Join early: from etcd 3.6 on, the first entry is compacted after about 100 entries.
     let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);

@@ -16,7 +16,7 @@ use crate::harness::{Cluster, ClusterBuilder, Version, eventually, on};
 
 /// A primary that retains as little log as its etcd version allows.
 fn short_log_primary(version: Version) -> ClusterBuilder {
-    let builder = Cluster::builder(version).no_fsync().snapshot_count(100);
+    let builder = Cluster::builder(version).snapshot_count(100);
     match version {
         Version::V3_4 => builder,
         Version::V3_5 | Version::V3_6 | Version::V3_7 => builder.catch_up_entries(10),

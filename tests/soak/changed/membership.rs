@@ -35,7 +35,7 @@ async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
     scene.stop_instance().await?;
     let (peers, clients) = (
         scene.primary.peer_urls().join(","),
-        scene.primary.client_endpoints().join(","),
+        scene.primary.endpoints(),
     );
     scene.syncer.add_arg(format!("--primary-peer-urls={peers}"));
     scene

@@ -75,7 +75,7 @@ impl Pair {
             true => Cluster::builder(version).secured(Login::Certificates),
             false => Cluster::builder(version),
         };
-        let (primary, standby) = (cluster().no_fsync(), cluster().no_fsync());
+        let (primary, standby) = (cluster(), cluster());
         let (primary, mut standby) = tokio::try_join!(primary.start(), standby.start())?;
         let mut clients = Clients::connect(&primary, &mut standby, version).await?;
         if is_seeded {

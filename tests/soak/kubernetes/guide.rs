@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::api_server::binaries;
 use super::machine::{Machine, pair};
-use crate::harness::{Version, eventually};
+use crate::harness::{Version, binary, eventually};
 
 const SOON: Duration = Duration::from_secs(120);
 const ENDPOINT: &str = "api.example.com";
@@ -65,7 +65,7 @@ async fn fill(work: &Path) -> Result<()> {
     symlink(etcd.etcd, bin.join("etcd"))?;
     symlink(etcd.etcdctl, bin.join("etcdctl"))?;
     symlink(etcd.etcdutl.context("etcdutl")?, bin.join("etcdutl"))?;
-    symlink(env!("CARGO_BIN_EXE_etcd-syncer"), bin.join("etcd-syncer"))?;
+    symlink(binary(), bin.join("etcd-syncer"))?;
     let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy");
     symlink(deploy, work.join("deploy"))?;
     std::fs::write(work.join("cluster.yaml"), CLUSTER)?;

@@ -64,8 +64,8 @@ async fn applied(api: &ApiServer, copy: &Path, overlay: &str) -> Result<Vec<Valu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_api_server_accepts_the_manifests() -> Result<()> {
-    let etcd = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let etcd = etcd.client_endpoints().join(",");
+    let etcd = Cluster::builder(Version::V3_6).start().await?;
+    let etcd = etcd.endpoints();
     let api = ApiServer::start(vec![format!("--etcd-servers={etcd}")]).await?;
     let namespace = format!("{DEPLOY}/overlays/plain/namespace.yaml");
     api.kubectl(&["apply", "-f", DEFINITIONS, "-f", &namespace])

@@ -81,7 +81,7 @@ async fn side_by_side(old_first: bool) -> Result<()> {
     keys.retain(|key, stored| key.starts_with(b"written/") && stored.version > 1);
     ensure!(keys.is_empty(), "{} keys were written twice", keys.len());
 
-    let urls = primary.client_endpoints().join(",");
+    let urls = primary.endpoints();
     report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
     old.wait_exit(SOON).await?;
     println!("old and new: {roles:?}; old restarted: {restarted:?}; {writes} writes, each once");

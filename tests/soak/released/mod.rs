@@ -26,7 +26,7 @@ const WRITES_PER_SECOND: u32 = 500;
 /// Starts a primary and a standby. The standby uses fsync, which is most of the cost of a revoke.
 async fn clusters() -> Result<(Cluster, Cluster)> {
     let builder = || Cluster::builder(Version::V3_6);
-    tokio::try_join!(builder().no_fsync().start(), builder().start())
+    tokio::try_join!(builder().start(), builder().with_fsync().start())
 }
 
 fn old_syncer(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {

@@ -73,8 +73,6 @@ async fn start_clusters(version: Version, setup: Setup) -> Result<(Cluster, Clus
             cluster = cluster.secured(login);
         }
         cluster
-            .no_fsync()
-            .extra_args(["--strict-reconfig-check=false"])
     });
     if setup.cuts_log {
         primary = primary.snapshot_count(100);

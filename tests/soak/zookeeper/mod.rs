@@ -23,6 +23,7 @@ fn setting(name: &str, default: u64) -> Result<u64> {
 /// Uses fsync, because the test kills this cluster.
 async fn durable_etcd() -> Result<Cluster> {
     Cluster::builder(Version::V3_6)
+        .with_fsync()
         .extra_args(["--auto-compaction-retention=3m"])
         .start()
         .await

@@ -65,7 +65,7 @@ async fn wrong_certificates_are_reported_before_the_learner_is_added() -> Result
 
 /// One instance sees all the certificates, because it reloads the files.
 async fn name_wrong_certificates(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).no_fsync();
+    let primary = Cluster::builder(version);
     let primary = primary.secured(Login::Certificates);
     let (primary, standby) = tokio::try_join!(primary.start(), one_member().start())?;
     let security = primary.security().expect("it is secured");

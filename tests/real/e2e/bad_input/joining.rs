@@ -73,7 +73,7 @@ async fn exits_when_primary_endpoints_belong_to_another_cluster() -> Result<()> 
     let (primary, other) = pair().await?;
     let standby = one_member().start().await?;
     let ids = [primary.cluster_id().await?, other.cluster_id().await?].map(|id| format!("{id:x}"));
-    let endpoints = other.client_endpoints().join(",");
+    let endpoints = other.endpoints();
     let builder = Syncer::builder(&primary, &standby)?.args(["--primary-endpoints", &endpoints]);
     primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
@@ -110,10 +110,7 @@ async fn suggested_member_add_command_works() -> Result<()> {
 
 #[tokio::test]
 async fn halts_when_added_as_a_voter() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_7)
-        .members(3)
-        .no_fsync()
-        .extra_args(["--strict-reconfig-check=false"]);
+    let primary = Cluster::builder(Version::V3_7).members(3);
     let (primary, standby) = tokio::try_join!(primary.start(), one_member().start())?;
     let builder = Syncer::builder(&primary, &standby)?;
     let url = builder.peer_url();

@@ -136,7 +136,7 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
 }
 
 async fn with_auth(version: Version) -> Result<Cluster> {
-    let cluster = Cluster::builder(version).no_fsync();
+    let cluster = Cluster::builder(version);
     let cluster = cluster.extra_args(["--bcrypt-cost=4"]).start().await?;
     let mut client = cluster.client().await?;
     client.user_add("root", PASSWORD, None).await?;
@@ -170,7 +170,7 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
 /// Before 3.5.31 and 3.6.12, `member update` turns a learner into a voter.
 #[tokio::test]
 async fn remove_and_add_is_suggested_where_member_update_is_unsafe() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_4).no_fsync();
+    let primary = Cluster::builder(Version::V3_4);
     let (primary, standby) = tokio::try_join!(primary.start(), one_member().start())?;
     let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
     let other = syncer.peer_url().replace("127.0.0.1", "localhost");

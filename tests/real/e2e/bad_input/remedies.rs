@@ -82,9 +82,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn halted_instance_exits_after_a_promotion() -> Result<()> {
-    let standby = Cluster::builder(Version::V3_6)
-        .no_fsync()
-        .secured(Login::Passwords);
+    let standby = Cluster::builder(Version::V3_6).secured(Login::Passwords);
     let standby = standby.extra_args(["--max-request-bytes=100000"]);
     let (mut primary, standby) = tokio::try_join!(one_member().start(), standby.start())?;
     let (mut syncer, _) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;

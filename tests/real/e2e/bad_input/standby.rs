@@ -48,7 +48,7 @@ async fn assert_each_state_once(primary: &Cluster, standby: &Cluster) -> Result<
 
 #[tokio::test]
 async fn standby_quorum_loss_neither_loses_nor_duplicates_writes() -> Result<()> {
-    let standby = Cluster::builder(Version::V3_7).members(3).no_fsync();
+    let standby = Cluster::builder(Version::V3_7).members(3);
     let (primary, mut standby) = tokio::try_join!(one_member().start(), standby.start())?;
     let builder = Syncer::builder(&primary, &standby)?.args([
         "--history=keep",

@@ -80,7 +80,7 @@ async fn primary_is_refused_as_its_own_standby() -> Result<()> {
     let words = ["the same cluster", &cluster, "--standby-endpoints"];
     assert_exits(&mut syncer, 13, &words).await?;
     // This is detected from the URLs, without logging in to the cluster.
-    let endpoints = primary.client_endpoints().join(",");
+    let endpoints = primary.endpoints();
     syncer.respawn_with(["--primary-endpoints", &endpoints])?;
     let words = ["the same cluster", "both contain", &endpoints];
     assert_exits(&mut syncer, 13, &words).await?;

@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::{SOON, assert_contains_all, one_member, pair, run, streaming};
 use crate::harness::{
-    Syncer, Terminal, attach_pair, command, eventually, free_port, wait_same_keys_and_values,
+    Syncer, Terminal, attach_pair, binary, command, eventually, free_port,
+    wait_same_keys_and_values,
 };
 
 #[tokio::test]
@@ -70,7 +71,7 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
         &["-h"],
     ] {
         let (_, closed) = std::io::pipe()?;
-        let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let mut program = tokio::process::Command::new(binary());
         program
             .args(args)
             .stdout(closed)

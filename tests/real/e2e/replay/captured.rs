@@ -12,10 +12,10 @@ use crate::harness::{
 };
 
 async fn captured(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).members(3).no_fsync();
+    let primary = Cluster::builder(version).members(3);
     let mut primary = primary.start().await?;
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
-    let other = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let standby = Cluster::builder(Version::V3_7).start().await?;
+    let other = Cluster::builder(Version::V3_5).start().await?;
     let folder = tempfile::tempdir()?;
     let (file, dump) = (folder.path().join("log"), folder.path().join("state"));
     let (file, dump) = (path(&file)?, path(&dump)?);
@@ -64,7 +64,7 @@ async fn captured(version: Version) -> Result<()> {
     wait_same_keys_and_values(&primary, &standby, Duration::from_secs(30)).await?;
     syncer.terminate()?;
     syncer.wait_exit(Duration::from_secs(15)).await?;
-    let empty = Cluster::builder(Version::V3_7).no_fsync().start().await?;
+    let empty = Cluster::builder(Version::V3_7).start().await?;
     let words = ["is in none of the data directories", "install a snapshot"];
     assert_replay_refused(&empty, &["--data-dir", file], 16, &words).await?;
     let report = replay_report(&other, &["--data-dir", file]).await?;

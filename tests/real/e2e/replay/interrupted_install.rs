@@ -11,8 +11,8 @@ use etcd_syncer::pipeline::reserved;
 use super::{assert_replay_refused, keys, path, replay_report};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
-    Cluster, STREAM, Syncer, Version, Workload, assert_same_keys_and_values, eventually, on,
-    wait_same_keys_and_values,
+    Cluster, STREAM, Syncer, Version, Workload, assert_same_keys_and_values, binary, eventually,
+    on, wait_same_keys_and_values,
 };
 
 /// Enough keys that writing them one by one leaves time to interrupt the installation.
@@ -50,12 +50,11 @@ async fn killed_half_way(syncer: &mut Syncer, standby: &Cluster) -> Result<()> {
 
 async fn halfway(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version)
-        .no_fsync()
         .snapshot_count(100)
         .catch_up_entries(100)
         .start()
         .await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     let folder = tempfile::tempdir()?;
     let dump = folder.path().join("state");
     let dump = path(&dump)?.to_owned();
@@ -115,9 +114,9 @@ async fn halfway(version: Version) -> Result<()> {
         theirs.delete(key, None).await?;
     }
     theirs.put("not/of/the/primary", "", None).await?;
-    let mut resync = Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut resync = Command::new(binary());
     resync.args(["resync", "--stream", STREAM, "--standby-endpoints"]);
-    let done = resync.arg(standby.client_endpoints().join(",")).output()?;
+    let done = resync.arg(standby.endpoints()).output()?;
     ensure!(done.status.success(), "{done:?}");
     let words = ["installation did not finish", "--data-dir"];
     assert_replay_refused(&standby, &alone, 16, &words).await?;

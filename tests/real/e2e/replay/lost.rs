@@ -26,12 +26,11 @@ async fn killed_under_load(primary: &mut Cluster, seed: u64) -> Result<()> {
 /// In a single-member cluster, every entry in the WAL counts as committed.
 async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     let mut primary = Cluster::builder(version)
-        .no_fsync()
         .snapshot_count(snapshot_count)
         .start()
         .await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let by_log = Cluster::builder(Version::V3_7).no_fsync().start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
+    let by_log = Cluster::builder(Version::V3_7).start().await?;
     Workload::new(1).operations(300).run(&primary).await?;
     killed_under_load(&mut primary, 2).await?;
     let release = primary.binaries()?.version.clone();
@@ -88,8 +87,8 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
 /// The instance is killed, and the primary accepts more writes before it is lost. `replay` recovers
 /// those from its data directory.
 async fn drained(version: Version) -> Result<()> {
-    let mut primary = Cluster::builder(version).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).start().await?;
+    let standby = Cluster::builder(Version::V3_5).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     Workload::new(3).operations(300).run(&primary).await?;
     wait_same_keys_and_values(&primary, &standby, Duration::from_secs(20)).await?;
@@ -127,12 +126,8 @@ async fn drained(version: Version) -> Result<()> {
 async fn acknowledged(version: Version) -> Result<()> {
     let rounds = std::env::var("ETCD_SYNCER_TEST_LOSSES");
     let rounds: usize = rounds.ok().map_or(Ok(3), |rounds| rounds.parse())?;
-    let mut primary = Cluster::builder(version)
-        .members(3)
-        .no_fsync()
-        .start()
-        .await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).members(3).start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     let release = primary.binaries()?.version.clone();
     for round in 0..rounds {
         let key = format!("round/{round:03}");
@@ -167,12 +162,8 @@ async fn acknowledged(version: Version) -> Result<()> {
 
 /// Entries that only the leader has may never have been committed: `replay` lists and skips them.
 async fn undetermined(version: Version) -> Result<()> {
-    let mut primary = Cluster::builder(version)
-        .members(3)
-        .no_fsync()
-        .start()
-        .await?;
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).members(3).start().await?;
+    let standby = Cluster::builder(Version::V3_7).start().await?;
     Workload::new(5).operations(100).run(&primary).await?;
     let leader = primary.leader().await?;
     let client = primary.client_of(leader).await?;

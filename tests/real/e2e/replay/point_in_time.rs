@@ -10,9 +10,9 @@ use crate::harness::{Cluster, Version, assert_same_keys_and_values, on};
 const KEYS: i64 = 20;
 
 async fn mistake(version: Version) -> Result<()> {
-    let mut primary = Cluster::builder(version).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
-    let by_index = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).start().await?;
+    let standby = Cluster::builder(Version::V3_7).start().await?;
+    let by_index = Cluster::builder(Version::V3_5).start().await?;
     let mut kv = primary.client().await?.kv_client();
     let mut last = 0;
     for number in 0..KEYS {

@@ -8,8 +8,8 @@ use super::{assert_replay_refused, path, replay_report};
 use crate::harness::{Cluster, Version, Workload, assert_same_keys_and_values, on};
 
 async fn saved(version: Version) -> Result<()> {
-    let mut primary = Cluster::builder(version).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut primary = Cluster::builder(version).start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     Workload::new(6).operations(300).run(&primary).await?;
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("saved.db");
@@ -37,7 +37,7 @@ async fn saved(version: Version) -> Result<()> {
     primary.kill(0)?;
     let wal = path(primary.data_dir(0)?)?.to_owned();
     let behind = [&alone[..], &["--wal", &wal]].concat();
-    let other = Cluster::builder(Version::V3_7).no_fsync().start().await?;
+    let other = Cluster::builder(Version::V3_7).start().await?;
     for standby in [&standby, &other] {
         let report = replay_report(standby, &behind).await?;
         let index = report["to_index"].as_u64().context("an index")?;

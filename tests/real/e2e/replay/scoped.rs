@@ -7,9 +7,9 @@ use crate::harness::{Cluster, Version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_keys_in_scope_are_replayed() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let by_log = Cluster::builder(Version::V3_7).no_fsync().start().await?;
-    let by_database = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    let by_log = Cluster::builder(Version::V3_7).start().await?;
+    let by_database = Cluster::builder(Version::V3_5).start().await?;
     let mut kv = primary.client().await?.kv_client();
     for key in ["app/1", "app/2", "app/tmp/1", "other/1"] {
         kv.put(key, "ours", None).await?;

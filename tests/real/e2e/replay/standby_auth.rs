@@ -5,14 +5,14 @@ use etcd_client::{Client, ConnectOptions};
 use tokio::process::Command;
 
 use super::path;
-use crate::harness::{Cluster, STREAM, Version};
+use crate::harness::{Cluster, STREAM, Version, binary};
 
 const WORD: &str = "a-word-of-our-own";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    let standby = Cluster::builder(Version::V3_5).start().await?;
     for line in [
         "user add root:root",
         "user grant-role root root",
@@ -48,7 +48,7 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     std::fs::write(&file, WORD)?;
     let endpoints = standby.client_endpoints();
     let syncer = |command: &str| {
-        let mut process = Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let mut process = Command::new(binary());
         process.args([command, "--stream", STREAM, "--standby-user", "syncer"]);
         process.args(["--standby-endpoints", &endpoints.join(",")]);
         process.kill_on_drop(true);

@@ -10,7 +10,7 @@ use crate::harness::{Cluster, Version, Workload, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unusable_data_directories_are_refused() -> Result<()> {
-    let builder = || Cluster::builder(Version::V3_6).no_fsync();
+    let builder = || Cluster::builder(Version::V3_6);
     let mut primary = builder().snapshot_count(50).start().await?;
     let mut other = builder().start().await?;
     let standby = builder().start().await?;
@@ -50,12 +50,11 @@ async fn unusable_data_directories_are_refused() -> Result<()> {
 async fn wal_with_a_gap_is_refused_without_the_database() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_7)
         .members(3)
-        .no_fsync()
         .snapshot_count(100)
         .catch_up_entries(10)
         .start()
         .await?;
-    let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     // A member that received a snapshot has a gap in its WAL.
     let late = (primary.leader().await? + 1) % 3;
     primary.kill(late)?;
@@ -89,12 +88,8 @@ async fn wal_with_a_gap_is_refused_without_the_database() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_member_is_refused_unless_it_missed_its_removal() -> Result<()> {
     for version in [Version::V3_4, Version::V3_5, Version::V3_6] {
-        let mut primary = Cluster::builder(version)
-            .members(3)
-            .no_fsync()
-            .start()
-            .await?;
-        let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+        let mut primary = Cluster::builder(version).members(3).start().await?;
+        let standby = Cluster::builder(Version::V3_6).start().await?;
         Workload::new(11).operations(100).run(&primary).await?;
         let gone = (primary.leader().await? + 1) % 3;
         let id = primary.status(gone).await?;

@@ -11,7 +11,7 @@ use crate::harness::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
-        let cluster = || Cluster::builder(version).no_fsync();
+        let cluster = || Cluster::builder(version);
         let standby = cluster().secured(Login::Passwords).start();
         let (primary, standby) = tokio::try_join!(cluster().start(), standby)?;
         let mut root = standby.client().await?;
@@ -51,8 +51,8 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_of_a_shared_stream_reports_lost_keys_and_auth() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).no_fsync();
-    let standby = Cluster::builder(Version::V3_7).no_fsync().start();
+    let primary = Cluster::builder(Version::V3_6);
+    let standby = Cluster::builder(Version::V3_7).start();
     let (mut primary, standby) =
         tokio::try_join!(primary.secured(Login::Passwords).start(), standby)?;
     primary.client().await?.put("both", "primary", None).await?;

@@ -9,8 +9,8 @@ use etcd_syncer::standby::lock_lease_id;
 
 use super::{SOON, clusters, fill, wait_logged, watching};
 use crate::harness::{
-    Cluster, STREAM, SlowLink, Source, Syncer, Version, eventually, put_last, read_keys,
-    wait_in_sync, wait_phase,
+    Cluster, Link, STREAM, Source, Syncer, Version, eventually, put_last, read_keys, wait_in_sync,
+    wait_phase,
 };
 
 /// The test acts as a second instance that has acquired the lock and has not written yet.
@@ -38,7 +38,7 @@ async fn the_lock_of_another_instance_is_not_renewed() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_dump_does_not_hide_a_halt() -> Result<()> {
     for source in [Source::Watch, Source::Raft] {
-        let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+        let cluster = || Cluster::builder(Version::V3_6);
         let standby = cluster().extra_args(["--max-request-bytes=65536"]).start();
         let (primary, standby) = tokio::try_join!(cluster().start(), standby)?;
         let builder = Syncer::builder(&primary, &standby)?
@@ -63,7 +63,7 @@ async fn a_failing_dump_does_not_hide_a_halt() -> Result<()> {
 async fn only_copy_of_a_lost_primary_is_installed_before_a_handover() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6).await?;
     fill(&primary, 20).await?;
-    let link = SlowLink::to(&standby.client_endpoints()[0], 1_000_000).await?;
+    let link = Link::slow(&standby.client_endpoints()[0], 1_000_000).await?;
     let builder = || {
         let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch);
         anyhow::Ok(builder.args(["--lock-ttl=3s", "--watch-catch-up-max=1"]))

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{SOON, clusters, endpoints};
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, command, eventually, read_keys, wait_in_sync,
+    Cluster, Login, Source, Syncer, Version, binary, command, eventually, read_keys, wait_in_sync,
     wait_phase, wait_same_keys_and_values,
 };
 
@@ -38,7 +38,7 @@ async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<V
 
 /// Runs a command on the standby without `--stream`. Returns its exit code and all its output.
 async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut command = tokio::process::Command::new(binary());
     let endpoints = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
     command.args(args);
     if let Some(security) = standby.security() {
@@ -135,7 +135,7 @@ async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
         (&["far.yaml", "s0.yaml", "--json"], 2, "\"standbys\""),
         (&["./absent.yaml"], 64, "absent.yaml"),
     ] {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let mut command = tokio::process::Command::new(binary());
         let command = command
             .arg("status")
             .args(args)
@@ -295,7 +295,7 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abort_never_unfreezes_the_primary_of_a_forgotten_stream() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_6).await?;
-    let other = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let other = Cluster::builder(Version::V3_6).start().await?;
     let moved = streams(&primary, &standby, 1).await?;
     let builder = Syncer::builder(&other, &standby)?.source(Source::Watch);
     let mut syncer = builder.args(["--include-prefix=/other/"]).spawn()?;
@@ -324,11 +324,7 @@ async fn an_abort_never_unfreezes_the_primary_of_a_forgotten_stream() -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_with_one_login_are_switched_together() -> Result<()> {
-    let cluster = || {
-        Cluster::builder(Version::V3_6)
-            .no_fsync()
-            .secured(Login::Both)
-    };
+    let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     let _syncers = streams(&primary, &standby, 3).await?;
     let mut args = primary.security().context("not secured")?.primary_args()?;

@@ -24,7 +24,7 @@ use crate::harness::{
 const SOON: Duration = Duration::from_secs(60);
 
 async fn clusters(from: Version) -> Result<(Cluster, Cluster)> {
-    let start = |version| Cluster::builder(version).no_fsync().start();
+    let start = |version| Cluster::builder(version).start();
     tokio::try_join!(start(from), start(Version::V3_7))
 }
 
@@ -71,10 +71,7 @@ async fn compact(primary: &Cluster) -> Result<i64> {
 }
 
 fn endpoints(primary: &Cluster) -> String {
-    format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    )
+    format!("--primary-endpoints={}", primary.endpoints())
 }
 
 async fn comparisons(syncer: &mut Syncer, primary: &Cluster) -> Result<Value> {
@@ -220,7 +217,7 @@ async fn second_instance_takes_over() -> Result<()> {
 /// The member names and a key imitate k3s, and the test promotes the learner as k3s does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
-    let builder = Cluster::builder(Version::V3_6).no_fsync();
+    let builder = Cluster::builder(Version::V3_6);
     let (primary, mut standby) = tokio::try_join!(
         builder.clone().name_suffix("-3f9a01bc").start(),
         builder.start()

@@ -12,13 +12,9 @@ use crate::harness::{
 
 /// Starts clusters in which etcd-syncer's user on the primary has only `permission`.
 async fn limited(version: Version, permission: Permission) -> Result<(Cluster, Cluster)> {
-    let primary = Cluster::builder(version)
-        .no_fsync()
-        .secured(Login::Certificates);
-    let (primary, standby) = tokio::try_join!(
-        primary.start(),
-        Cluster::builder(Version::V3_7).no_fsync().start()
-    )?;
+    let primary = Cluster::builder(version).secured(Login::Certificates);
+    let (primary, standby) =
+        tokio::try_join!(primary.start(), Cluster::builder(Version::V3_7).start())?;
     let mut root = primary.client().await?;
     root.role_add("reader").await?;
     root.role_grant_permission("reader", permission).await?;

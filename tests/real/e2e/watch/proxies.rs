@@ -22,12 +22,7 @@ fn through(proxy: &GrpcProxy, both: (&Cluster, &Cluster), args: &[&str]) -> Resu
 /// between raft index and revision, which the next member to respond is checked against.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_behind_a_proxy_is_distinguished_from_a_lagging_member() -> Result<()> {
-    let start = |members| {
-        Cluster::builder(Version::V3_6)
-            .members(members)
-            .no_fsync()
-            .start()
-    };
+    let start = |members| Cluster::builder(Version::V3_6).members(members).start();
     let (mut primary, standby) = tokio::try_join!(start(3), start(1))?;
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
@@ -120,7 +115,7 @@ async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()>
 /// grpc-proxy opens every watch with the token of its first watcher, which has expired here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let primary = cluster().extra_args(["--auth-token-ttl=2"]).start();
     let (primary, standby) = tokio::try_join!(primary, cluster().start())?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;

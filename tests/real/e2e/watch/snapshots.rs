@@ -7,14 +7,14 @@ use anyhow::{Result, ensure};
 use super::{SOON, clusters, endpoints, fill, wait_logged};
 use crate::harness::zookeeper::Relay;
 use crate::harness::{
-    Cluster, SlowLink, Source, Syncer, Version, assert_aligned, eventually, put_last, seed,
+    Cluster, Link, Source, Syncer, Version, assert_aligned, eventually, put_last, seed,
     wait_in_sync,
 };
 
 /// Defragments the primary during a snapshot transfer that would take 40 s. etcd's defragmentation
 /// waits for open snapshots, so the instance must abort the transfer.
 async fn defragments_during_transfer(source: Source) -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let cluster = || Cluster::builder(Version::V3_6);
     let primary = cluster()
         .snapshot_count(10)
         .catch_up_entries(1)
@@ -23,14 +23,14 @@ async fn defragments_during_transfer(source: Source) -> Result<()> {
     fill(&primary, 80).await?;
     let builder = Syncer::builder(&primary, &standby)?.source(source);
     let (link, builder, begun) = if source == Source::Raft {
-        let link = SlowLink::to(&builder.listen_url(), 1_000_000).await?;
+        let link = Link::slow(&builder.listen_url(), 1_000_000).await?;
         primary.add_learner(&link.url).await?;
         let builder = builder
             .advertise(link.url.clone())
             .args([endpoints(&primary)]);
         (link, builder, "sending database snapshot")
     } else {
-        let link = SlowLink::to(&primary.client_endpoints()[0], 1_000_000).await?;
+        let link = Link::slow(&primary.client_endpoints()[0], 1_000_000).await?;
         let args = ["--watch-catch-up-max=1", "--primary-endpoints", &link.url];
         let builder = builder.args(args);
         (link, builder, "sending database snapshot to client")
@@ -68,7 +68,7 @@ async fn a_snapshot_is_limited_in_size_and_repeated_after_a_failure() -> Result<
     for _ in 0..2 {
         fill(&primary, 4).await?;
     }
-    let link = SlowLink::to(&primary.client_endpoints()[0], 2_000_000).await?;
+    let link = Link::slow(&primary.client_endpoints()[0], 2_000_000).await?;
     let relay = Relay::to(link.url.trim_start_matches("http://")).await?;
     let mut syncer = Syncer::builder(&primary, &standby)?
         .source(Source::Watch)

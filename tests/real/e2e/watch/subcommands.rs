@@ -69,12 +69,7 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Result<()> {
-    let start = |members| {
-        Cluster::builder(Version::V3_4)
-            .members(members)
-            .no_fsync()
-            .start()
-    };
+    let start = |members| Cluster::builder(Version::V3_4).members(members).start();
     let (mut primary, first, second) = tokio::try_join!(start(2), start(1), start(1))?;
     run_workload(&primary, 1).await?;
     for standby in [&first, &second] {

@@ -168,7 +168,6 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
     );
     let zookeeper = ZooKeeper::start_with("3.9", 1, &settings).await?;
     let etcd = Cluster::builder(Version::V3_6)
-        .no_fsync()
         .secured(Login::Passwords)
         .start()
         .await?;

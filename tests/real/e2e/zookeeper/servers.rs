@@ -15,9 +15,7 @@ use crate::harness::{Cluster, STREAM, Version, cases, eventually, free_port};
 
 #[tokio::test]
 async fn split_batch_is_marked_as_copied_only_with_its_last_part() -> Result<()> {
-    let etcd = Cluster::builder(Version::V3_6)
-        .no_fsync()
-        .extra_args(["--max-request-bytes=100000"]);
+    let etcd = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=100000"]);
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd.start())?;
     let (mut nodes, data) = (zookeeper.client().await?, "x".repeat(20_000));
     nodes.add(&["/dubbo"]).await?;

@@ -80,10 +80,7 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     all.insert("/leased/b".to_owned(), String::new());
     wait_keys(&standby, &all).await?;
 
-    let endpoints = format!(
-        "--primary-endpoints={}",
-        primary.client_endpoints().join(",")
-    );
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let checked = report("check", &standby, &[&endpoints, "--quick"]).await?;
     ensure!(checked["shadowed"] == 1, "{checked}");
     syncer.respawn_with(["--history=last"])?;
@@ -156,7 +153,7 @@ async fn failback_is_refused_into_a_cluster_that_another_stream_writes() -> Resu
     wait_reason(&mut other, "cannot connect").await?;
     let _syncer = attach(&old, &new, &[]).await?;
     let [from_old, from_new] =
-        [&old, &new].map(|it| format!("--primary-endpoints={}", it.client_endpoints().join(",")));
+        [&old, &new].map(|it| format!("--primary-endpoints={}", it.endpoints()));
     report("switch", &new, &["--yes", &from_old]).await?;
     let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
     ensure!(
