@@ -134,8 +134,8 @@ impl Writer {
 /// Counts the keys with this prefix.
 pub(crate) async fn count(client: &Client, prefix: &str) -> Result<u64> {
     let options = GetOptions::new().with_prefix().with_count_only();
-    let answer = client.kv_client().get(prefix, Some(options)).await;
-    let count = answer.context("can't count the keys")?.count();
+    let response = client.kv_client().get(prefix, Some(options)).await;
+    let count = response.context("cannot count the keys")?.count();
     Ok(u64::try_from(count)?)
 }
 
@@ -149,8 +149,8 @@ pub(crate) async fn wait_for(
     let started = Instant::now();
     while started.elapsed() < within {
         let options = GetOptions::new().with_count_only();
-        let answer = client.kv_client().get(key, Some(options)).await;
-        if answer.context("can't look for the last key")?.count() > 0 {
+        let response = client.kv_client().get(key, Some(options)).await;
+        if response.context("cannot look for the last key")?.count() > 0 {
             return Ok(Some(started.elapsed()));
         }
         tokio::time::sleep(PERIOD).await;

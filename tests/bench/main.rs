@@ -39,7 +39,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("can't start: {error}");
+            eprintln!("cannot start: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -83,9 +83,9 @@ async fn run(args: &Args) -> Result<()> {
     };
     println!("{}", report::tables(&figures));
     if let Some(path) = &args.json {
-        let text = serde_json::to_string_pretty(&figures).context("can't write JSON")?;
+        let text = serde_json::to_string_pretty(&figures).context("cannot write JSON")?;
         std::fs::write(path, text + "\n")
-            .with_context(|| format!("can't write {}", path.display()))?;
+            .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())
 }

@@ -41,7 +41,7 @@ impl Markers {
     pub(crate) async fn start(primary: Client, mut standby: Client) -> Result<Self> {
         let options = WatchOptions::new().with_prefix();
         let watch = standby.watch(PREFIX, Some(options)).await;
-        let mut watch = watch.context("can't watch the standby")?;
+        let mut watch = watch.context("cannot watch the standby")?;
         let (stop, give_up) = (
             Arc::new(AtomicBool::new(false)),
             Arc::new(AtomicBool::new(false)),
@@ -130,7 +130,7 @@ async fn put(primary: Client, stop: Arc<AtomicBool>) -> Result<Vec<(String, Inst
         let key = format!("{PREFIX}{:06}", put.len());
         kv.put(key.as_str(), "", None)
             .await
-            .context("can't put a marker")?;
+            .context("cannot put a marker")?;
         put.push((key, Instant::now()));
     }
     Ok(put)

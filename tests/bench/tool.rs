@@ -92,14 +92,14 @@ impl Tool {
                 Ok(Self::Syncer(Box::new(builder.spawn()?)))
             }
             Kind::Mirror => {
-                let folder = tempfile::Builder::new()
+                let directory = tempfile::Builder::new()
                     .prefix("etcd-syncer-mirror-")
                     .tempdir()
-                    .context("can't create a folder for make-mirror's log")?;
-                let process = mirror(setup, primary, standby, &folder)?;
+                    .context("cannot create a folder for make-mirror's log")?;
+                let process = mirror(setup, primary, standby, &directory)?;
                 Ok(Self::Mirror {
                     process,
-                    _folder: folder,
+                    _folder: directory,
                 })
             }
         }
@@ -152,7 +152,7 @@ fn mirror(
     setup: &Setup,
     primary: &Cluster,
     standby: &Cluster,
-    folder: &tempfile::TempDir,
+    directory: &tempfile::TempDir,
 ) -> Result<Process> {
     // make-mirror accepts a single destination, as HOST:PORT.
     let to = standby.client_address(0)?;
@@ -163,5 +163,5 @@ fn mirror(
         .arg(to)
         .env("ETCDCTL_API", "3")
         .env_remove("ETCDCTL_ENDPOINTS");
-    Process::spawn("make-mirror", command, &folder.path().join("log"))
+    Process::spawn("make-mirror", command, &directory.path().join("log"))
 }

@@ -225,17 +225,17 @@ async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
         (400, 9, false),
         (400, 7, true),
     ] {
-        let (mut process, began) = (with_slow_standby().await, Instant::now());
+        let (mut process, started) = (with_slow_standby().await, Instant::now());
         let earned = Duration::from_secs(earned);
-        let deadline = Some((began + earned).into_std());
+        let deadline = Some((started + earned).into_std());
         process.shown.replay_deadline.send_replace(deadline);
         process.stream_last(log(puts(entries, entries))).await;
-        let run = format!("{entries} entries, {earned:?}: {:?}", began.elapsed());
+        let run = format!("{entries} entries, {earned:?}: {:?}", started.elapsed());
         // Ignore the first few revisions, which a new standby's first checkpoint always shifts.
         let merged = process.checkpoint().merged();
         assert_eq!(merged.is_some_and(|it| it.last.0 > 5), is_merged, "{run}");
         assert!(
-            began.elapsed() <= earned.max(Duration::from_secs(1)),
+            started.elapsed() <= earned.max(Duration::from_secs(1)),
             "{run}"
         );
     }
@@ -245,7 +245,7 @@ async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
 #[tokio::test(start_paused = true)]
 async fn churning_lock_does_not_delay_data_by_default() {
     let churn = (0..750).flat_map(|_| [put("lock", "", 1), delete("lock", "")]);
-    let (mut process, began) = (with_slow_standby().await, Instant::now());
+    let (mut process, started) = (with_slow_standby().await, Instant::now());
     let requests = [grant(1)]
         .into_iter()
         .chain(churn)
@@ -253,9 +253,9 @@ async fn churning_lock_does_not_delay_data_by_default() {
     process.stream_last(log(requests)).await;
     assert_eq!(process.checkpoint().index, RaftIndex(1_502));
     assert!(
-        began.elapsed() < Duration::from_secs(1),
+        started.elapsed() < Duration::from_secs(1),
         "{:?}",
-        began.elapsed()
+        started.elapsed()
     );
 }
 

@@ -182,13 +182,13 @@ impl Auth for Both {
     }
 
     async fn change_auth(&mut self, calls: &[AuthCall]) -> Vec<Result<(), Failure>> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for call in calls {
             let call = std::slice::from_ref(call);
-            let answer = self.through(async |this| this.users.change_auth(call).await);
-            answers.extend(answer.await);
+            let response = self.through(async |this| this.users.change_auth(call).await);
+            responses.extend(response.await);
         }
-        answers
+        responses
     }
 
     fn leave_endpoint(&mut self) {}

@@ -182,8 +182,8 @@ fn run(plan: &Plan, count: usize, model: &mut Model, given: &mut KnownPasswords)
     let mut store = store_of(model);
     for call in plan.calls.iter().take(count) {
         given.note_uncertain(call);
-        let answer = model.change(call);
-        assert_eq!(answer, Ok(()), "{call:?} in {plan:?} on {model:?}");
+        let response = model.change(call);
+        assert_eq!(response, Ok(()), "{call:?} in {plan:?} on {model:?}");
         given.note(call);
         store.apply(call);
         assert_eq!(store, store_of(model), "{call:?}");

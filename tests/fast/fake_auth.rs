@@ -53,13 +53,13 @@ impl FakeAuth {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn ask<T>(&self, answer: impl FnOnce(&Model) -> T) -> Result<T, Failure> {
+    fn ask<T>(&self, response: impl FnOnce(&Model) -> T) -> Result<T, Failure> {
         let mut state = self.state();
         match state.begin() {
             Some(Fault::LostRequest | Fault::LostResponse | Fault::Late) => Err(lost()),
             Some(Fault::NotApplied) => Err(Failure::NotApplied("no leader".into())),
             Some(Fault::UsersDeleted) | None if state.model.allows_syncer() => {
-                Ok(answer(&state.model))
+                Ok(response(&state.model))
             }
             Some(Fault::UsersDeleted) | None => Err(Failure::Refused("locked out".into())),
         }

@@ -229,12 +229,12 @@ impl State {
 
     /// Applies the transactions of a chain in order, up to the first that the standby rejects.
     fn apply(&mut self, chain: &Transaction) -> Result<TxnOutcome, Failure> {
-        let mut answer = self.apply_one(chain)?;
+        let mut response = self.apply_one(chain)?;
         for (count, (before, link)) in (1..).zip(chain.records().zip(&chain.links)) {
             let stored = self.keys.get(&chain.checkpoint_key);
             let Some(stored) = stored.filter(|stored| stored.value == before) else {
-                answer = match answer {
-                    TxnOutcome::GuardFailed => answer,
+                response = match response {
+                    TxnOutcome::GuardFailed => response,
                     _ => TxnOutcome::Unconfirmed,
                 };
                 continue;
@@ -248,11 +248,11 @@ impl State {
                 links: Vec::new(),
             });
             match applied {
-                Ok(applied) => answer = applied,
+                Ok(applied) => response = applied,
                 Err(_) => return Ok(TxnOutcome::Partial { count, revision }),
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     fn apply_one(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
@@ -449,8 +449,8 @@ fn write_course(
     match fault {
         Fault::LostRequest => (Course::Unanswered(no_answer()), None),
         Fault::LostResponse => {
-            let answer = state.apply(transaction);
-            (Course::Unanswered(no_answer()), Some(answer))
+            let response = state.apply(transaction);
+            (Course::Unanswered(no_answer()), Some(response))
         }
         Fault::Late(calls) => {
             state.send_later(calls, transaction);
@@ -462,13 +462,13 @@ fn write_course(
         }
         Fault::LostResponseDuplicated(calls) => {
             state.send_later(calls, transaction);
-            let answer = state.apply(transaction);
-            (Course::Unanswered(no_answer()), Some(answer))
+            let response = state.apply(transaction);
+            (Course::Unanswered(no_answer()), Some(response))
         }
         Fault::NoSpaceApplied => {
-            let answer = state.apply(transaction);
+            let response = state.apply(transaction);
             let what = "etcdserver: mvcc: database space exceeded".to_owned();
-            (Course::Unanswered(Failure::NoSpace(what)), Some(answer))
+            (Course::Unanswered(Failure::NoSpace(what)), Some(response))
         }
         Fault::Fails(failure) => (Course::Unanswered(failure), None),
         Fault::CrashBefore => (Course::Crashed, None),
@@ -486,14 +486,14 @@ impl FakeStandby {
     async fn ask<T>(
         &self,
         key: Option<&Bytes>,
-        answer: impl FnOnce(&State) -> T,
+        response: impl FnOnce(&State) -> T,
     ) -> Result<T, Failure> {
         let course = {
             let mut state = self.state();
             match state.begin(key) {
-                None => return Ok(answer(&state)),
+                None => return Ok(response(&state)),
                 Some(Fault::Duplicated(_) | Fault::OtherWriter | Fault::Deleted) => {
-                    return Ok(answer(&state));
+                    return Ok(response(&state));
                 }
                 Some(Fault::Fails(failure)) => Course::Unanswered(failure),
                 Some(Fault::CrashBefore | Fault::CrashAfter | Fault::CrashLate(_)) => {
@@ -521,13 +521,13 @@ impl Standby for FakeStandby {
     }
 
     async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
-        let (course, answer) = {
+        let (course, response) = {
             let mut state = self.state();
             let fault = state.begin(Some(&transaction.checkpoint_key));
             write_course(&mut state, fault, transaction)
         };
         match course {
-            Course::Answered => answer.expect("an answer"),
+            Course::Answered => response.expect("an answer"),
             Course::Unanswered(failure) => Err(failure),
             Course::Crashed => std::future::pending().await,
         }

@@ -112,8 +112,8 @@ async fn write(mut root: Client, number: u32, seed: u32) -> Result<()> {
             }
         }
         19 if number % 250 == 19 => {
-            let answer = root.get("k/00", None).await?;
-            let revision = answer.header().map_or(0, |header| header.revision());
+            let response = root.get("k/00", None).await?;
+            let revision = response.header().map_or(0, |header| header.revision());
             root.compact(revision - KEPT_REVISIONS, None).await?;
         }
         _ => {

@@ -96,10 +96,10 @@ impl Version {
 impl Binaries {
     /// Copies this etcd into `folder` and edits the copy to report patch version 99 (or 9, if the
     /// original has one digit).
-    pub fn with_unknown_patch_version(mut self, folder: &std::path::Path) -> Result<Self> {
+    pub fn with_unknown_patch_version(mut self, directory: &std::path::Path) -> Result<Self> {
         let (minor, patch) = self.version.rsplit_once('.').context("no patch release")?;
         let unknown = format!("{minor}.{}", "9".repeat(patch.len()));
-        let copy = folder.join("etcd");
+        let copy = directory.join("etcd");
         // A separate process writes the copy. If this process did, a concurrently forked child
         // could inherit the open file, and executing the copy would fail with ETXTBSY.
         let script = r#"LC_ALL=C sed "s/$1/$2/g" "$3" >"$4" && chmod +x "$4""#;
@@ -127,10 +127,10 @@ impl Binaries {
     pub fn of(release: &str) -> Result<Self> {
         type Answers = HashMap<String, Result<Binaries, String>>;
         static ANSWERS: Mutex<Option<Answers>> = Mutex::new(None);
-        let mut answers = ANSWERS
+        let mut responses = ANSWERS
             .lock()
             .map_err(|_| anyhow!("looking for etcd {release} panicked before"))?;
-        answers
+        responses
             .get_or_insert_default()
             .entry(release.to_owned())
             .or_insert_with(|| install(release).map_err(|error| format!("{error:#}")))
@@ -152,7 +152,7 @@ fn install(release: &str) -> Result<Binaries> {
         .arg(release)
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("can't run {script}"))?;
+        .with_context(|| format!("cannot run {script}"))?;
     if !output.status.success() {
         bail!(
             "{script} {release} failed: {}",
@@ -161,15 +161,15 @@ fn install(release: &str) -> Result<Binaries> {
     }
     let line = String::from_utf8(output.stdout)
         .with_context(|| format!("the answer of {script} {release} is not UTF-8"))?;
-    let (full, folder) = line
+    let (full, directory) = line
         .trim_end()
         .split_once(' ')
         .with_context(|| format!("{script} {release} answered {line:?}"))?;
-    let folder = PathBuf::from(folder);
+    let directory = PathBuf::from(directory);
     Ok(Binaries {
-        etcd: folder.join("etcd"),
-        etcdctl: folder.join("etcdctl"),
-        etcdutl: (!release.starts_with("3.4")).then(|| folder.join("etcdutl")),
+        etcd: directory.join("etcd"),
+        etcdctl: directory.join("etcdctl"),
+        etcdutl: (!release.starts_with("3.4")).then(|| directory.join("etcdutl")),
         version: full.to_owned(),
     })
 }

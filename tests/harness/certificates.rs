@@ -59,7 +59,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().context("can't make a key")?;
+        let key = KeyPair::generate().context("cannot make a key")?;
         Ok(Self(CertifiedIssuer::self_signed(params, key)?))
     }
 
@@ -76,7 +76,7 @@ impl Authority {
 
     /// Signs a certificate, and writes it and its new key to `<name>.crt` and `<name>.key`. Each
     /// file is replaced atomically.
-    pub fn issue(&self, wanted: &CertificateSpec, folder: &Path, name: &str) -> Result<Files> {
+    pub fn issue(&self, wanted: &CertificateSpec, directory: &Path, name: &str) -> Result<Files> {
         let mut params = CertificateParams::default();
         let common_name = wanted.common_name.as_str();
         params
@@ -99,11 +99,11 @@ impl Authority {
                 params.extended_key_usages.push(purpose);
             }
         }
-        let key = KeyPair::generate().context("can't make a key")?;
+        let key = KeyPair::generate().context("cannot make a key")?;
         let certificate = params.signed_by(&key, &self.0)?;
         let files = Files {
-            cert: folder.join(format!("{name}.crt")),
-            key: folder.join(format!("{name}.key")),
+            cert: directory.join(format!("{name}.crt")),
+            key: directory.join(format!("{name}.key")),
         };
         write(&files.cert, certificate.pem().as_bytes())?;
         write(&files.key, key.serialize_pem().as_bytes())?;
@@ -139,5 +139,5 @@ fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     let new = path.with_extension("new");
     std::fs::write(&new, bytes)
         .and_then(|()| std::fs::rename(&new, path))
-        .with_context(|| format!("can't write {}", path.display()))
+        .with_context(|| format!("cannot write {}", path.display()))
 }

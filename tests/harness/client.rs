@@ -61,7 +61,7 @@ pub async fn connect<E: AsRef<str>>(endpoints: &[E]) -> Result<Client> {
         .await
         .with_context(|| {
             let names: Vec<&str> = endpoints.iter().map(AsRef::as_ref).collect();
-            format!("can't make a client for {}", names.join(", "))
+            format!("cannot make a client for {}", names.join(", "))
         })
 }
 

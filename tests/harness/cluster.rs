@@ -154,22 +154,22 @@ impl ClusterBuilder {
             // If another process took one of the ports, retry with new ports.
             let unlucky = cluster.members.iter_mut().any(Member::lost_its_port);
             if !unlucky || attempt == START_ATTEMPTS {
-                return Err(error.context(format!("can't start a cluster of etcd {version}")));
+                return Err(error.context(format!("cannot start a cluster of etcd {version}")));
             }
         }
         unreachable!("the last attempt returns")
     }
 
     fn prepare(&self, binaries: &Binaries) -> Result<Cluster> {
-        let folder = TestDir::new("cluster")?;
+        let directory = TestDir::new("cluster")?;
         let security = self
             .login
-            .map(|login| Security::new(folder.path(), login, self.ca.clone()));
+            .map(|login| Security::new(directory.path(), login, self.ca.clone()));
         let security = security.transpose()?.map(Box::new);
         let members = (0..self.members)
             .map(|i| {
                 let name = format!("m{i}{}", self.name_suffix);
-                let member = Member::new(&name, self.version, binaries, folder.path())?;
+                let member = Member::new(&name, self.version, binaries, directory.path())?;
                 member.set_up(&self.flags, security.as_deref())
             })
             .collect::<Result<Vec<_>>>()?;
@@ -182,7 +182,7 @@ impl ClusterBuilder {
             },
             initial_cluster: initial.join(","),
             security,
-            folder,
+            directory,
         })
     }
 }
@@ -197,7 +197,7 @@ pub struct Cluster {
     pub(super) flags: Flags,
     pub(super) initial_cluster: String,
     pub(super) security: Option<Box<Security>>,
-    pub(super) folder: TestDir,
+    pub(super) directory: TestDir,
 }
 
 impl Cluster {
@@ -368,7 +368,7 @@ impl Cluster {
     /// The cluster id, as reported in every response header.
     pub async fn cluster_id(&self) -> Result<u64> {
         let list = self.client().await?.member_list().await;
-        let list = list.context("can't list the members")?;
+        let list = list.context("cannot list the members")?;
         let header = list.header().context("the list of members has no header")?;
         Ok(header.cluster_id())
     }
@@ -385,7 +385,7 @@ impl Cluster {
             .kill_on_drop(true)
             .output()
             .await
-            .with_context(|| format!("can't run {}", first.binaries.etcdctl.display()))?;
+            .with_context(|| format!("cannot run {}", first.binaries.etcdctl.display()))?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
             bail!("etcdctl {args:?}: {}: {}", output.status, stderr.trim());

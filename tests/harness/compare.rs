@@ -63,7 +63,7 @@ pub async fn read_keys_at(client: &Client, mut revision: i64) -> Result<(i64, Ke
             .with_revision(revision);
         let mut page = kv.get(from, Some(options)).await.with_context(|| {
             let count = keys.len();
-            format!("can't read the keys behind the first {count} at revision {revision}")
+            format!("cannot read the keys behind the first {count} at revision {revision}")
         })?;
         if revision == 0 {
             let header = page.header().context("a page of keys has no header")?;
@@ -90,19 +90,19 @@ pub async fn read_keys_at(client: &Client, mut revision: i64) -> Result<(i64, Ke
 /// Reads all leases with their keys. Omits a lease that expires during the call.
 pub async fn read_leases(client: &Client) -> Result<Leases> {
     let mut lease_client = client.lease_client();
-    let listed = lease_client.leases().await.context("can't list leases")?;
+    let listed = lease_client.leases().await.context("cannot list leases")?;
     let mut leases = Leases::new();
     for status in listed.leases() {
         let id = status.id();
         let options = LeaseTimeToLiveOptions::new().with_keys();
-        let answer = lease_client
+        let response = lease_client
             .time_to_live(id, Some(options))
             .await
-            .with_context(|| format!("can't read lease {id:x}"))?;
-        if answer.ttl() >= 0 {
+            .with_context(|| format!("cannot read lease {id:x}"))?;
+        if response.ttl() >= 0 {
             let lease = LeaseInfo {
-                granted_ttl: answer.granted_ttl(),
-                keys: answer.keys().iter().cloned().collect(),
+                granted_ttl: response.granted_ttl(),
+                keys: response.keys().iter().cloned().collect(),
             };
             leases.insert(id, lease);
         }
@@ -194,7 +194,7 @@ pub async fn assert_same_keys_and_values(primary: &Cluster, standby: &Cluster) -
 async fn read_side(cluster: &Cluster, side: &str) -> Result<(i64, Keys)> {
     read_keys(&cluster.client().await?)
         .await
-        .with_context(|| format!("can't read the {side}"))
+        .with_context(|| format!("cannot read the {side}"))
 }
 
 /// Waits until [`assert_same_keys_and_values`] succeeds.

@@ -20,13 +20,13 @@ pub struct GrpcProxy {
 impl GrpcProxy {
     /// Starts a proxy in front of all members of a cluster without TLS.
     pub async fn start(cluster: &Cluster, args: &[&str]) -> Result<Self> {
-        let (folder, address) = (
+        let (directory, address) = (
             TestDir::new("proxy")?,
             format!("127.0.0.1:{}", free_port()?),
         );
-        let mut command = Self::command(cluster, &address, folder.path())?;
+        let mut command = Self::command(cluster, &address, directory.path())?;
         command.args(args);
-        let process = Process::spawn("grpc-proxy", command, &folder.path().join("log"))?;
+        let process = Process::spawn("grpc-proxy", command, &directory.path().join("log"))?;
         let url = format!("http://{address}");
         eventually("the proxy responds", Duration::from_secs(30), async || {
             Ok(connect(&[&url]).await?.get("-", None).await?)
@@ -35,7 +35,7 @@ impl GrpcProxy {
         Ok(Self {
             url,
             _process: process,
-            _folder: folder,
+            _folder: directory,
         })
     }
 

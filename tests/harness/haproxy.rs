@@ -24,7 +24,7 @@ const SOON: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Haproxy {
     process: Option<Process>,
-    folder: TestDir,
+    directory: TestDir,
     etcdctl: PathBuf,
     address: String,
 }
@@ -35,7 +35,7 @@ impl Haproxy {
     pub async fn configure(a: &Cluster, b: &Cluster) -> Result<Self> {
         let haproxy = Self {
             process: None,
-            folder: TestDir::new("haproxy")?,
+            directory: TestDir::new("haproxy")?,
             etcdctl: a.binaries()?.etcdctl.clone(),
             address: format!("127.0.0.1:{}", free_port()?),
         };
@@ -50,7 +50,7 @@ impl Haproxy {
             ("/etc/haproxy/etcd/haproxy.crt", path(&files.cert)),
             ("/etc/haproxy/etcd/haproxy.key", path(&files.key)),
             ("/etc/haproxy", SHIPPED.to_owned()),
-            ("/run/haproxy", path(haproxy.folder.path())),
+            ("/run/haproxy", path(haproxy.directory.path())),
             (
                 "/var/lib/etcd-route/active default",
                 format!("{} {STREAM}", path(&haproxy.state_file())),
@@ -73,7 +73,7 @@ impl Haproxy {
             ensure!(config.contains(old), "haproxy.cfg has no {old:?}");
             config = config.replace(old, &new);
         }
-        std::fs::write(haproxy.folder.path().join("haproxy.cfg"), config)?;
+        std::fs::write(haproxy.directory.path().join("haproxy.cfg"), config)?;
         Ok(haproxy)
     }
 
@@ -86,12 +86,12 @@ impl Haproxy {
         let mut command = Command::new("haproxy");
         command
             .arg("-f")
-            .arg(self.folder.path().join("haproxy.cfg"))
+            .arg(self.directory.path().join("haproxy.cfg"))
             .env(
                 "PATH",
                 std::env::join_paths(path.chain(["/usr/sbin".into()]))?,
             );
-        let process = Process::spawn("haproxy", command, &self.folder.path().join("log"));
+        let process = Process::spawn("haproxy", command, &self.directory.path().join("log"));
         self.process = Some(process.context("tests/setup.sh installs HAProxy")?);
         Ok(())
     }
@@ -101,9 +101,9 @@ impl Haproxy {
         let Some(mut process) = self.process.take() else {
             return;
         };
-        let began = Instant::now();
+        let started = Instant::now();
         // The signal is lost if it arrives before the master has installed its handlers.
-        while process.signal(Signal::TERM).is_ok() && began.elapsed() < SOON {
+        while process.signal(Signal::TERM).is_ok() && started.elapsed() < SOON {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -123,12 +123,12 @@ impl Haproxy {
     }
 
     pub fn state_file(&self) -> PathBuf {
-        self.folder.path().join("active")
+        self.directory.path().join("active")
     }
 
     /// The output of HAProxy and its routing script, across restarts.
     pub fn log(&self) -> String {
-        read_log(&self.folder.path().join("log")).unwrap_or_default()
+        read_log(&self.directory.path().join("log")).unwrap_or_default()
     }
 
     /// A client that logs in as root.

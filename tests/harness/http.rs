@@ -24,22 +24,24 @@ pub async fn get(address: &str, path: &str) -> Result<Response> {
 }
 
 async fn exchange(address: &str, path: &str) -> Result<Response> {
-    let mut stream = TcpStream::connect(address).await.context("can't connect")?;
+    let mut stream = TcpStream::connect(address)
+        .await
+        .context("cannot connect")?;
     // An HTTP/1.0 response is never chunked, and ends when the connection closes.
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
     stream
         .write_all(request.as_bytes())
         .await
-        .context("can't send the request")?;
-    let mut answer = Vec::new();
+        .context("cannot send the request")?;
+    let mut response = Vec::new();
     stream
-        .read_to_end(&mut answer)
+        .read_to_end(&mut response)
         .await
-        .context("can't read the answer")?;
-    let answer = String::from_utf8(answer).context("the answer is not UTF-8")?;
-    let (head, body) = answer
+        .context("cannot read the answer")?;
+    let response = String::from_utf8(response).context("the answer is not UTF-8")?;
+    let (head, body) = response
         .split_once("\r\n\r\n")
-        .with_context(|| format!("not an HTTP answer: {answer:?}"))?;
+        .with_context(|| format!("not an HTTP answer: {response:?}"))?;
     let status = head
         .split(' ')
         .nth(1)

@@ -63,7 +63,12 @@ pub struct Member {
 
 impl Member {
     /// Allocates ports for a member, without starting it.
-    pub fn new(name: &str, version: Version, binaries: &Binaries, folder: &Path) -> Result<Self> {
+    pub fn new(
+        name: &str,
+        version: Version,
+        binaries: &Binaries,
+        directory: &Path,
+    ) -> Result<Self> {
         Ok(Self {
             name: name.to_owned(),
             version,
@@ -77,8 +82,8 @@ impl Member {
             security: Vec::new(),
             peer_port: free_port()?,
             client_port: free_port()?,
-            data_dir: folder.join(name),
-            log: folder.join(format!("{name}.log")),
+            data_dir: directory.join(name),
+            log: directory.join(format!("{name}.log")),
             process: None,
         })
     }
@@ -206,14 +211,14 @@ impl Member {
                 TcpStream::connect(&address).await?;
                 return Ok(());
             }
-            let answer = http::get(&address, "/health").await?;
-            if answer.status == 200 {
+            let response = http::get(&address, "/health").await?;
+            if response.status == 200 {
                 return Ok(());
             }
             bail!(
                 "its health check answers {}: {}",
-                answer.status,
-                answer.body
+                response.status,
+                response.body
             )
         });
         healthy.await.map_err(|error| self.with_log(error))?;
@@ -222,8 +227,8 @@ impl Member {
                 return Err(Fatal::because(&anyhow!(reason)));
             }
             let client = connect(&[self.client_url()]).await?;
-            let answer = client.kv_client().get("ready", None).await?;
-            let header = answer.header().context("the answer has no header")?;
+            let response = client.kv_client().get("ready", None).await?;
+            let header = response.header().context("the answer has no header")?;
             Ok(header.member_id())
         });
         self.id = Some(id.await.map_err(|error| self.with_log(error))?);

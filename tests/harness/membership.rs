@@ -23,7 +23,7 @@ impl Cluster {
     /// The cluster's member list, including learners and unstarted members.
     pub async fn member_list(&self) -> Result<Vec<etcd_client::Member>> {
         let list = self.client().await?.member_list().await;
-        Ok(list.context("can't list the members")?.members().to_vec())
+        Ok(list.context("cannot list the members")?.members().to_vec())
     }
 
     /// Adds a learner with `peer_url`, which may be a comma-separated list, and returns its member
@@ -34,7 +34,7 @@ impl Cluster {
     pub async fn add_learner(&self, peer_url: &str) -> Result<u64> {
         self.add(peer_url, MemberAddOptions::new().with_is_learner())
             .await
-            .with_context(|| format!("can't add the learner {peer_url}"))
+            .with_context(|| format!("cannot add the learner {peer_url}"))
     }
 
     /// Adds and starts a voting member of the oldest member's version, waits until it is ready, and
@@ -57,12 +57,12 @@ impl Cluster {
         let first = self.oldest()?;
         let index = self.size();
         let name = format!("m{index}");
-        let member = Member::new(&name, first.version, &first.binaries, self.folder.path())?;
+        let member = Member::new(&name, first.version, &first.binaries, self.directory.path())?;
         let mut member = member.set_up(&self.flags, self.security())?;
         let id = self
             .add(&member.peer_url(), options)
             .await
-            .with_context(|| format!("can't add member {name}"))?;
+            .with_context(|| format!("cannot add member {name}"))?;
         let mut initial = vec![member.initial()];
         for other in self.member_list().await? {
             // An unstarted member has no name yet.
@@ -82,13 +82,13 @@ impl Cluster {
     async fn add(&self, peer_url: &str, options: MemberAddOptions) -> Result<u64> {
         let mut client = self.client().await?;
         eventually("the cluster takes a member", CHANGE_WITHIN, async || {
-            let answer = client
+            let response = client
                 .member_add(
                     peer_url.split(',').collect::<Vec<_>>(),
                     Some(options.clone()),
                 )
                 .await?;
-            let member = answer.member().context("the answer names no member")?;
+            let member = response.member().context("the answer names no member")?;
             Ok(member.id())
         })
         .await
@@ -111,11 +111,11 @@ impl Cluster {
                 Err(Error::GRpcStatus(status)) if status.code() == Code::NotFound => {
                     Err(Fatal::because(&status.into()))
                 }
-                answer => Ok(answer.map(drop)?),
+                response => Ok(response.map(drop)?),
             }
         })
         .await
-        .with_context(|| format!("can't remove member {id:x}"))?;
+        .with_context(|| format!("cannot remove member {id:x}"))?;
         for member in &mut self.members {
             if member.id == Some(id) {
                 member.removed = true;
@@ -134,7 +134,7 @@ impl Cluster {
             Ok(())
         })
         .await
-        .with_context(|| format!("can't promote member {id:x}"))
+        .with_context(|| format!("cannot promote member {id:x}"))
     }
 
     /// Transfers leadership to member `i` and waits up to 20 seconds for the result.
@@ -152,6 +152,6 @@ impl Cluster {
             Ok(())
         })
         .await
-        .with_context(|| format!("can't make member {i} the leader"))
+        .with_context(|| format!("cannot make member {i} the leader"))
     }
 }

@@ -87,8 +87,8 @@ async fn watch(
         let primary = primary.lock().map_err(|_| anyhow!("poisoned"))?.clone();
         let began = Instant::now();
         let moment = compare_at_checkpoint(&primary, &standby).await;
-        let (claim, said) = ask(&status).await;
-        judge.note((began, Instant::now()), &moment, claim, &said)?;
+        let (claim, printed) = ask(&status).await;
+        judge.note((began, Instant::now()), &moment, claim, &printed)?;
     }
     Ok(judge.seen)
 }
@@ -96,23 +96,23 @@ async fn watch(
 /// Returns the time of the instance's last verification if it reports "in sync", and the body of
 /// `/insync`.
 async fn ask(address: &str) -> (Option<Instant>, String) {
-    let answers = async {
-        let said = http::get(address, "/insync").await?;
+    let responses = async {
+        let printed = http::get(address, "/insync").await?;
         let status = http::get(address, "/status").await?;
         let status: Value = serde_json::from_str(&status.body)?;
-        anyhow::Ok((said, status))
+        anyhow::Ok((printed, status))
     };
-    let Ok((said, status)) = answers.await else {
+    let Ok((printed, status)) = responses.await else {
         return (None, "no process".to_owned());
     };
-    if said.status != 200 && !status["not_in_sync"].is_null() {
-        return (None, said.body.trim().to_owned());
+    if printed.status != 200 && !status["not_in_sync"].is_null() {
+        return (None, printed.body.trim().to_owned());
     }
     let heard = &status["raft"]["last_heard_seconds"];
     let age = status["proof"]["seconds_ago"].as_f64().or(heard.as_f64());
     let age = Duration::from_secs_f64(age.unwrap_or_default());
     let proven = Instant::now().checked_sub(age);
-    (proven, said.body.trim().to_owned())
+    (proven, printed.body.trim().to_owned())
 }
 
 struct Judge {
@@ -140,9 +140,9 @@ impl Judge {
         (began, now): (Instant, Instant),
         moment: &PrefixCheck,
         claim: Option<Instant>,
-        said: &str,
+        printed: &str,
     ) -> Result<()> {
-        self.tell(moment, claim.is_some(), said);
+        self.tell(moment, claim.is_some(), printed);
         let before = std::mem::replace(&mut self.claim, claim);
         match moment {
             PrefixCheck::Equal(_) => self.seen.equal += 1,
@@ -164,7 +164,7 @@ impl Judge {
         Ok(())
     }
 
-    fn tell(&mut self, moment: &PrefixCheck, in_sync: bool, said: &str) {
+    fn tell(&mut self, moment: &PrefixCheck, in_sync: bool, printed: &str) {
         self.seen.in_sync += usize::from(in_sync);
         self.seen.not_in_sync += usize::from(!in_sync);
         // Leave out the numbers, which change with every sample.
@@ -173,13 +173,13 @@ impl Judge {
             PrefixCheck::Different(_) => "different",
             PrefixCheck::Unknown(_) => "unknown",
         };
-        let without_figures = said.split(|c: char| c.is_ascii_digit()).next();
+        let without_figures = printed.split(|c: char| c.is_ascii_digit()).next();
         let told = format!("{kind} {}", without_figures.unwrap_or_default());
         if self.told != told {
             let seconds = self.began.elapsed().as_secs_f64();
             let _in_memory = writeln!(
                 self.seen.timeline,
-                "{seconds:6.1} s  {moment:?}\n          {said}"
+                "{seconds:6.1} s  {moment:?}\n          {printed}"
             );
             self.told = told;
         }

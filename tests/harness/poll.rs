@@ -46,7 +46,7 @@ pub async fn eventually<T>(
     let mut pause = Duration::from_millis(5);
     let mut last = anyhow!("the first attempt did not end in time");
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         match timeout_at(deadline, attempt()).await {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) if error.is::<Fatal>() => {
@@ -58,7 +58,7 @@ pub async fn eventually<T>(
             }
         }
         // Leave CPU time for the process that the test is waiting for.
-        let rest = pause.max((2 * began.elapsed()).min(REST_MAX));
+        let rest = pause.max((2 * started.elapsed()).min(REST_MAX));
         if Instant::now() + rest >= deadline {
             return Err(last.context(format!("still waiting until {what} after {within:?}")));
         }

@@ -29,17 +29,17 @@ impl Process {
             .create(true)
             .append(true)
             .open(log)
-            .with_context(|| format!("can't open the log of {name}, {}", log.display()))?;
+            .with_context(|| format!("cannot open the log of {name}, {}", log.display()))?;
         let log_start = file.metadata().map(|data| data.len()).unwrap_or(0);
         let errors = file
             .try_clone()
-            .with_context(|| format!("can't open the log of {name} twice"))?;
+            .with_context(|| format!("cannot open the log of {name} twice"))?;
         let child = command
             .stdin(Stdio::null())
             .stdout(file)
             .stderr(errors)
             .spawn()
-            .with_context(|| format!("can't run {name}, {:?}", command.get_program()))?;
+            .with_context(|| format!("cannot run {name}, {:?}", command.get_program()))?;
         Ok(Self {
             name: name.to_owned(),
             child,
@@ -59,7 +59,7 @@ impl Process {
             self.exited = self
                 .child
                 .try_wait()
-                .with_context(|| format!("can't ask for the state of {}", self.name))?;
+                .with_context(|| format!("cannot ask for the state of {}", self.name))?;
         }
         Ok(self.exited)
     }
@@ -71,7 +71,7 @@ impl Process {
         }
         // The process is not reaped yet, so its pid cannot have been reused.
         kill_process(Pid::from_child(&self.child), signal)
-            .with_context(|| format!("can't send {signal:?} to {}", self.name))
+            .with_context(|| format!("cannot send {signal:?} to {}", self.name))
     }
 
     /// Waits for the process to exit by itself.
@@ -99,11 +99,11 @@ impl Process {
         }
         self.child
             .kill()
-            .with_context(|| format!("can't kill {}", self.name))?;
+            .with_context(|| format!("cannot kill {}", self.name))?;
         let status = self
             .child
             .wait()
-            .with_context(|| format!("can't wait for {}", self.name))?;
+            .with_context(|| format!("cannot wait for {}", self.name))?;
         self.exited = Some(status);
         Ok(status)
     }
@@ -168,7 +168,7 @@ impl Process {
 
     fn proc_file(&self, file: &str) -> Result<String> {
         let path = format!("/proc/{}/{file}", self.child.id());
-        fs::read_to_string(&path).with_context(|| format!("can't read {path} of {}", self.name))
+        fs::read_to_string(&path).with_context(|| format!("cannot read {path} of {}", self.name))
     }
 }
 
@@ -186,6 +186,6 @@ pub fn read_log(path: &Path) -> Result<String> {
     match fs::read(path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
-        Err(error) => Err(error).with_context(|| format!("can't read {}", path.display())),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }
 }

@@ -39,9 +39,12 @@ impl Cluster {
                 .env("ETCDCTL_API", "3")
                 .output()
                 .await
-                .with_context(|| format!("can't run {}", program.display()))?;
-            let said = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "can't restore a snapshot: {said}");
+                .with_context(|| format!("cannot run {}", program.display()))?;
+            let printed = String::from_utf8_lossy(&output.stderr);
+            ensure!(
+                output.status.success(),
+                "cannot restore a snapshot: {printed}"
+            );
         }
         for i in 0..self.size() {
             self.spawn(i)?;
@@ -111,6 +114,6 @@ impl Cluster {
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
     let copied = Command::new("cp").arg("-a").args([from, to]).status()?;
-    ensure!(copied.success(), "can't copy {}", from.display());
+    ensure!(copied.success(), "cannot copy {}", from.display());
     Ok(())
 }

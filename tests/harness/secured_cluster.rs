@@ -36,7 +36,7 @@ const ROOT: &str = "root";
 pub struct Security {
     pub ca: Arc<Authority>,
     pub login: Login,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 /// The credentials of a harness client.
@@ -48,37 +48,41 @@ pub struct Access {
 
 impl Security {
     /// Writes the certificate and revocation list of `ca`, or of a new CA, to `folder`.
-    pub fn new(folder: &Path, login: Login, ca: Option<Arc<Authority>>) -> Result<Self> {
+    pub fn new(directory: &Path, login: Login, ca: Option<Arc<Authority>>) -> Result<Self> {
         let ca = match ca {
             Some(ca) => ca,
             None => Arc::new(Authority::new("CA of the cluster")?),
         };
-        ca.write(&folder.join("ca.crt"))?;
-        ca.revoke(&[REVOKED], &folder.join("revoked.crl"))?;
-        let folder = folder.to_owned();
-        Ok(Self { ca, login, folder })
+        ca.write(&directory.join("ca.crt"))?;
+        ca.revoke(&[REVOKED], &directory.join("revoked.crl"))?;
+        let directory = directory.to_owned();
+        Ok(Self {
+            ca,
+            login,
+            directory,
+        })
     }
 
     /// Issues a certificate for the loopback address. `name` is both the common name and the base
     /// name of the files.
     pub fn issue(&self, name: &str) -> Result<Files> {
         let wanted = CertificateSpec::new(name, &["127.0.0.1", "localhost"]);
-        self.ca.issue(&wanted, &self.folder, name)
+        self.ca.issue(&wanted, &self.directory, name)
     }
 
     /// Issues a custom certificate. `name` is the base name of the files.
     pub fn issue_like(&self, wanted: &CertificateSpec, name: &str) -> Result<Files> {
-        self.ca.issue(wanted, &self.folder, name)
+        self.ca.issue(wanted, &self.directory, name)
     }
 
     /// The file with the CAs that etcd-syncer trusts on the primary's peer ports.
     pub fn peer_ca_file(&self) -> PathBuf {
-        self.folder.join("peer-ca.crt")
+        self.directory.join("peer-ca.crt")
     }
 
     /// The file with the CA's certificate.
     pub fn ca_file(&self) -> String {
-        self.folder.join("ca.crt").display().to_string()
+        self.directory.join("ca.crt").display().to_string()
     }
 
     /// Issues a certificate for an etcd member and returns the member's TLS and auth flags.
@@ -108,7 +112,7 @@ impl Security {
             "--peer-client-cert-auth".to_owned(),
             format!(
                 "--peer-crl-file={}",
-                self.folder.join("revoked.crl").display()
+                self.directory.join("revoked.crl").display()
             ),
         ])
     }
@@ -137,7 +141,7 @@ impl Security {
 
     /// The flags that authenticate etcdctl as root.
     pub fn etcdctl_args(&self) -> Vec<String> {
-        let file = |name: &str| self.folder.join(name).display().to_string();
+        let file = |name: &str| self.directory.join(name).display().to_string();
         let mut args = vec![format!("--cacert={}", self.ca_file())];
         if self.login == Login::Passwords {
             args.push(format!("--user={ROOT}:{PASSWORD}"));
@@ -200,7 +204,7 @@ impl Security {
         let Some(password) = self.password() else {
             return Ok(None);
         };
-        let file = self.folder.join("password");
+        let file = self.directory.join("password");
         if !file.exists() {
             std::fs::write(&file, password)?;
         }
@@ -216,15 +220,15 @@ impl Security {
                 Some(password) => auth.user_add(user, password, None).await,
                 None => auth.user_add(user, "", Some(options)).await,
             };
-            added.with_context(|| format!("can't create user {user}"))?;
+            added.with_context(|| format!("cannot create user {user}"))?;
             let granted = auth.user_grant_role(user, ROOT).await;
-            granted.with_context(|| format!("can't make {user} a root"))?;
+            granted.with_context(|| format!("cannot make {user} a root"))?;
         }
-        auth.auth_enable().await.context("can't enable auth")?;
+        auth.auth_enable().await.context("cannot enable auth")?;
         Ok(())
     }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path).with_context(|| format!("can't read {}", path.display()))
+    std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }

@@ -84,8 +84,8 @@ impl Sites {
     /// Makes the old primary the standby of the promoted cluster, and waits until it is in sync.
     pub async fn reverse_direction(&mut self) -> Result<()> {
         std::mem::swap(&mut self.primary, &mut self.standby);
-        let folder = TestDir::new("back")?;
-        let dir = format!("--dir={}", folder.path().display());
+        let directory = TestDir::new("back")?;
+        let dir = format!("--dir={}", directory.path().display());
         self.run("switch", &["--back", &dir]).await?;
         self.syncer.kill()?;
         let next = match self.reverse.take() {

@@ -57,8 +57,8 @@ impl Cluster {
 
 /// Runs `etcd-syncer seed` with `args` and restores the standby from the resulting file.
 pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<()> {
-    let folder = TestDir::new("seed")?;
-    let file = folder.path().join("seed.db");
+    let directory = TestDir::new("seed")?;
+    let file = directory.path().join("seed.db");
     let mut seed = tokio::process::Command::new(super::syncer::binary());
     seed.args(["seed", "--stream", STREAM])
         .arg(&file)
@@ -138,8 +138,8 @@ pub async fn wait_phase(syncer: &mut Syncer, phase: &str) -> Result<()> {
 
 /// Waits until the instance is in sync at the primary's current revision, and returns its status.
 pub async fn wait_in_sync(syncer: &mut Syncer, primary: &Cluster) -> Result<serde_json::Value> {
-    let answer = primary.client().await?.get("any", None).await?;
-    let revision = answer.header().map(|header| header.revision());
+    let response = primary.client().await?.get("any", None).await?;
+    let revision = response.header().map(|header| header.revision());
     let waiting = syncer.wait_status("in sync", 3 * BEGUN_WITHIN, |status| {
         status["not_in_sync"].is_null() && status["revision"]["primary"].as_i64() >= revision
     });

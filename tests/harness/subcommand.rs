@@ -173,10 +173,10 @@ pub async fn run_quoted_commands(message: &str) -> Result<()> {
     ensure!(!commands.is_empty(), "no command in {message:?}");
     let ours = Path::new(super::syncer::binary());
     let etcdctl = Version::V3_7.binaries()?.etcdctl;
-    let folders = [ours, &etcdctl].map(Path::parent);
-    let folders = folders.into_iter().flatten().map(Path::to_owned);
+    let directories = [ours, &etcdctl].map(Path::parent);
+    let directories = directories.into_iter().flatten().map(Path::to_owned);
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let path = std::env::join_paths(folders.chain(std::env::split_paths(&path)))?;
+    let path = std::env::join_paths(directories.chain(std::env::split_paths(&path)))?;
     for command in commands {
         let mut shell = Command::new("sh");
         shell.args(["-c", command]).env("PATH", &path);

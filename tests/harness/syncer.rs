@@ -84,7 +84,7 @@ pub struct SyncerBuilder {
     data_dir: PathBuf,
     args: Vec<OsString>,
     envs: Vec<(OsString, OsString)>,
-    folder: TestDir,
+    directory: TestDir,
 }
 
 impl SyncerBuilder {
@@ -148,8 +148,8 @@ impl SyncerBuilder {
 
     /// Uses a data directory that outlives the instance, instead of a temporary one.
     #[must_use]
-    pub fn data_dir(mut self, folder: &Path) -> Self {
-        folder.clone_into(&mut self.data_dir);
+    pub fn data_dir(mut self, directory: &Path) -> Self {
+        directory.clone_into(&mut self.data_dir);
         self
     }
 
@@ -211,7 +211,7 @@ impl SyncerBuilder {
     }
 
     fn log_file(&self) -> PathBuf {
-        self.folder.path().join("etcd-syncer.log")
+        self.directory.path().join("etcd-syncer.log")
     }
 }
 
@@ -226,7 +226,7 @@ pub struct Syncer {
 impl Syncer {
     /// Returns a builder for an instance that replicates `primary` into `standby`.
     pub fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
-        let folder = TestDir::new("syncer")?;
+        let directory = TestDir::new("syncer")?;
         let mut security = Vec::new();
         // With the default, a busy test machine would decide which revisions are merged.
         let mut envs = vec![(REPLAY_LIMIT.into(), "30s".into())];
@@ -257,10 +257,10 @@ impl Syncer {
             peer_port: free_port()?,
             advertised: None,
             status_port: free_port()?,
-            data_dir: folder.path().join("data"),
+            data_dir: directory.path().join("data"),
             args: Vec::new(),
             envs,
-            folder,
+            directory,
         })
     }
 
@@ -314,14 +314,15 @@ impl Syncer {
     /// Fetches `path` from the status address, whatever the status code. An error includes an
     /// excerpt of the log.
     pub async fn get(&self, path: &str) -> Result<http::Response> {
-        let answer = http::get(&self.settings.status_address(), path).await;
-        answer.with_context(|| format!("etcd-syncer's log:\n{}\n", self.process.log_excerpt()))
+        let response = http::get(&self.settings.status_address(), path).await;
+        response.with_context(|| format!("etcd-syncer's log:\n{}\n", self.process.log_excerpt()))
     }
 
     /// Fetches and parses `/status`. Fails unless the status code is 200.
     pub async fn status(&self) -> Result<Value> {
-        let answer = self.ok("/status").await?;
-        serde_json::from_str(&answer).with_context(|| format!("/status is not JSON: {answer:?}"))
+        let response = self.ok("/status").await?;
+        serde_json::from_str(&response)
+            .with_context(|| format!("/status is not JSON: {response:?}"))
     }
 
     /// Fetches `/metrics`. Fails unless the status code is 200.
@@ -340,11 +341,11 @@ impl Syncer {
     }
 
     async fn ok(&self, path: &str) -> Result<String> {
-        let answer = self.get(path).await?;
-        if answer.status != 200 {
-            bail!("{path} answers {}: {}", answer.status, answer.body);
+        let response = self.get(path).await?;
+        if response.status != 200 {
+            bail!("{path} answers {}: {}", response.status, response.body);
         }
-        Ok(answer.body)
+        Ok(response.body)
     }
 
     /// Polls `/status` until `accepts` returns true, and returns that status.

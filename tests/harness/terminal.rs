@@ -16,7 +16,7 @@ use super::test_dir::TestDir;
 /// `PATH`.
 #[derive(Debug)]
 pub struct Terminal {
-    folder: TestDir,
+    directory: TestDir,
     path: OsString,
     variables: Vec<(String, String)>,
 }
@@ -25,14 +25,14 @@ impl Terminal {
     /// Creates a terminal that inherits this process's environment.
     pub fn new(binaries: &Binaries) -> Result<Self> {
         let programs = [Path::new(super::syncer::binary()), &binaries.etcd];
-        let folders = programs.into_iter().filter_map(Path::parent);
+        let directories = programs.into_iter().filter_map(Path::parent);
         let path = std::env::var_os("PATH").context("PATH is not set")?;
-        let folders = folders
+        let directories = directories
             .map(PathBuf::from)
             .chain(std::env::split_paths(&path));
         Ok(Self {
-            folder: TestDir::new("terminal")?,
-            path: std::env::join_paths(folders)?,
+            directory: TestDir::new("terminal")?,
+            path: std::env::join_paths(directories)?,
             variables: Vec::new(),
         })
     }
@@ -43,8 +43,8 @@ impl Terminal {
     }
 
     /// The working directory of the commands.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Starts a command in the background. Its output goes to `log` in the working directory.
@@ -52,10 +52,10 @@ impl Terminal {
         let mut shell = std::process::Command::new("bash");
         shell
             .args(["-c", &format!("exec {command}")])
-            .current_dir(self.folder())
+            .current_dir(self.directory())
             .env("PATH", &self.path)
             .envs(self.variables());
-        Process::spawn(command, shell, &self.folder().join("log"))
+        Process::spawn(command, shell, &self.directory().join("log"))
     }
 
     fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -69,7 +69,7 @@ impl Terminal {
         // Passing `script` in a variable avoids quoting it.
         let mut shell = tokio::process::Command::new("script")
             .args(["-qec", "bash -ec \"$TYPED\"", "/dev/null"])
-            .current_dir(self.folder())
+            .current_dir(self.directory())
             .env("TYPED", script)
             .env("PATH", &self.path)
             .envs(self.variables())

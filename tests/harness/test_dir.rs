@@ -17,7 +17,7 @@ impl TestDir {
         let mut dir = tempfile::Builder::new()
             .prefix(&format!("etcd-syncer-{kind}-"))
             .tempdir()
-            .with_context(|| format!("can't create a temporary folder for {kind}"))?;
+            .with_context(|| format!("cannot create a temporary folder for {kind}"))?;
         if std::env::var_os("ETCD_SYNCER_KEEP").is_some_and(|value| value == "1") {
             dir.disable_cleanup(true);
             eprintln!("keeping {}", dir.path().display());

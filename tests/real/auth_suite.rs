@@ -154,8 +154,8 @@ fn forbid(role: &str, key: &'static str, range_end: &'static str) -> AuthCall {
 }
 
 async fn change<S: Auth>(standby: &mut S, call: &AuthCall) -> Result<(), Failure> {
-    let answers = standby.change_auth(std::slice::from_ref(call)).await;
-    answers.into_iter().next().expect("an answer")
+    let responses = standby.change_auth(std::slice::from_ref(call)).await;
+    responses.into_iter().next().expect("an answer")
 }
 
 /// Makes each call twice: the first must succeed, and the second must succeed and change nothing.
@@ -178,10 +178,10 @@ async fn all_done<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()> {
 async fn all_refused<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()> {
     let before = read_store(standby).await?;
     for call in calls {
-        let answer = change(standby, call).await;
+        let response = change(standby, call).await;
         ensure!(
-            matches!(answer, Err(Failure::NotApplied(_))),
-            "{call:?}: {answer:?}"
+            matches!(response, Err(Failure::NotApplied(_))),
+            "{call:?}: {response:?}"
         );
     }
     ensure!(read_store(standby).await? == before, "they are refused");
@@ -343,8 +343,11 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
         ("clear", "", false),
         ("nobody", WORD, false),
     ] {
-        let answer = bench.lets_in(name, word).await?;
-        ensure!(answer == Some(expected), "{name} with {word:?}: {answer:?}");
+        let response = bench.lets_in(name, word).await?;
+        ensure!(
+            response == Some(expected),
+            "{name} with {word:?}: {response:?}"
+        );
     }
     // etcd-syncer's login works for an instance that has no token yet. While auth is enabled, etcd
     // refuses to remove the user or the role `root`.
@@ -381,16 +384,19 @@ async fn does_several_at_once(bench: &impl Bench) -> Result<()> {
         adds.chunk_by(AuthCall::can_run_with).count() == 1,
         "they go together"
     );
-    let answers = standby.change_auth(&adds).await;
-    ensure!(answers.iter().all(Result::is_ok), "{answers:?}");
+    let responses = standby.change_auth(&adds).await;
+    ensure!(responses.iter().all(Result::is_ok), "{responses:?}");
     let sets: Vec<_> = ["u3", "nobody", "u4"]
         .map(|name| set(name, NewPassword::Random))
         .into();
-    let answers = standby.change_auth(&sets).await;
-    ensure!(answers[0].is_ok() && answers[2].is_ok(), "{answers:?}");
+    let responses = standby.change_auth(&sets).await;
     ensure!(
-        matches!(answers[1], Err(Failure::NotApplied(_))),
-        "{answers:?}"
+        responses[0].is_ok() && responses[2].is_ok(),
+        "{responses:?}"
+    );
+    ensure!(
+        matches!(responses[1], Err(Failure::NotApplied(_))),
+        "{responses:?}"
     );
     ensure!(standby.users().await? == names, "all of them");
     Ok(())
@@ -444,28 +450,28 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     }
 
     let mut nobody = logged_in(cluster, None);
-    let answer = nobody.about().await.map_err(|failure| failure.to_string());
+    let response = nobody.about().await.map_err(|failure| failure.to_string());
     ensure!(
-        answer
+        response
             .as_ref()
             .is_err_and(|text| text.contains("--standby-password-file")),
-        "{answer:?}"
+        "{response:?}"
     );
     let wrong = Credentials {
         name: SYNCER_USER.to_owned(),
         password: Secret::new("wrong"),
     };
     let mut wrong = logged_in(cluster, Some(wrong));
-    let answer = wrong.about().await;
+    let response = wrong.about().await;
     ensure!(
-        matches!(&answer, Err(Failure::Refused(text)) if text.contains("rejected the login")),
-        "{answer:?}"
+        matches!(&response, Err(Failure::Refused(text)) if text.contains("rejected the login")),
+        "{response:?}"
     );
     change(&mut standby, &revoke(SYNCER_USER, "root")).await?;
-    let answer = standby.about().await;
+    let response = standby.about().await;
     ensure!(
-        matches!(&answer, Err(Failure::Refused(text)) if text.contains("needs role root")),
-        "{answer:?}"
+        matches!(&response, Err(Failure::Refused(text)) if text.contains("needs role root")),
+        "{response:?}"
     );
     Ok(())
 }
@@ -529,8 +535,8 @@ async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
     let asking = async {
         loop {
             standby.about().await?;
-            for answer in standby.grant(&[(LeaseId(7), 60)]).await {
-                answer?;
+            for response in standby.grant(&[(LeaseId(7), 60)]).await {
+                response?;
             }
             standby.revoke(&[LeaseId(7)]).await?;
         }
@@ -545,8 +551,8 @@ async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
 /// only.
 #[tokio::test]
 async fn login_is_repeated_when_a_jwt_expires_or_is_outdated() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let key = folder.path().join("key");
+    let directory = tempfile::tempdir()?;
+    let key = directory.path().join("key");
     std::fs::write(&key, "a key of thirty-two bytes or more")?;
     let token = format!(
         "--auth-token=jwt,priv-key={},sign-method=HS256,ttl=2s",

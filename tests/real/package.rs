@@ -6,9 +6,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-fn run(folder: &Path, script: &str) -> Result<String> {
+fn run(directory: &Path, script: &str) -> Result<String> {
     let mut shell = Command::new("sh");
-    shell.args(["-ec", script]).current_dir(folder);
+    shell.args(["-ec", script]).current_dir(directory);
     shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
     shell.env("NATIVE", crate::harness::binary());
     let output = shell.output()?;
@@ -20,25 +20,25 @@ fn run(folder: &Path, script: &str) -> Result<String> {
 /// to compress.
 #[test]
 fn packages_contain_all_files_of_an_installation() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let folder = folder.path();
-    fs::write(folder.join("binary"), "for arm64")?;
+    let directory = tempfile::tempdir()?;
+    let directory = directory.path();
+    fs::write(directory.join("binary"), "for arm64")?;
     run(
-        folder,
+        directory,
         r#""$SOURCE/deploy/package.sh" binary arm64 out "$NATIVE""#,
     )?;
     run(
-        folder,
+        directory,
         "mkdir -p usr/local; tar -xf out/*.tar.gz --strip-components=1 -C usr/local",
     )?;
     let fields = run(
-        folder,
+        directory,
         "dpkg-deb -x out/*.deb .; dpkg-deb -f out/*.deb Version Architecture",
     )?;
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(fields, format!("Version: {version}\nArchitecture: arm64\n"));
     run(
-        folder,
+        directory,
         r#"cmp etc/etcd-syncer.yaml "$SOURCE/deploy/etcd-syncer.yaml""#,
     )?;
     for (prefix, licence) in [("usr", "copyright"), ("usr/local", "LICENSE")] {
@@ -68,7 +68,7 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ("share/man/man1/etcd-syncer-promote.1.gz", ".SH OPTIONS"),
             ("share/bash-completion/completions/etcd-syncer", "promote"),
         ] {
-            let content = run(folder, &format!("gzip -dcf {prefix}/{file}"))?;
+            let content = run(directory, &format!("gzip -dcf {prefix}/{file}"))?;
             ensure!(content.contains(text), "{prefix}/{file} lacks {text:?}");
         }
     }

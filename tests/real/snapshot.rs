@@ -78,8 +78,8 @@ async fn fill(cluster: &Cluster) -> Result<i64> {
         TxnOp::delete("zz/", Some(everything)),
         TxnOp::put("zz/m", "2", None),
     ]);
-    let answer = client.txn(reput).await?;
-    let reput = answer.header().context("no header")?.revision();
+    let response = client.txn(reput).await?;
+    let reput = response.header().context("no header")?.revision();
     client.put("last", "1", None).await?;
     client.delete("last", None).await?;
     users(&mut client).await?;
@@ -165,8 +165,8 @@ async fn ask(cluster: &Cluster, version: Version, written: u64) -> Result<Answer
         auth_revision: match version {
             Version::V3_4 => None,
             Version::V3_5 | Version::V3_6 | Version::V3_7 => {
-                let answer = cluster.etcdctl(&["auth", "status"]).await?;
-                let number = answer.rsplit(' ').next().context("an empty answer")?;
+                let response = cluster.etcdctl(&["auth", "status"]).await?;
+                let number = response.rsplit(' ').next().context("an empty answer")?;
                 Some(number.trim().parse()?)
             }
         },
@@ -180,12 +180,12 @@ async fn ask(cluster: &Cluster, version: Version, written: u64) -> Result<Answer
     })
 }
 
-fn assert_as_answered(contents: &Contents, file: &DbFile, answers: &Answers) -> Result<()> {
-    assert_eq!(contents.revision.0, answers.revision);
-    assert_eq!(contents.compaction.revision().0, answers.compact_revision);
+fn assert_as_answered(contents: &Contents, file: &DbFile, responses: &Answers) -> Result<()> {
+    assert_eq!(contents.revision.0, responses.revision);
+    assert_eq!(contents.compaction.revision().0, responses.compact_revision);
     assert!(!contents.compaction.is_pending());
-    assert_eq!(contents.keys.len(), answers.keys.len());
-    for (key, (name, stored)) in contents.keys.iter().zip(&answers.keys) {
+    assert_eq!(contents.keys.len(), responses.keys.len());
+    for (key, (name, stored)) in contents.keys.iter().zip(&responses.keys) {
         let found = crate::harness::Stored {
             value: value(file, key.value)?.to_vec(),
             create_revision: key.created.0,
@@ -199,7 +199,7 @@ fn assert_as_answered(contents: &Contents, file: &DbFile, answers: &Answers) -> 
     let leases: Vec<_> = leases
         .map(|lease| (lease.id.0, lease.ttl, lease.remaining))
         .collect();
-    let granted = answers.leases.iter();
+    let granted = responses.leases.iter();
     let granted: Vec<_> = granted
         .map(|(id, lease)| (*id, lease.granted_ttl, 0))
         .collect();
@@ -208,14 +208,14 @@ fn assert_as_answered(contents: &Contents, file: &DbFile, answers: &Answers) -> 
     // etcd 3.4 stores its consistent index only with writes of keys, users and roles.
     let index = contents.raft.index.0;
     match contents.raft.term {
-        Some(_) => assert!(index > answers.applied, "{index} {answers:?}"),
-        None => assert_eq!(index, answers.written),
+        Some(_) => assert!(index > responses.applied, "{index} {responses:?}"),
+        None => assert_eq!(index, responses.written),
     }
     let alarms = contents
         .alarms
         .iter()
         .map(|(member, kind)| (member.0, *kind));
-    assert_eq!(alarms.collect::<Vec<_>>(), answers.alarms);
+    assert_eq!(alarms.collect::<Vec<_>>(), responses.alarms);
     let members = contents.cluster.members.iter().map(|member| {
         (
             member.id.0,
@@ -224,24 +224,24 @@ fn assert_as_answered(contents: &Contents, file: &DbFile, answers: &Answers) -> 
             member.is_learner,
         )
     });
-    assert_eq!(members.collect::<Vec<_>>(), answers.members);
+    assert_eq!(members.collect::<Vec<_>>(), responses.members);
     assert!(
         contents.unknown_buckets.is_empty(),
         "{:?}",
         contents.unknown_buckets
     );
-    assert_auth(contents, answers);
+    assert_auth(contents, responses);
     Ok(())
 }
 
-fn assert_auth(contents: &Contents, answers: &Answers) {
+fn assert_auth(contents: &Contents, responses: &Answers) {
     assert!(contents.auth.is_enabled());
-    if let Some(revision) = answers.auth_revision {
+    if let Some(revision) = responses.auth_revision {
         assert_eq!(contents.auth.revision(), revision);
     }
     let users = contents.auth.users().iter();
     let users = users.map(|(name, user)| (name.clone(), user.roles.clone()));
-    assert_eq!(users.collect::<BTreeMap<_, _>>(), answers.users);
+    assert_eq!(users.collect::<BTreeMap<_, _>>(), responses.users);
     let mut hashes = BTreeSet::new();
     for (name, user) in contents.auth.users() {
         match (&user.password, user.login) {
@@ -261,18 +261,18 @@ fn assert_auth(contents: &Contents, answers: &Answers) {
             permissions.map(|one| (one.kind, one.key.to_vec(), one.range_end.to_vec()));
         (name.clone(), permissions.collect())
     });
-    assert_eq!(roles.collect::<BTreeMap<_, Vec<_>>>(), answers.roles);
+    assert_eq!(roles.collect::<BTreeMap<_, Vec<_>>>(), responses.roles);
 }
 
 /// Asserts that the version-specific metadata is read: cluster and storage version, term, and
 /// voters.
-fn assert_release(contents: &Contents, answers: &Answers, version: Version) {
+fn assert_release(contents: &Contents, responses: &Answers, version: Version) {
     let release = format!("{}.0", version.minor());
     let cluster = &contents.cluster;
     assert_eq!(cluster.version.as_ref(), Some(&release));
     let is_new = matches!(version, Version::V3_6 | Version::V3_7);
     assert_eq!(cluster.storage_version, is_new.then_some(release));
-    let term = (version != Version::V3_4).then_some(answers.term);
+    let term = (version != Version::V3_4).then_some(responses.term);
     assert_eq!(contents.raft.term.map(|term| term.0), term);
     let voters = contents
         .raft
@@ -290,7 +290,7 @@ fn assert_release(contents: &Contents, answers: &Answers, version: Version) {
     assert_eq!(contents.format(), format);
 }
 
-fn assert_state(contents: &Contents, file: &DbFile, answers: &Answers) -> Result<PrimaryState> {
+fn assert_state(contents: &Contents, file: &DbFile, responses: &Answers) -> Result<PrimaryState> {
     let key = DigestKey::new(&[9; 32]);
     let settings = ResolverSettings {
         digest_key: key.clone(),
@@ -301,8 +301,8 @@ fn assert_state(contents: &Contents, file: &DbFile, answers: &Answers) -> Result
     let found = digests(file, &contents.keys, &key)?;
     let state = contents.primary_state(settings, |place, _| found[place]);
     assert_eq!(state.position(), contents.position());
-    assert_eq!(state.keys().len(), answers.keys.len());
-    for ((name, meta), (expected, stored)) in state.keys().zip(&answers.keys) {
+    assert_eq!(state.keys().len(), responses.keys.len());
+    for ((name, meta), (expected, stored)) in state.keys().zip(&responses.keys) {
         assert_eq!(name, expected.as_slice());
         assert_eq!(meta.digest, key.digest(&stored.value));
         assert_eq!(
@@ -310,12 +310,12 @@ fn assert_state(contents: &Contents, file: &DbFile, answers: &Answers) -> Result
             (stored.mod_revision, stored.lease)
         );
     }
-    for ((id, lease), (expected, answered)) in state.leases().zip(&answers.leases) {
+    for ((id, lease), (expected, answered)) in state.leases().zip(&responses.leases) {
         assert_eq!((id.0, lease.ttl()), (*expected, answered.granted_ttl));
         let attached = answered.keys.iter().map(Vec::as_slice);
         assert!(lease.keys().eq(attached), "lease {id}");
     }
-    assert_eq!(state.leases().len(), answers.leases.len());
+    assert_eq!(state.leases().len(), responses.leases.len());
     assert_eq!(state.auth(), &contents.auth);
     let alarms = state.alarms().raised();
     assert_eq!(alarms.collect::<Vec<_>>(), contents.alarms);
@@ -323,7 +323,7 @@ fn assert_state(contents: &Contents, file: &DbFile, answers: &Answers) -> Result
 }
 
 async fn check(version: Version) -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let mut cluster = Cluster::builder(version).start().await?;
     let reput = fill(&cluster).await?;
     let mut client = cluster.client().await?;
@@ -334,19 +334,19 @@ async fn check(version: Version) -> Result<()> {
     client
         .alarm(AlarmAction::Activate, AlarmType::Nospace, Some(member))
         .await?;
-    let answers = ask(&cluster, version, written).await?;
+    let responses = ask(&cluster, version, written).await?;
     assert_eq!(
         (
-            answers.alarms.len(),
-            answers.users.len(),
-            answers.roles.len()
+            responses.alarms.len(),
+            responses.users.len(),
+            responses.roles.len()
         ),
         (1, 4, 4)
     );
-    assert!(answers.leases.len() > 3 && answers.leases[&4242].keys.len() == 1);
+    assert!(responses.leases.len() > 3 && responses.leases[&4242].keys.len() == 1);
     client.auth_enable().await?;
 
-    let saved = folder.path().join("saved");
+    let saved = directory.path().join("saved");
     let path = saved.to_str().context("a temporary folder")?;
     cluster.etcdctl(&[ROOT, "snapshot", "save", path]).await?;
     let database = cluster.database(0)?;
@@ -358,9 +358,9 @@ async fn check(version: Version) -> Result<()> {
         let file = DbFile::open(&path)?;
         assert_eq!(check_hash(&file)?, form);
         let contents = read(&file)?;
-        assert_as_answered(&contents, &file, &answers)?;
-        assert_release(&contents, &answers, version);
-        let state = assert_state(&contents, &file, &answers)?;
+        assert_as_answered(&contents, &file, &responses)?;
+        assert_release(&contents, &responses, version);
+        let state = assert_state(&contents, &file, &responses)?;
         let reputs: Vec<_> = contents
             .reputs
             .iter()
@@ -374,7 +374,7 @@ async fn check(version: Version) -> Result<()> {
 
         let bytes = std::fs::read(&path)?;
         let judge = ReferenceReader::read(&bytes);
-        assert_eq!(judge.hash_kv(), answers.hash_kv);
+        assert_eq!(judge.hash_kv(), responses.hash_kv);
         assert_eq!(elements(&bytes), judge);
         assert_equal(&contents, &bytes, &judge.keyspace());
         if form == FileForm::Saved {
@@ -413,8 +413,8 @@ async fn check_compacted_tail(version: Version) -> Result<()> {
     let mut client = cluster.client().await?;
     client.put("kept", "1", None).await?;
     client.put("gone", "1", None).await?;
-    let answer = client.delete("gone", None).await?;
-    let revision = answer.header().context("no header")?.revision();
+    let response = client.delete("gone", None).await?;
+    let revision = response.header().context("no header")?.revision();
     let physical = Some(CompactionOptions::new().with_physical());
     client.compact(revision, physical).await?;
     cluster.stop(0).await?;
@@ -436,17 +436,17 @@ async fn check_compacted_tail(version: Version) -> Result<()> {
 
 /// Checks a database restored with `--bump-revision`, before its member has started.
 async fn check_bumped(version: Version) -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let cluster = Cluster::builder(version).start().await?;
     let mut client = cluster.client().await?;
     for value in ["1", "2"] {
         client.put("a", value, None).await?;
     }
     client.put("b", "1", None).await?;
-    let saved = folder.path().join("saved");
+    let saved = directory.path().join("saved");
     let path = saved.to_str().context("a temporary folder")?;
     cluster.etcdctl(&["snapshot", "save", path]).await?;
-    let restored = restore(&cluster, &saved, &folder.path().join("restored"))?;
+    let restored = restore(&cluster, &saved, &directory.path().join("restored"))?;
     let contents = read(DbFile::open(&restored)?)?;
     assert_eq!(
         (contents.revision.0, contents.compaction.revision().0),
@@ -460,7 +460,7 @@ async fn check_bumped(version: Version) -> Result<()> {
 }
 
 /// Restores `saved` with a bumped revision, and returns the path of the new database.
-fn restore(cluster: &Cluster, saved: &Path, folder: &Path) -> Result<PathBuf> {
+fn restore(cluster: &Cluster, saved: &Path, directory: &Path) -> Result<PathBuf> {
     let etcdutl = cluster.binaries()?.etcdutl.as_ref().context("etcdutl")?;
     let output = Command::new(etcdutl)
         .args([
@@ -470,7 +470,7 @@ fn restore(cluster: &Cluster, saved: &Path, folder: &Path) -> Result<PathBuf> {
             "--mark-compacted",
         ])
         .arg("--data-dir")
-        .arg(folder)
+        .arg(directory)
         .arg(saved)
         .output()?;
     ensure!(
@@ -478,7 +478,7 @@ fn restore(cluster: &Cluster, saved: &Path, folder: &Path) -> Result<PathBuf> {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    Ok(folder.join("member/snap/db"))
+    Ok(directory.join("member/snap/db"))
 }
 
 async fn check_all(version: Version) -> Result<()> {

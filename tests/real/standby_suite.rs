@@ -208,8 +208,8 @@ pub(crate) async fn claimed<B: Bench>(bench: &B) -> Result<(B::Standby, Guard)> 
 }
 
 /// Requires that the transaction was applied, and returns the guard for the next one.
-pub(crate) fn applied(answer: Result<TxnOutcome, Failure>) -> Result<Guard> {
-    match answer? {
+pub(crate) fn applied(response: Result<TxnOutcome, Failure>) -> Result<Guard> {
+    match response? {
         TxnOutcome::Applied(revision) => Ok(Guard::WrittenAt(revision)),
         other => anyhow::bail!("{other:?}"),
     }
@@ -223,10 +223,10 @@ pub(crate) async fn refused<B: Bench>(
 ) -> Result<Result<TxnOutcome, Failure>> {
     let before = bench.contents().await?;
     let revision = standby.about().await?.revision;
-    let answer = standby.write(transaction).await;
-    ensure!(bench.contents().await? == before, "{answer:?}: it writes");
-    ensure!(standby.about().await?.revision == revision, "{answer:?}");
-    Ok(answer)
+    let response = standby.write(transaction).await;
+    ensure!(bench.contents().await? == before, "{response:?}: it writes");
+    ensure!(standby.about().await?.revision == revision, "{response:?}");
+    Ok(response)
 }
 
 async fn fails_guard<B: Bench>(
@@ -234,8 +234,8 @@ async fn fails_guard<B: Bench>(
     standby: &mut B::Standby,
     transaction: &Transaction,
 ) -> Result<()> {
-    let answer = refused(bench, standby, transaction).await?;
-    ensure!(answer == Ok(TxnOutcome::GuardFailed), "{answer:?}");
+    let response = refused(bench, standby, transaction).await?;
+    ensure!(response == Ok(TxnOutcome::GuardFailed), "{response:?}");
     Ok(())
 }
 
@@ -316,8 +316,11 @@ async fn tells_an_empty_standby(bench: &impl Bench) -> Result<()> {
         if is_empty {
             applied(standby.write(&claim).await).with_context(|| format!("{shown}"))?;
         } else {
-            let answer = refused(bench, &mut standby, &claim).await?;
-            ensure!(answer == Ok(TxnOutcome::GuardFailed), "{shown}: {answer:?}");
+            let response = refused(bench, &mut standby, &claim).await?;
+            ensure!(
+                response == Ok(TxnOutcome::GuardFailed),
+                "{shown}: {response:?}"
+            );
         }
     }
     Ok(())
@@ -348,8 +351,11 @@ async fn takes_nested_writes_whole(bench: &impl Bench) -> Result<()> {
     outer.push(Nested::Txn(vec![put("x", ""), put("y", "")]));
     for writes in [flat(limit), outer.clone()] {
         let over = transaction(guard, "3", writes);
-        let answer = refused(bench, &mut standby, &over).await?;
-        ensure!(matches!(answer, Err(Failure::TooManyOps(_))), "{answer:?}");
+        let response = refused(bench, &mut standby, &over).await?;
+        ensure!(
+            matches!(response, Err(Failure::TooManyOps(_))),
+            "{response:?}"
+        );
     }
     outer.remove(0);
     applied(standby.write(&transaction(guard, "4", outer)).await)?;
@@ -371,8 +377,11 @@ async fn keeps_values(bench: &impl Bench) -> Result<()> {
     );
     ensure!(Guard::WrittenAt(*revision) == guard, "{contents:?}");
     let missing = transaction(guard, "3", vec![put("c", "1"), kept("missing")]);
-    let answer = refused(bench, &mut standby, &missing).await?;
-    ensure!(matches!(answer, Err(Failure::Diverged(_))), "{answer:?}");
+    let response = refused(bench, &mut standby, &missing).await?;
+    ensure!(
+        matches!(response, Err(Failure::Diverged(_))),
+        "{response:?}"
+    );
     Ok(())
 }
 
@@ -400,12 +409,12 @@ async fn deletes_ranges(bench: &impl Bench) -> Result<()> {
     // etcd rejects a transaction that puts and deletes the same key, including the checkpoint.
     for range in [between("a", "c"), reserved::range()] {
         let both = transaction(guard, "2", vec![put("b", "2"), delete(range)]);
-        let answer = refused(bench, &mut standby, &both).await?;
-        ensure!(matches!(answer, Err(Failure::Refused(_))), "{answer:?}");
+        let response = refused(bench, &mut standby, &both).await?;
+        ensure!(matches!(response, Err(Failure::Refused(_))), "{response:?}");
     }
     let twice = transaction(guard, "2", vec![put("b", "2"), put("b", "3")]);
-    let answer = refused(bench, &mut standby, &twice).await?;
-    ensure!(matches!(answer, Err(Failure::Refused(_))), "{answer:?}");
+    let response = refused(bench, &mut standby, &twice).await?;
+    ensure!(matches!(response, Err(Failure::Refused(_))), "{response:?}");
     Ok(())
 }
 
@@ -507,8 +516,11 @@ async fn refuses_what_is_too_large(bench: &impl Bench) -> Result<()> {
     for bytes in [(3 << 19) + 1, 3 << 20] {
         let value = Value::Given(vec![0; bytes].into());
         let write = Nested::Op(put_value("large", value));
-        let answer = refused(bench, &mut standby, &transaction(guard, "1", vec![write])).await?;
-        ensure!(matches!(answer, Err(Failure::TooLarge(_))), "{answer:?}");
+        let response = refused(bench, &mut standby, &transaction(guard, "1", vec![write])).await?;
+        ensure!(
+            matches!(response, Err(Failure::TooLarge(_))),
+            "{response:?}"
+        );
     }
     let value = Value::Given(vec![0; 1 << 20].into());
     let write = Nested::Op(put_value("large", value));

@@ -32,10 +32,10 @@ async fn revisions_are_preserved_through_a_burst() -> Result<()> {
     let builder = Syncer::builder(&primary, &standby)?.default_replay_limit();
     let builder = builder.args(standby.ordered_args()?);
     let (mut syncer, _) = Box::pin(attach_within(&primary, builder, WITHIN)).await?;
-    let began = Instant::now();
+    let started = Instant::now();
     let work = async |_| {
         let mut kv = client.kv_client();
-        while began.elapsed() < Duration::from_secs(10) {
+        while started.elapsed() < Duration::from_secs(10) {
             let key = format!("k/{}", fastrand::u8(..200));
             match fastrand::u8(..5) {
                 0 => drop(kv.delete(key, None).await?),
@@ -49,7 +49,7 @@ async fn revisions_are_preserved_through_a_burst() -> Result<()> {
     let status = holds(&mut syncer, last).await?;
     println!(
         "{last} revisions, all there {:.1?} after the first",
-        began.elapsed()
+        started.elapsed()
     );
     let (_, mut found) = read_keys(&standby.client().await?).await?;
     found.retain(|key, _| !key.starts_with(META_PREFIX));

@@ -22,11 +22,11 @@ pub(crate) async fn install(script: &str) -> Result<PathBuf> {
 }
 
 /// Runs `go` in a directory below `tests/soak`.
-pub(crate) async fn go(folder: &str, args: &[&str]) -> Result<()> {
+pub(crate) async fn go(directory: &str, args: &[&str]) -> Result<()> {
     let soak = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/soak");
     let mut go = Command::new("go");
     go.args(args).env("CGO_ENABLED", "0");
-    go.current_dir(soak.join(folder));
+    go.current_dir(soak.join(directory));
     let status = go.status().await.context("run go")?;
     ensure!(status.success(), "go {args:?}: {status}");
     Ok(())

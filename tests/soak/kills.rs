@@ -214,8 +214,8 @@ impl World {
 async fn kills(from: Version, to: Version, seed: u64) -> Result<()> {
     let kills = std::env::var("ETCD_SYNCER_TEST_KILLS");
     let kills = kills.ok().map_or(Ok(KILLS), |kills| kills.parse())?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let started = Instant::now();
     let mut world = World::start(from, to, seed, dump.to_str().context("a path")?).await?;
     let load = Load::start(&world.primary, seed).await?;

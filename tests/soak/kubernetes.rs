@@ -113,7 +113,7 @@ impl World {
     async fn informed(&mut self) -> Result<Duration> {
         let stored = self.stored().await?;
         self.clients.send_command("list").await?;
-        let began = Instant::now();
+        let started = Instant::now();
         eventually("informers and lists are right", RIGHT_WITHIN, async || {
             for order in ["seen", "list"] {
                 let found = self.clients.send_command(order).await?;
@@ -127,7 +127,7 @@ impl World {
             Ok(())
         })
         .await?;
-        Ok(began.elapsed())
+        Ok(started.elapsed())
     }
 
     /// Runs the clients on the standby, then checks everything that they observed since they

@@ -41,9 +41,11 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
     tokio::spawn(async move {
         let mut next = 0;
         loop {
-            while let Ok(Some(answer)) = stream.message().await {
-                next = answer.header().map_or(next, |header| header.revision() + 1);
-                noted.note(answer.events());
+            while let Ok(Some(response)) = stream.message().await {
+                next = response
+                    .header()
+                    .map_or(next, |header| header.revision() + 1);
+                noted.note(response.events());
             }
             // The member is down: resume the watch on another member.
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -22,8 +22,8 @@ async fn weigh(standby: &Cluster) -> Result<JoinHandle<BTreeMap<&'static str, u6
     let mut stream = client.watch("", Some(options)).await?;
     Ok(tokio::spawn(async move {
         let mut weights = BTreeMap::new();
-        while let Ok(Some(answer)) = stream.message().await {
-            let puts = answer.events().iter();
+        while let Ok(Some(response)) = stream.message().await {
+            let puts = response.events().iter();
             let puts = puts.filter(|event| event.event_type() == EventType::Put);
             for kv in puts.filter_map(|event| event.kv()) {
                 let what = match kv.key().strip_prefix(OURS) {

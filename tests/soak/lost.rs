@@ -68,12 +68,12 @@ async fn keep_alive(ids: Vec<i64>, at: watch::Receiver<Client>, stop: Arc<Atomic
         let client = at.borrow().clone();
         let renewing = async {
             let mut leases = client.lease_client();
-            let (mut keeper, mut answers) = leases.keep_alive(ids[0]).await.ok()?;
+            let (mut keeper, mut responses) = leases.keep_alive(ids[0]).await.ok()?;
             for id in &ids {
                 keeper.id = *id;
                 keeper.keep_alive().await.ok()?;
-                let answer = answers.message().await.ok()??;
-                if answer.ttl() <= 0 {
+                let response = responses.message().await.ok()??;
+                if response.ttl() <= 0 {
                     lost.insert(*id);
                 }
             }
@@ -99,11 +99,11 @@ async fn write(client: Client, writer: usize, total: Arc<AtomicUsize>) -> Vec<(S
     for number in 0.. {
         ticks.tick().await;
         let key = format!("new/{writer}/{number}");
-        let Ok(answer) = kv.put(key.as_str(), "", None).await else {
+        let Ok(response) = kv.put(key.as_str(), "", None).await else {
             break;
         };
         total.fetch_add(1, Ordering::Relaxed);
-        let revision = answer.header().map_or(0, |header| header.revision());
+        let revision = response.header().map_or(0, |header| header.revision());
         acknowledged.push((key, revision));
     }
     acknowledged

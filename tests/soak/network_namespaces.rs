@@ -36,7 +36,7 @@ fn run(command: &str) -> Result<()> {
     let mut words = command.split_whitespace();
     let program = words.next().context("no program")?;
     let output = Command::new(program).args(words).output();
-    let output = output.with_context(|| format!("can't run {program}"))?;
+    let output = output.with_context(|| format!("cannot run {program}"))?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command}: {errors}");
     Ok(())

@@ -61,7 +61,7 @@ async fn lose(pair: &mut Pair, network: &Network, cut: &[To]) -> Result<()> {
     for to in cut {
         network.set(number, *to, true)?;
     }
-    let began = Instant::now();
+    let started = Instant::now();
     if cut == [To::Other] {
         tokio::time::sleep(LONG).await;
         ensure!(pair.turns()? == turns, "a takeover without need");
@@ -69,7 +69,7 @@ async fn lose(pair: &mut Pair, network: &Network, cut: &[To]) -> Result<()> {
         wait_phase(&mut pair.replicas[1 - holder], "streaming").await?;
         println!(
             "{cut:?}: the other one writes after {:.1?}",
-            began.elapsed()
+            started.elapsed()
         );
         tokio::time::sleep(LONG).await;
         ensure!(

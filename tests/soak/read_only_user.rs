@@ -41,7 +41,7 @@ async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<
     syncer.kill()?;
     let args = [&args.each_ref().map(String::as_str)[..], &["--dry-run"]].concat();
     let refused = command("promote", &standby, &args).await?;
-    let said = String::from_utf8(refused.stderr)?;
-    ensure!(said.contains("the primary accepts writes"), "{said}");
+    let printed = String::from_utf8(refused.stderr)?;
+    ensure!(printed.contains("the primary accepts writes"), "{printed}");
     Ok(())
 }

@@ -135,7 +135,7 @@ async fn compare(from: Version, to: Version) -> Result<()> {
         let (total, stop) = (Arc::clone(&total), Arc::clone(&stop));
         workers.spawn(write(client.clone(), worker, total, stop));
     }
-    let began = Instant::now();
+    let start_time = Instant::now();
     for round in 0..ROUNDS {
         let how: &[&str] = if round % 2 == 0 { &[] } else { &["--quick"] };
         let (code, report) = check(&primary, &standby, how).await?;
@@ -146,7 +146,7 @@ async fn compare(from: Version, to: Version) -> Result<()> {
         );
     }
     let written = total.load(Ordering::Relaxed) as f64;
-    let rate = written / began.elapsed().as_secs_f64();
+    let rate = written / start_time.elapsed().as_secs_f64();
     println!("{from} -> {to}: {ROUNDS} comparisons under {rate:.0} writes/s, no difference");
 
     plant(&standby).await?;

@@ -47,7 +47,7 @@ async fn keep(client: Client, keeper: usize, alive: Arc<Alive>) -> Result<()> {
         let ids = alive.of(keeper);
         if let Some(first) = ids.first() {
             let opened = client.lease_client().keep_alive(*first).await;
-            let (mut keeper, mut answers) = match opened {
+            let (mut keeper, mut responses) = match opened {
                 Ok(opened) => opened,
                 // The first lease was just revoked.
                 Err(_) => continue,
@@ -55,7 +55,7 @@ async fn keep(client: Client, keeper: usize, alive: Arc<Alive>) -> Result<()> {
             let count = ids.len();
             let reading = async move {
                 for _ in 0..count {
-                    answers.message().await?.context("the stream ended")?;
+                    responses.message().await?.context("the stream ended")?;
                 }
                 anyhow::Ok(())
             };

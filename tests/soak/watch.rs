@@ -21,8 +21,8 @@ const SOON: Duration = Duration::from_secs(120);
 const ROUTE: Route = Route::ToPrimaryClients;
 
 async fn revision(client: &Client) -> Result<i64> {
-    let answer = client.kv_client().get("any", None).await?;
-    Ok(answer.header().context("a header")?.revision())
+    let response = client.kv_client().get("any", None).await?;
+    Ok(response.header().context("a header")?.revision())
 }
 
 async fn watching(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<Syncer> {
@@ -176,13 +176,13 @@ async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> R
     let writers = (0..64).map(|_| async {
         let mut longest = Duration::ZERO;
         loop {
-            let (key, began) = (format!("load/{}", fastrand::u32(..10_000)), Instant::now());
-            let answer = client
+            let (key, started) = (format!("load/{}", fastrand::u32(..10_000)), Instant::now());
+            let response = client
                 .kv_client()
                 .put(key, vec![fastrand::u8(..); bytes], None)
                 .await?;
-            longest = longest.max(began.elapsed());
-            if is_over(answer.header().context("a header")?.revision()) {
+            longest = longest.max(started.elapsed());
+            if is_over(response.header().context("a header")?.revision()) {
                 return anyhow::Ok(longest);
             }
         }
@@ -287,12 +287,12 @@ async fn watch_is_closed_while_the_standby_is_stalled() -> Result<()> {
 async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
     let (primary, mut standby) = pair(Version::V3_6, 1, Version::V3_6).await?;
     let mut syncer = watching(&primary, &mut standby, &[]).await?;
-    let (client, began) = (primary.client().await?, Instant::now());
+    let (client, started) = (primary.client().await?, Instant::now());
     syncer.kill()?;
-    let alone = load(&client, 256, |_| began.elapsed().as_secs() >= 60).await?;
+    let alone = load(&client, 256, |_| started.elapsed().as_secs() >= 60).await?;
     let behind = revision(&client).await?;
     syncer.respawn()?;
-    let beside = load(&client, 256, |_| began.elapsed().as_secs() >= 90).await?;
+    let beside = load(&client, 256, |_| started.elapsed().as_secs() >= 90).await?;
     let (written, rested) = (revision(&client).await? - behind, Instant::now());
     println!(
         "{behind} revisions behind; longest put alone {alone:?}, and of the {written} in the next 30 s {beside:?}"
@@ -310,10 +310,10 @@ async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the folder of an etcd 3.3 in ETCD_SYNCER_TEST_ETCD_3_3"]
 async fn etcd_3_3_moves_to_3_7() -> Result<()> {
-    let folder = PathBuf::from(std::env::var("ETCD_SYNCER_TEST_ETCD_3_3")?);
+    let directory = PathBuf::from(std::env::var("ETCD_SYNCER_TEST_ETCD_3_3")?);
     let binaries = Binaries {
-        etcd: folder.join("etcd"),
-        etcdctl: folder.join("etcdctl"),
+        etcd: directory.join("etcd"),
+        etcdctl: directory.join("etcdctl"),
         etcdutl: None,
         version: "3.3".to_owned(),
     };

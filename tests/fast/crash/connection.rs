@@ -203,8 +203,8 @@ impl FaultyConnection {
     }
 }
 
-fn only<T>(mut answers: Vec<Result<T, Failure>>) -> Result<T, Failure> {
-    answers.pop().expect("one answer")
+fn only<T>(mut responses: Vec<Result<T, Failure>>) -> Result<T, Failure> {
+    responses.pop().expect("one answer")
 }
 
 impl Standby for FaultyConnection {
@@ -219,9 +219,9 @@ impl Standby for FaultyConnection {
         // Each link of a chain counts as a separate call, so that a chain can be interrupted after
         // any link.
         for links in 0..transaction.links.len() {
-            let mut begun = transaction.clone();
-            begun.links.truncate(links);
-            let write = async |this: &mut Self| this.keys.write(&begun).await;
+            let mut started = transaction.clone();
+            started.links.truncate(links);
+            let write = async |this: &mut Self| this.keys.write(&started).await;
             if let partial @ TxnOutcome::Partial { .. } = self.write_one("link", write).await? {
                 return Ok(partial);
             }
@@ -319,13 +319,13 @@ impl Auth for FaultyConnection {
     }
 
     async fn change_auth(&mut self, calls: &[AuthCall]) -> Vec<Result<(), Failure>> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for call in calls {
             let call = std::slice::from_ref(call);
             let change = async |this: &mut Self| only(this.users.change_auth(call).await);
-            answers.push(self.write_one("users", change).await);
+            responses.push(self.write_one("users", change).await);
         }
-        answers
+        responses
     }
 
     fn leave_endpoint(&mut self) {}
@@ -333,13 +333,13 @@ impl Auth for FaultyConnection {
 
 impl Leases for FaultyConnection {
     async fn grant(&mut self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for lease in leases {
             let lease = std::slice::from_ref(lease);
             let grant = async |this: &mut Self| only(this.keys.grant(lease).await);
-            answers.push(self.write_one("grant", grant).await);
+            responses.push(self.write_one("grant", grant).await);
         }
-        answers
+        responses
     }
 
     async fn list_leases(&mut self) -> Result<Vec<LeaseId>, Failure> {

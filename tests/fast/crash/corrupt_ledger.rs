@@ -44,13 +44,13 @@ fn standby(keys: &Keys, revision: i64) -> FakeStandby {
 
 async fn verdict(keys: &Keys) -> Verdict {
     let standby = standby(keys, 1_000);
-    let began = Instant::now();
+    let started = Instant::now();
     let verdict = match instance::claim_standby(standby).await {
         Err(error) => Verdict::Refused(error),
         Ok(replica) if replica.checkpoint().is_by_content() => Verdict::Damaged,
         Ok(replica) => Verdict::Loaded(Box::new(replica)),
     };
-    assert!(began.elapsed() < LONGEST, "{:?}", began.elapsed());
+    assert!(started.elapsed() < LONGEST, "{:?}", started.elapsed());
     verdict
 }
 
@@ -393,7 +393,7 @@ async fn out_of_range_record_counts_are_rejected() {
 /// Resumes replication from a damaged ledger, and checks that the standby ends up correct.
 async fn mend(standby: FakeStandby, what: &str) {
     let run: Run = stream::resume_from(standby, what).await;
-    let began = Checkpoint::decode(&run.moments[0].checkpoint).unwrap();
-    assert!(began.is_by_content(), "{what}");
+    let started = Checkpoint::decode(&run.moments[0].checkpoint).unwrap();
+    assert!(started.is_by_content(), "{what}");
     stream::check_end(&run).await;
 }

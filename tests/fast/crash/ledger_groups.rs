@@ -100,7 +100,7 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
 #[tokio::test(start_paused = true)]
 async fn a_stored_group_is_resumed() {
     let primary = primary();
-    if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
+    if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
         let way = FaultyConnection::new(
             FakeStandby::new(),
             Counted::Writes,
@@ -110,7 +110,7 @@ async fn a_stored_group_is_resumed() {
         dead.run_until_cancelled(replicate(&way, &primary, 40))
             .await;
         std::fs::write(
-            Path::new(&folder).join("in-a-group.txt"),
+            Path::new(&directory).join("in-a-group.txt"),
             text_of(&way.keys),
         )
         .unwrap();

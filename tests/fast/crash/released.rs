@@ -249,7 +249,7 @@ async fn a_promotion_is_finished_from_every_step() {
         assert_eq!(is_separate, phase == "promotion-open", "{phase}");
         drop(standby);
         assert_eq!(
-            promotion::begun(&way).unwrap().step,
+            promotion::started(&way).unwrap().step,
             PromotionStep::Open,
             "{phase}"
         );
@@ -285,7 +285,7 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
             .map(|format| FaultyConnection::new(stored(format, phase), Counted::Writes, []));
         for way in [&way, &five, &six] {
             promotion::promote_after(way, frozen).await.unwrap();
-            let record = promotion::begun(way).unwrap();
+            let record = promotion::started(way).unwrap();
             let merged = record.checkpoint.merged().unwrap();
             assert_eq!(
                 (merged.first.0, merged.last.0, record.rewritten_keys),

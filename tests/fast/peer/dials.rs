@@ -65,14 +65,14 @@ async fn dial_is_retried_until_the_member_knows_the_learner() {
     let member = FakeMember::start(7).await;
     let not_yet = refusal(404, Some(CLUSTER), "error sender not found");
     member.set_reply("/raft/stream/", not_yet);
-    let begun = Instant::now();
+    let started = Instant::now();
     let learner = Learner::joined(&[&member]).await;
     eventually(|| dials(&member) == 4).await;
     // Dials happen at 0, 100, 300 and 700 ms, plus jitter.
     assert!(
-        begun.elapsed() >= Duration::from_millis(700),
+        started.elapsed() >= Duration::from_millis(700),
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
     member.set_reply("/raft/stream/", Reply::Stream);
     member.await_streams("message", 1).await;

@@ -42,7 +42,7 @@ async fn ask_everything(learner: &Learner, member: &FakeMember) -> Vec<(String, 
         "/nothing",
     ];
     let full = raft_headers(member.id);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for path in paths {
         for method in ["GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS"] {
             for missing in 0..=full.len() {
@@ -58,12 +58,12 @@ async fn ask_everything(learner: &Learner, member: &FakeMember) -> Vec<(String, 
                 }
                 let what = format!("{method} {path} without header {missing}");
                 let headers = borrowed(&headers);
-                let answer = call(learner.address, method, path, &headers, b"x").await;
-                answers.push((what.clone(), answer.expect(&what)));
+                let response = call(learner.address, method, path, &headers, b"x").await;
+                responses.push((what.clone(), response.expect(&what)));
             }
         }
     }
-    answers
+    responses
 }
 
 #[tokio::test]
@@ -84,9 +84,13 @@ async fn h01_and_h02_no_response_has_status_410_or_403() {
     member.set_reply("/members", Reply::Hang);
     learner.transport.set_members(learner.roster(&[]));
     let without = ask_everything(&learner, &member).await;
-    for (what, answer) in [before, joined, removed, without].concat_all() {
-        assert!(STATUSES.contains(&answer.status), "{what}: {}", answer.head);
-        assert!(![403, 410].contains(&answer.status), "{what}");
+    for (what, response) in [before, joined, removed, without].concat_all() {
+        assert!(
+            STATUSES.contains(&response.status),
+            "{what}: {}",
+            response.head
+        );
+        assert!(![403, 410].contains(&response.status), "{what}");
     }
 }
 
@@ -198,10 +202,10 @@ async fn h07_and_h08_hashkv_always_returns_404() {
     for body in [&b""[..], b"{}", br#"{"revision":5}"#] {
         for method in ["GET", "POST"] {
             let path = "/members/hashkv";
-            let answer = call(learner.address, method, path, &borrowed(&headers), body).await;
-            let answer = answer.unwrap();
+            let response = call(learner.address, method, path, &borrowed(&headers), body).await;
+            let response = response.unwrap();
             assert_eq!(
-                (answer.status, answer.body.as_str()),
+                (response.status, response.body.as_str()),
                 (404, "404 page not found\n")
             );
         }
@@ -228,8 +232,8 @@ async fn h09_no_member_attributes_are_proposed() {
 async fn h10_term_above_the_leaders_is_never_sent() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    let answer = |term| outgoing(member.id, MessageKind::HeartbeatResp, term, 0);
-    let refused = learner.transport.send(member.id, &answer(1));
+    let response = |term| outgoing(member.id, MessageKind::HeartbeatResp, term, 0);
+    let refused = learner.transport.send(member.id, &response(1));
     let highest = Term(0);
     assert_eq!(
         refused,
@@ -250,10 +254,10 @@ async fn h10_term_above_the_leaders_is_never_sent() {
     member.write("message", &encode_message(&vote)).await;
     let dropped = || learner.transport.stats().messages_dropped.value() == 1;
     eventually(dropped).await;
-    messages.push(answer(9));
+    messages.push(response(9));
     assert_refused(&learner, &member, messages).await;
     learner.receive_append_from(&member, 3, 10).await;
-    assert_eq!(learner.transport.send(member.id, &answer(3)), Ok(()));
+    assert_eq!(learner.transport.send(member.id, &response(3)), Ok(()));
 }
 
 #[tokio::test]
@@ -293,9 +297,9 @@ async fn h12_version_responds_immediately_even_if_members_hang() {
     let learner = Learner::joined(&[&member]).await;
     eventually(|| !member.requests("/version").is_empty()).await;
     for _ in 0..20 {
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(get(learner.address, "/version", &[]).await.status, 200);
-        assert!(begun.elapsed() < Duration::from_secs(2));
+        assert!(started.elapsed() < Duration::from_secs(2));
     }
 }
 
@@ -304,11 +308,11 @@ async fn h14_member_list_is_never_served() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let learner = Learner::start(config()).await;
     let is_json =
-        |answer: &RawResponse| serde_json::from_str::<serde_json::Value>(&answer.body).is_ok();
+        |response: &RawResponse| serde_json::from_str::<serde_json::Value>(&response.body).is_ok();
     assert!(!is_json(&get(learner.address, "/members", &[]).await));
     learner.join(&[&a, &b]);
-    let answer = get(learner.address, "/members", &[]).await;
-    assert!(answer.status == 503 && !is_json(&answer));
+    let response = get(learner.address, "/members", &[]).await;
+    assert!(response.status == 503 && !is_json(&response));
     // An empty list from a member is not adopted.
     let cluster = "X-Etcd-Cluster-Id: 1db583717a902f9c\r\n";
     for member in [&a, &b] {
@@ -323,9 +327,9 @@ async fn h14_member_list_is_never_served() {
 async fn h15_downgrade_returns_404_and_cluster_version_is_mirrored() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
-    let answer = get(learner.address, "/downgrade/enabled", &[]).await;
+    let response = get(learner.address, "/downgrade/enabled", &[]).await;
     assert_eq!(
-        (answer.status, answer.body.as_str()),
+        (response.status, response.body.as_str()),
         (404, "404 page not found\n")
     );
     for theirs in ["3.4.0", "not_decided", "3.5.0"] {
@@ -354,16 +358,16 @@ async fn h16_acks_are_durable_and_rejections_are_rate_limited() {
     assert_eq!(learner.transport.send(member.id, &ack(20)), Ok(()));
     let mut reject = ack(2000);
     reject.reject = true;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut passed = 0;
     while passed < 3 {
         passed += u32::from(learner.transport.send(member.id, &reject).is_ok());
         tokio::task::yield_now().await;
     }
     assert!(
-        begun.elapsed() >= Duration::from_millis(200),
+        started.elapsed() >= Duration::from_millis(200),
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
 }
 
@@ -375,18 +379,18 @@ async fn h18_a_heartbeat_context_is_echoed_exactly_or_not_at_all() {
     let beat = heartbeat(member.id, 2, b"8 bytes.");
     member.write("message", &encode_message(&beat)).await;
     assert_eq!(learner.recv_message().await, beat);
-    let answer = |to, context: &[u8]| {
-        let mut answer = outgoing(to, MessageKind::HeartbeatResp, 2, 0);
-        answer.context = Bytes::copy_from_slice(context);
-        answer
+    let response = |to, context: &[u8]| {
+        let mut response = outgoing(to, MessageKind::HeartbeatResp, 2, 0);
+        response.context = Bytes::copy_from_slice(context);
+        response
     };
     let mut wrong: Vec<Message> = (1..8)
-        .map(|n| answer(member.id, &b"8 bytes."[..n]))
+        .map(|n| response(member.id, &b"8 bytes."[..n]))
         .collect();
-    wrong.push(answer(member.id, b"8 bytes.9"));
-    wrong.push(answer(member.id, b"8 bytes,"));
+    wrong.push(response(member.id, b"8 bytes.9"));
+    wrong.push(response(member.id, b"8 bytes,"));
     assert_refused(&learner, &member, wrong).await;
-    let strange = answer(other.id, b"8 bytes.");
+    let strange = response(other.id, b"8 bytes.");
     assert_eq!(
         learner.transport.send(other.id, &strange),
         Err(Refused::Context)
@@ -394,7 +398,7 @@ async fn h18_a_heartbeat_context_is_echoed_exactly_or_not_at_all() {
     assert_eq!(
         learner
             .transport
-            .send(member.id, &answer(member.id, b"8 bytes.")),
+            .send(member.id, &response(member.id, b"8 bytes.")),
         Ok(())
     );
 }
@@ -441,9 +445,9 @@ async fn h19_leaders_last_index_is_forgotten_on_disconnect() {
 async fn nothing_is_sent_before_joining_or_while_muted() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::start(config()).await;
-    let answer = outgoing(member.id, MessageKind::HeartbeatResp, 2, 0);
+    let response = outgoing(member.id, MessageKind::HeartbeatResp, 2, 0);
     assert_eq!(
-        learner.transport.send(member.id, &answer),
+        learner.transport.send(member.id, &response),
         Err(Refused::NotJoined)
     );
     learner.join(&[&member]);
@@ -451,7 +455,7 @@ async fn nothing_is_sent_before_joining_or_while_muted() {
     learner.transport.set_muted(true);
     let mut stream = learner.dialled_by(&member, "message").await;
     assert_eq!(
-        learner.transport.send(member.id, &answer),
+        learner.transport.send(member.id, &response),
         Err(Refused::Muted)
     );
     assert!(
@@ -460,7 +464,7 @@ async fn nothing_is_sent_before_joining_or_while_muted() {
             .is_err()
     );
     learner.transport.set_muted(false);
-    assert_eq!(learner.transport.send(member.id, &answer), Ok(()));
+    assert_eq!(learner.transport.send(member.id, &response), Ok(()));
     let unknown = outgoing(
         etcd_syncer::etcd::ids::MemberId(77),
         MessageKind::HeartbeatResp,

@@ -78,8 +78,8 @@ pub(crate) fn port(listener: TcpListener) -> Arc<HttpServer> {
 impl Learner {
     /// Starts a transport that has not joined. Uses a temporary spool unless `config` has one.
     pub(crate) async fn start(mut config: TransportConfig) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let own = || folder.path().join("spool");
+        let directory = tempfile::tempdir().unwrap();
+        let own = || directory.path().join("spool");
         let spool = config.spool.get_or_insert_with(own).clone();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -96,7 +96,7 @@ impl Learner {
             inbox,
             address,
             spool,
-            _folder: folder,
+            _folder: directory,
             ended,
             run,
         }
@@ -178,8 +178,8 @@ impl Learner {
 
     /// Whether responses to this member are being withheld after a failed snapshot.
     pub(crate) fn is_paused(&self, member: &FakeMember) -> bool {
-        let answer = outgoing(member.id, MessageKind::HeartbeatResp, 1, 0);
-        match self.transport.send(member.id, &answer) {
+        let response = outgoing(member.id, MessageKind::HeartbeatResp, 1, 0);
+        match self.transport.send(member.id, &response) {
             Err(Refused::Paused { to }) => to == member.id,
             _ => false,
         }
@@ -221,8 +221,8 @@ impl Learner {
     pub(crate) async fn receive_append_from(&mut self, leader: &FakeMember, term: u64, index: u64) {
         let message = append(leader.id, term, index);
         let bytes = prost::Message::encode_to_vec(&message);
-        let answer = self.posted_by(leader, "/raft", &bytes).await.unwrap();
-        assert_eq!(answer.status, 204);
+        let response = self.posted_by(leader, "/raft", &bytes).await.unwrap();
+        assert_eq!(response.status, 204);
         assert_eq!(self.recv_message().await, message);
         self.transport.set_durable(RaftIndex(index));
     }

@@ -90,8 +90,8 @@ impl Stage {
     /// Sends a message from the leader.
     async fn say(&self, message: &Message) {
         let bytes = message.encode_to_vec();
-        let answer = self.learner.posted_by(&self.leader, "/raft", &bytes).await;
-        assert_eq!(answer.unwrap().status, 204);
+        let reply = self.learner.posted_by(&self.leader, "/raft", &bytes).await;
+        assert_eq!(reply.unwrap().status, 204);
     }
 
     /// Receives the learner's next message.
@@ -190,8 +190,8 @@ async fn snapshot_beyond_the_log_is_installed_and_the_learner_resumes() {
     stage.learner.await_spooled(&[]).await;
     // Messages are processed again.
     stage.say(&beat).await;
-    let answer = stage.hear().await;
-    assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
+    let reply = stage.hear().await;
+    assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
     stage.running.stop.cancel();
     assert!(matches!(stage.running.end().await, LearnerEnd::Stopped));
 }
@@ -204,8 +204,8 @@ async fn stuck_standby_aborts_the_request_and_stops_responses() {
     let leader = stage.leader.id;
     let beat = heartbeat(leader, 4, b"12345678");
     stage.say(&beat).await;
-    let answer = stage.hear().await;
-    assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
+    let reply = stage.hear().await;
+    assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
     stage.running.trouble.send_replace(Some("no space".into()));
     tokio::time::sleep(A_WHILE).await;
     stage.say(&beat).await;
@@ -218,8 +218,8 @@ async fn stuck_standby_aborts_the_request_and_stops_responses() {
     snapshot.installed.notify();
     assert_eq!(stage.hear().await, stage.ack(4, 400));
     stage.say(&beat).await;
-    let answer = stage.hear().await;
-    assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
+    let reply = stage.hear().await;
+    assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
 }
 
 /// The leader's connections break during the installation, so it does not learn of the result and
@@ -239,8 +239,8 @@ async fn installed_snapshot_is_acked_when_the_leader_sends_another() {
     eventually(|| transport.stats().snapshots_installed.value() == 1).await;
     // No acknowledgement yet: the leader may have restarted with a shorter log.
     stage.say(&heartbeat(leader, 4, b"12345678")).await;
-    let answer = stage.hear().await;
-    assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
+    let reply = stage.hear().await;
+    assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
 
     let mut upload = stage.learner.upload_by(&stage.leader).await;
     let envelope = etcd_syncer::peer::codec::encode_message(&snapshot_message(leader, 4, 420));
@@ -300,8 +300,8 @@ async fn snapshot_without_the_learner_halts_and_mutes() {
         end.to_string().contains("does not include this learner"),
         "{end}"
     );
-    let answer = outgoing(stage.leader.id, MessageKind::HeartbeatResp, 4, 0);
-    let sent = stage.learner.transport.send(stage.leader.id, &answer);
+    let reply = outgoing(stage.leader.id, MessageKind::HeartbeatResp, 4, 0);
+    let sent = stage.learner.transport.send(stage.leader.id, &reply);
     assert_eq!(sent, Err(Refused::Muted));
     assert!(upload.response().await.is_none());
     stage.learner.await_spooled(&[]).await;

@@ -53,10 +53,10 @@ fn mutate(random: &mut fastrand::Rng, bytes: &mut Vec<u8>) {
 async fn poke(address: SocketAddr, bytes: &[u8]) -> Option<u16> {
     let mut tcp = TcpStream::connect(address).await.ok()?;
     tcp.write_all(bytes).await.ok()?;
-    let mut answer = [0; 64];
-    let read = timeout(Duration::from_millis(20), tcp.read(&mut answer)).await;
+    let mut response = [0; 64];
+    let read = timeout(Duration::from_millis(20), tcp.read(&mut response)).await;
     let length = read.ok()?.ok()?;
-    let text = String::from_utf8_lossy(&answer[..length]).into_owned();
+    let text = String::from_utf8_lossy(&response[..length]).into_owned();
     text.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()
 }
 
@@ -94,8 +94,8 @@ async fn random_and_corrupted_requests_do_no_harm() {
     let before = resident_bytes();
     let mut random = fastrand::Rng::with_seed(1);
     let requests = valid_requests();
-    let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(3) {
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(3) {
         let batch = (0..8).map(|_| {
             let mut bytes = requests[random.usize(0..requests.len())].clone();
             if random.u8(0..8) == 0 {
@@ -145,13 +145,13 @@ async fn oversized_requests_are_rejected() {
         None | Some(400 | 413)
     ));
     let large = vec![0; 1 << 21];
-    let answer = learner.posted_by(&member, "/raft", &large).await;
-    assert!(answer.is_none_or(|answer| answer.status == 413));
+    let response = learner.posted_by(&member, "/raft", &large).await;
+    assert!(response.is_none_or(|response| response.status == 413));
     let envelope = [&[0; 4][..], &[0xff; 4], &[0; 1 << 16]].concat();
-    let answer = learner
+    let response = learner
         .posted_by(&member, "/raft/snapshot", &envelope)
         .await;
-    assert!(answer.is_none_or(|answer| answer.status == 400));
+    assert!(response.is_none_or(|response| response.status == 400));
     // A request head that never ends.
     let endless = [
         b"GET /version HTTP/1.1\r\nX: ".as_slice(),
@@ -181,16 +181,16 @@ async fn idle_connections_are_limited_and_closed() {
     let half = CONNECTIONS_MAX / 2;
     eventually(|| learner.port.open() == half).await;
     eventually(|| learner.port.refused() == half as u64).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     for tcp in &mut idle {
         let mut rest = Vec::new();
         let end = timeout(2 * SOON, tcp.read_to_end(&mut rest)).await;
         end.expect("it is closed").ok();
     }
     assert!(
-        begun.elapsed() < Duration::from_secs(7),
+        started.elapsed() < Duration::from_secs(7),
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
     eventually(|| learner.port.open() == 0).await;
     assert_eq!(get(learner.address, "/raft/probing", &[]).await.status, 200);
@@ -207,22 +207,22 @@ async fn member_that_stops_reading_is_disconnected() {
     member.write("message", &encode_message(&beat)).await;
     learner.recv_message().await;
     let kind = etcd_syncer::peer::message_kind::MessageKind::HeartbeatResp;
-    let mut answer = crate::fast::peer::harness::outgoing(member.id, kind, 2, 0);
-    answer.context = beat.context;
-    let begun = Instant::now();
+    let mut response = crate::fast::peer::harness::outgoing(member.id, kind, 2, 0);
+    response.context = beat.context;
+    let started = Instant::now();
     let served = || learner.transport.streams()[0].message_served;
     // Fills the socket buffers and then the send queue. Further sends are refused without blocking.
     while served() {
         for _ in 0..4096 {
-            let _ = learner.transport.send(member.id, &answer);
+            let _ = learner.transport.send(member.id, &response);
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
         assert!(
-            begun.elapsed() < Duration::from_secs(30),
+            started.elapsed() < Duration::from_secs(30),
             "it is never cut off"
         );
     }
-    assert!(begun.elapsed() >= Duration::from_secs(5));
+    assert!(started.elapsed() >= Duration::from_secs(5));
     while lame.read().await.is_some() {}
 }
 
@@ -237,9 +237,9 @@ async fn corrupt_streams_from_a_member_do_no_harm() {
         .map(|index| entry(2, index, b"data of an entry"))
         .collect();
     let framed = encode_message(&message);
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut round: u8 = 0;
-    while begun.elapsed() < Duration::from_secs(3) {
+    while started.elapsed() < Duration::from_secs(3) {
         round = round.wrapping_add(1);
         for kind in ["msgapp", "message"] {
             let mut bytes = framed.repeat(3);

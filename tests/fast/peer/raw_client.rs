@@ -49,10 +49,10 @@ pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)], body: 
 pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut tcp = TcpStream::connect(address).await.unwrap();
     let _ = tcp.write_all(bytes).await;
-    let mut answer = Vec::new();
-    let read = async { while let Ok(1..) = tcp.read_buf(&mut answer).await {} };
+    let mut reply = Vec::new();
+    let read = async { while let Ok(1..) = tcp.read_buf(&mut reply).await {} };
     timeout(2 * SOON, read).await.expect("the connection ends");
-    answer
+    reply
 }
 
 /// Sends a request and reads the response; `None` if the connection closes without one.

@@ -23,7 +23,7 @@ async fn stream_starts_immediately_and_sends_link_heartbeats() {
         ("msgapp", &[0][..]),
         ("message", b"\0\0\0\0\0\0\0\x02\x08\x08"),
     ] {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut stream = learner.dialled_by(&member, kind).await;
         assert_eq!(
             crate::fast::peer::raw_client::header(&stream.head, "x-server-version"),
@@ -36,9 +36,9 @@ async fn stream_starts_immediately_and_sends_link_heartbeats() {
             assert_eq!(stream.take(beat.len()).await, beat);
         }
         assert!(
-            begun.elapsed() < Duration::from_secs(2),
+            started.elapsed() < Duration::from_secs(2),
             "{:?}",
-            begun.elapsed()
+            started.elapsed()
         );
     }
     learner.stop().await;
@@ -126,19 +126,19 @@ async fn invalid_stream_dials_get_etcds_error_responses() {
             let last = headers.last_mut().unwrap();
             *last = (leaked(name), value.into());
         }
-        let answer = get(learner.address, path, &borrowed(&headers)).await;
+        let reply = get(learner.address, path, &borrowed(&headers)).await;
         assert_eq!(
-            (answer.status, answer.body.as_str()),
+            (reply.status, reply.body.as_str()),
             (status, body),
             "{path} {name}"
         );
-        assert_eq!(answer.header("connection"), Some("close"));
+        assert_eq!(reply.header("connection"), Some("close"));
     }
     let headers = raft_headers(member.id);
-    let answer = call(learner.address, "POST", good, &borrowed(&headers), b"")
+    let reply = call(learner.address, "POST", good, &borrowed(&headers), b"")
         .await
         .unwrap();
-    assert_eq!((answer.status, answer.header("allow")), (405, Some("GET")));
+    assert_eq!((reply.status, reply.header("allow")), (405, Some("GET")));
 }
 
 fn leaked(text: &str) -> &'static str {
@@ -153,11 +153,11 @@ async fn post_is_accepted_or_gets_etcds_error_response() {
     large.entries = vec![entry(2, 11, &vec![7; 3 << 20])];
     let beat = heartbeat(member.id, 2, b"");
     for message in [large, beat] {
-        let answer = learner
+        let reply = learner
             .posted_by(&member, "/raft", &message.encode_to_vec())
             .await
             .unwrap();
-        assert_eq!((answer.status, answer.body.as_str()), (204, ""));
+        assert_eq!((reply.status, reply.body.as_str()), (204, ""));
         assert_eq!(learner.recv_message().await, message);
     }
     let mut astray = append(member.id, 2, 10);
@@ -176,8 +176,8 @@ async fn post_is_accepted_or_gets_etcds_error_response() {
         ),
     ];
     for (body, status, text) in cases {
-        let answer = learner.posted_by(&member, "/raft", &body).await.unwrap();
-        assert_eq!((answer.status, answer.body.as_str()), (status, text));
+        let reply = learner.posted_by(&member, "/raft", &body).await.unwrap();
+        assert_eq!((reply.status, reply.body.as_str()), (status, text));
     }
     let mut headers = raft_headers(member.id);
     headers[0].1 = "8".into();
@@ -217,19 +217,19 @@ async fn a_body_beyond_the_limit_is_refused() {
     headers.push(("Content-Length", "100001"));
     let mut head = request("GET", "/raft", &headers, b"");
     head.splice(..3, *b"POST");
-    let answer = parse(&exchange(learner.address, &head).await);
-    assert_eq!(answer.unwrap().status, 413);
+    let reply = parse(&exchange(learner.address, &head).await);
+    assert_eq!(reply.unwrap().status, 413);
 }
 
 #[tokio::test]
 async fn an_unknown_field_in_a_post_is_reported() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    let answer = learner
+    let reply = learner
         .posted_by(&member, "/raft", b"\x08\x03\x78\x01")
         .await
         .unwrap();
-    assert_eq!(answer.status, 400);
+    assert_eq!(reply.status, 400);
     let Inbound::Unknown { from, what } = learner.recv().await else {
         panic!("nothing is reported");
     };
@@ -243,9 +243,9 @@ async fn an_unknown_field_in_a_post_is_reported() {
 #[tokio::test]
 async fn probing_returns_the_current_time() {
     let learner = Learner::start(config()).await;
-    let answer = get(learner.address, "/raft/probing", &[]).await;
-    assert_eq!(answer.status, 200);
-    let json: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
+    let reply = get(learner.address, "/raft/probing", &[]).await;
+    assert_eq!(reply.status, 200);
+    let json: serde_json::Value = serde_json::from_str(&reply.body).unwrap();
     assert_eq!(json["OK"], true);
     let now = json["Now"].as_str().unwrap();
     let now = humantime::parse_rfc3339(now).unwrap();
@@ -262,8 +262,8 @@ async fn version_response_has_etcds_format() {
         "{\"etcdcluster\":\"3.5.0\",\"etcdserver\":\"3.5.1\"}\n"
     );
     for path in ["/version", "/members"] {
-        let answer = call(learner.address, "POST", path, &[], b"").await.unwrap();
-        assert_eq!((answer.status, answer.header("allow")), (405, Some("GET")));
+        let reply = call(learner.address, "POST", path, &[], b"").await.unwrap();
+        assert_eq!((reply.status, reply.header("allow")), (405, Some("GET")));
     }
 }
 
@@ -286,9 +286,9 @@ async fn unsupported_paths_return_404() {
     ];
     for path in paths {
         for method in ["GET", "POST"] {
-            let answer = call(learner.address, method, path, &[], b"").await.unwrap();
-            assert_eq!(answer.status, 404, "{method} {path}");
-            assert!(serde_json::from_str::<serde_json::Value>(&answer.body).is_err());
+            let reply = call(learner.address, method, path, &[], b"").await.unwrap();
+            assert_eq!(reply.status, 404, "{method} {path}");
+            assert!(serde_json::from_str::<serde_json::Value>(&reply.body).is_err());
         }
     }
 }
@@ -299,12 +299,12 @@ async fn requests_are_refused_before_joining() {
     let member = FakeMember::start(7).await;
     let headers = raft_headers(member.id);
     for path in ["/raft/stream/msgapp/7", "/raft/stream/message/7"] {
-        let answer = get(learner.address, path, &borrowed(&headers)).await;
-        assert_eq!(answer.status, 503, "{path}");
+        let reply = get(learner.address, path, &borrowed(&headers)).await;
+        assert_eq!(reply.status, 503, "{path}");
     }
     for path in ["/raft", "/raft/snapshot"] {
-        let answer = learner.posted_by(&member, path, b"x").await.unwrap();
-        assert_eq!(answer.status, 503, "{path}");
+        let reply = learner.posted_by(&member, path, b"x").await.unwrap();
+        assert_eq!(reply.status, 503, "{path}");
     }
     assert_eq!(get(learner.address, "/version", &[]).await.status, 404);
     assert_eq!(get(learner.address, "/members", &[]).await.status, 503);
@@ -317,22 +317,22 @@ async fn requests_are_refused_before_joining() {
 async fn an_http_2_preface_is_closed() {
     let learner = Learner::start(config()).await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-    let begun = Instant::now();
-    let answer = String::from_utf8_lossy(&exchange(learner.address, preface).await).into_owned();
+    let started = Instant::now();
+    let reply = String::from_utf8_lossy(&exchange(learner.address, preface).await).into_owned();
     assert!(
-        answer.is_empty() || answer.starts_with("HTTP/1.1 400 "),
-        "{answer}"
+        reply.is_empty() || reply.starts_with("HTTP/1.1 400 "),
+        "{reply}"
     );
-    assert!(begun.elapsed() < SOON);
+    assert!(started.elapsed() < SOON);
 }
 
 #[tokio::test]
 async fn each_connection_carries_one_request() {
     let learner = Learner::start(config()).await;
     let once = request("GET", "/raft/probing", &[], b"");
-    let answers = exchange(learner.address, &[once.clone(), once].concat()).await;
-    let answers = String::from_utf8_lossy(&answers).into_owned();
-    assert_eq!(answers.matches("HTTP/1.1 ").count(), 1, "{answers}");
+    let responses = exchange(learner.address, &[once.clone(), once].concat()).await;
+    let responses = String::from_utf8_lossy(&responses).into_owned();
+    assert_eq!(responses.matches("HTTP/1.1 ").count(), 1, "{responses}");
 }
 
 #[tokio::test]

@@ -21,9 +21,9 @@ type Posted = (Option<RawResponse>, Duration);
 
 /// POSTs a snapshot, and measures the time until the response or the end of the connection.
 async fn post(learner: &Learner, member: &FakeMember, body: &[u8]) -> Posted {
-    let begun = Instant::now();
-    let answer = learner.posted_by(member, "/raft/snapshot", body).await;
-    (answer, begun.elapsed())
+    let started = Instant::now();
+    let reply = learner.posted_by(member, "/raft/snapshot", body).await;
+    (reply, started.elapsed())
 }
 
 fn why(learner: &Learner) -> String {
@@ -95,8 +95,8 @@ async fn full_disk_fails_the_transfer_and_is_reported() {
     };
     let mut learner = Learner::joined_with(settings, &[&leader]).await;
     let bytes = body(&leader, 4, 285, &database(30_000_000));
-    let (answer, elapsed) = post(&learner, &leader, &bytes).await;
-    assert!(answer.is_none());
+    let (reply, elapsed) = post(&learner, &leader, &bytes).await;
+    assert!(reply.is_none());
     assert!(elapsed >= config().hold_after_mute, "{elapsed:?}");
     assert_failed(&mut learner, &leader, "free enough space there").await;
 }
@@ -109,8 +109,8 @@ async fn unwritable_spool_is_reported_and_works_once_repaired() {
     std::fs::remove_dir(&learner.spool).unwrap();
     std::fs::write(&learner.spool, "no folder").unwrap();
     let bytes = body(&leader, 4, 285, &database(3_000_000));
-    let (answer, elapsed) = post(&learner, &leader, &bytes).await;
-    assert!(answer.is_none());
+    let (reply, elapsed) = post(&learner, &leader, &bytes).await;
+    assert!(reply.is_none());
     assert!(elapsed >= config().hold_after_mute, "{elapsed:?}");
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_failed.value(), 1);
@@ -143,7 +143,7 @@ async fn without_a_spool_every_snapshot_fails() {
     );
     let headers = raft_headers(leader.id);
     let bytes = body(&leader, 4, 285, b"database");
-    let answer = call(
+    let reply = call(
         address,
         "POST",
         "/raft/snapshot",
@@ -151,7 +151,7 @@ async fn without_a_spool_every_snapshot_fails() {
         &bytes,
     )
     .await;
-    assert!(answer.is_none());
+    assert!(reply.is_none());
     assert_eq!(transport.stats().snapshots_failed.value(), 1);
     assert!(inbox.try_recv().is_err());
     ended.cancel();
@@ -198,7 +198,7 @@ async fn database_of_exactly_the_size_limit_is_accepted() {
         if status.is_some() {
             learner.recv_snapshot().await.installed();
         }
-        assert_eq!(upload.response().await.map(|answer| answer.status), status);
+        assert_eq!(upload.response().await.map(|reply| reply.status), status);
     }
 }
 
@@ -213,16 +213,16 @@ async fn stalled_or_trickling_transfer_is_aborted() {
         };
         let mut learner = Learner::joined_with(settings, &[&leader]).await;
         let mut upload = begin(&learner, &leader, 4, 285).await;
-        let begun = Instant::now();
+        let started = Instant::now();
         // Send an occasional byte, so that the transfer is slow but never idle.
         while !is_silent && learner.transport.stats().snapshots_failed.value() == 0 {
             upload.chunk(b"x").await;
             tokio::time::sleep(Duration::from_millis(20)).await;
-            assert!(begun.elapsed() < SOON, "it is never cut");
+            assert!(started.elapsed() < SOON, "it is never cut");
         }
         let failed = || learner.transport.stats().snapshots_failed.value() == 1;
         eventually(failed).await;
-        let elapsed = begun.elapsed();
+        let elapsed = started.elapsed();
         assert!(elapsed >= silence - A_WHILE, "{elapsed:?}");
         assert!(elapsed < 2 * SOON, "{elapsed:?}");
         assert_failed(&mut learner, &leader, "arrived within").await;
@@ -234,8 +234,8 @@ async fn stalled_or_trickling_transfer_is_aborted() {
 async fn empty_database_fails_the_transfer() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
-    let (answer, _) = post(&learner, &leader, &body(&leader, 4, 285, b"")).await;
-    assert!(answer.is_none());
+    let (reply, _) = post(&learner, &leader, &body(&leader, 4, 285, b"")).await;
+    assert!(reply.is_none());
     assert_failed(&mut learner, &leader, "no database").await;
 }
 
@@ -295,8 +295,8 @@ async fn h13_invalid_envelope_gets_400_after_a_delay() {
             ..config()
         };
         let mut learner = Learner::joined_with(settings, &[&leader]).await;
-        let (answer, elapsed) = post(&learner, &leader, &bytes).await;
-        assert_eq!(answer.expect(what).status, 400, "{what}");
+        let (reply, elapsed) = post(&learner, &leader, &bytes).await;
+        assert_eq!(reply.expect(what).status, 400, "{what}");
         assert!(elapsed >= Duration::from_millis(100), "{what}: {elapsed:?}");
         assert!(learner.is_paused(&leader), "{what}");
         assert!(learner.inbox.try_recv().is_err(), "{what}");
@@ -326,10 +326,10 @@ async fn unknown_senders_are_refused_before_the_body_is_read() {
     let (leader, stranger) = (FakeMember::start(7).await, FakeMember::start(9).await);
     let learner = Learner::joined_with(patient(), &[&leader]).await;
     let bytes = body(&stranger, 4, 285, b"database");
-    let (answer, elapsed) = post(&learner, &stranger, &bytes).await;
-    let answer = answer.unwrap();
+    let (reply, elapsed) = post(&learner, &stranger, &bytes).await;
+    let reply = reply.unwrap();
     assert_eq!(
-        (answer.status, answer.body.as_str()),
+        (reply.status, reply.body.as_str()),
         (404, "error sender not found\n")
     );
     assert!(elapsed < SOON, "{elapsed:?}");
@@ -337,12 +337,12 @@ async fn unknown_senders_are_refused_before_the_body_is_read() {
     headers[3] = ("X-Etcd-Cluster-ID", "1".into());
     let bytes = body(&leader, 4, 285, b"database");
     let foreign = request("POST", "/raft/snapshot", &borrowed(&headers), &bytes);
-    let answer = parse(&exchange(learner.address, &foreign).await).unwrap();
+    let reply = parse(&exchange(learner.address, &foreign).await).unwrap();
     assert_eq!(
-        (answer.status, answer.body.as_str()),
+        (reply.status, reply.body.as_str()),
         (412, "cluster ID mismatch\n")
     );
-    assert!(answer.head.contains(&CLUSTER.to_string()));
+    assert!(reply.head.contains(&CLUSTER.to_string()));
     // The rejection does not wait for the end of the body.
     let mut upload = learner.upload_by(&stranger).await;
     upload.chunk(&database(1000)).await;
@@ -364,11 +364,11 @@ async fn h13_excess_concurrent_requests_are_aborted_unread() {
         slow.push(upload);
     }
     tokio::time::sleep(A_WHILE).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut fifth = learner.upload_by(&leader).await;
     assert!(fifth.chunk(&body(&leader, 4, 285, b"database")).await);
     assert!(fifth.response().await.is_none());
-    let elapsed = begun.elapsed();
+    let elapsed = started.elapsed();
     assert!((400..8000).contains(&elapsed.as_millis()), "{elapsed:?}");
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_begun.value(), 0);

@@ -54,7 +54,7 @@ async fn send(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> 
 
 /// Starts a snapshot request, and leaves its body unfinished.
 pub(crate) async fn begin(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> Upload {
-    let begun = learner.transport.stats().snapshots_begun.value();
+    let started = learner.transport.stats().snapshots_begun.value();
     let mut upload = learner.upload_by(member).await;
     assert!(
         upload
@@ -62,7 +62,7 @@ pub(crate) async fn begin(learner: &Learner, member: &FakeMember, term: u64, ind
             .await
     );
     let stats = learner.transport.stats();
-    eventually(|| stats.snapshots_begun.value() > begun).await;
+    eventually(|| stats.snapshots_begun.value() > started).await;
     upload
 }
 
@@ -108,8 +108,8 @@ async fn snapshot_is_spooled_and_gets_204_after_installation() {
     assert!(upload.is_held(Duration::from_secs(2)).await);
     assert_eq!(received.cancelled(), None);
     received.installed();
-    let answer = upload.response().await.unwrap();
-    assert_eq!((answer.status, answer.body.as_str()), (204, ""));
+    let reply = upload.response().await.unwrap();
+    assert_eq!((reply.status, reply.body.as_str()), (204, ""));
     learner.await_spooled(&[]).await;
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_installed.value(), 1);
@@ -172,7 +172,7 @@ async fn h13_backoff_grows_with_failures_and_resets_on_success() {
     let mut learner = Learner::joined_with(settings, &[&leader]).await;
     let mut gaps = Vec::new();
     for _ in 0..4 {
-        let begun = Instant::now();
+        let started = Instant::now();
         // During the backoff a request is held unread, and aborted after `hold_after_mute`.
         let received = loop {
             let upload = learner.upload_by(&leader).await;
@@ -183,10 +183,10 @@ async fn h13_backoff_grows_with_failures_and_resets_on_success() {
             tokio::select! {
                 biased;
                 received = learner.inbox.recv() => break received,
-                answer = upload.response() => assert!(answer.is_none(), "{answer:?}"),
+                reply = upload.response() => assert!(reply.is_none(), "{reply:?}"),
             }
         };
-        gaps.push(begun.elapsed());
+        gaps.push(started.elapsed());
         drop(received);
     }
     let least = [0, 900, 1900, 3900].map(Duration::from_millis);
@@ -241,9 +241,9 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
     learner.await_spooled(&["4-285-7-0.part"]).await;
     let beat = heartbeat(new.id, 5, b"");
     new.write("message", &encode_message(&beat)).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     assert!(upload.response().await.is_none());
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
     learner.await_spooled(&[]).await;
     assert_eq!(learner.recv_message().await, beat);
     assert!(!learner.is_paused(&old));
@@ -255,9 +255,9 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
     );
     // Further snapshots from the old leader are refused too.
     let upload = send(&learner, &old, 4, 300).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     assert!(upload.response().await.is_none());
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
     assert!(!learner.is_paused(&old));
     assert_eq!(learner.transport.stats().snapshots_begun.value(), 1);
 }
@@ -268,7 +268,7 @@ async fn newer_term_cancels_a_held_request() {
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
     let upload = send(&learner, &old, 4, 285).await;
     let received = learner.recv_snapshot().await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let newer = append(new.id, 5, 290).encode_to_vec();
     assert_eq!(
         learner
@@ -279,7 +279,7 @@ async fn newer_term_cancels_a_held_request() {
         204
     );
     assert!(upload.response().await.is_none());
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
     assert_eq!(cancelled(&received).await, Cancelled::NewerTerm(Term(5)));
     // The database is still a valid state of the primary, and may be installed.
     assert!(received.database.path().exists());
@@ -349,10 +349,10 @@ async fn snapshot_from_a_second_leader_in_one_term_is_refused() {
     let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined(&[&leader, &other]).await;
     let mut upload = begin(&learner, &leader, 4, 285).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let second = send(&learner, &other, 4, 285).await;
     assert!(second.response().await.is_none());
-    assert!(begun.elapsed() >= config().hold_after_mute);
+    assert!(started.elapsed() >= config().hold_after_mute);
     assert!(learner.is_paused(&other) && !learner.is_paused(&leader));
     upload.end().await;
     learner.recv_snapshot().await.installed();
@@ -452,8 +452,8 @@ async fn transfer_progress_is_reported() {
 
 #[tokio::test]
 async fn leftover_spool_files_are_removed_at_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let spool = folder.path().join("spool");
+    let directory = tempfile::tempdir().unwrap();
+    let spool = directory.path().join("spool");
     std::fs::create_dir(&spool).unwrap();
     for name in ["3-100-7-0.part", "3-90-7-0.db", "notes.txt"] {
         std::fs::write(spool.join(name), "x").unwrap();

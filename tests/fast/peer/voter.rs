@@ -26,8 +26,8 @@ async fn a_muted_voter_acknowledges_everything_and_keeps_nothing() {
     learner.transport.set_muted(true);
     let post = async |message: Message| {
         let bytes = message.encode_to_vec();
-        let answer = learner.posted_by(&leader, "/raft", &bytes).await;
-        assert_eq!(answer.unwrap().status, 204);
+        let reply = learner.posted_by(&leader, "/raft", &bytes).await;
+        assert_eq!(reply.unwrap().status, 204);
     };
     learner.transport.set_voter();
     post(append(leader.id, 4, 9)).await;

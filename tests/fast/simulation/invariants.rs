@@ -19,13 +19,13 @@ fn stored(way: &FaultyConnection) -> Result<Checkpoint> {
 }
 
 /// Checks that the learner acknowledges only entries that are durable in the standby.
-pub(super) fn check_answer(answer: &Message, way: &FaultyConnection) -> Result<()> {
-    if !answer.reject && answer.index > 0 {
+pub(super) fn check_answer(response: &Message, way: &FaultyConnection) -> Result<()> {
+    if !response.reject && response.index > 0 {
         let held = stored(way)?.index.0;
         ensure!(
-            answer.index <= held,
+            response.index <= held,
             "acknowledged {}, with {held} in the standby",
-            answer.index
+            response.index
         );
     }
     Ok(())

@@ -103,8 +103,8 @@ fn objects(text: &str) -> Vec<Value> {
 
 #[test]
 fn a_database_is_shown_without_values_and_hashes() {
-    let folder = Folder::new();
-    let path = folder.write("db", &buckets());
+    let directory = Folder::new();
+    let path = directory.write("db", &buckets());
     let (code, shown, said) = dump("snapshot", &[&path], &[]);
     assert_eq!((code, said.as_str()), (Some(0), ""));
     let lines: Vec<&str> = shown.lines().collect();
@@ -149,16 +149,16 @@ fn a_database_is_shown_without_values_and_hashes() {
 
 #[test]
 fn unreadable_files_are_reported_with_the_cause() {
-    let folder = Folder::new();
-    let missing = folder.0.path().join("missing");
+    let directory = Folder::new();
+    let missing = directory.0.path().join("missing");
     let (code, _, said) = dump("snapshot", &[&missing], &[]);
     assert_eq!(code, Some(1));
     assert!(said.contains("missing: No such file"), "{said}");
-    let (code, _, said) = dump("snapshot", &[folder.0.path()], &[]);
+    let (code, _, said) = dump("snapshot", &[directory.0.path()], &[]);
     assert_eq!(code, Some(1));
     assert!(said.contains("member/snap/db"), "{said}");
 
-    let path = folder.write("db", &buckets());
+    let path = directory.write("db", &buckets());
     let locked = File::options().read(true).open(&path).unwrap();
     locked.lock().unwrap();
     let (code, shown, said) = dump("snapshot", &[&path], &[]);
@@ -189,15 +189,15 @@ fn unreadable_files_are_reported_with_the_cause() {
 
 #[test]
 fn equal_databases_do_not_differ() {
-    let folder = Folder::new();
+    let directory = Folder::new();
     let history = History::random(&mut Rng::with_seed(3), 200, 50, 100);
-    let first = folder.write("first", &history.buckets());
+    let first = directory.write("first", &history.buckets());
     let shape = Shape {
         page_bytes: 1024,
         is_scattered: true,
         ..Shape::ETCD
     };
-    let second = folder.0.path().join("second");
+    let second = directory.0.path().join("second");
     std::fs::write(&second, build(&shape, &history.buckets()).file).unwrap();
     let equal = (Some(0), "no difference\n".to_owned(), String::new());
     assert_eq!(dump("diff", &[&first, &second], &[]), equal);
@@ -253,9 +253,9 @@ fn changed() -> Vec<Bucket> {
 
 #[test]
 fn diff_lists_differences_without_values_and_hashes() {
-    let folder = Folder::new();
-    let first = folder.write("first", &buckets());
-    let second = folder.write("second", &changed());
+    let directory = Folder::new();
+    let first = directory.write("first", &buckets());
+    let second = directory.write("second", &changed());
     let (code, shown, said) = dump("diff", &[&first, &second], &[]);
     assert_eq!((code, said.as_str()), (Some(1), ""));
     let expected = [
@@ -297,9 +297,9 @@ fn diff_lists_differences_without_values_and_hashes() {
 
 #[test]
 fn closed_stdout_pipe_is_not_an_error() {
-    let folder = Folder::new();
+    let directory = Folder::new();
     let history = History::random(&mut Rng::with_seed(3), 3000, 3000, 10);
-    let path = folder.write("db", &history.buckets());
+    let path = directory.write("db", &history.buckets());
     let mut child = Command::new(crate::harness::binary())
         .args(["dump", "snapshot"])
         .arg(&path)

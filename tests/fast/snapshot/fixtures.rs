@@ -8,8 +8,8 @@ use super::compare::{assert_equal, elements};
 use super::judge::ReferenceReader;
 
 pub(super) fn file(name: &str) -> Vec<u8> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/bbolt");
-    std::fs::read(folder.join(name)).unwrap()
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/bbolt");
+    std::fs::read(directory.join(name)).unwrap()
 }
 
 /// Summarizes the buckets in the output format of the Go program that wrote the fixtures.

@@ -94,31 +94,31 @@ impl Worker {
             return Ok(());
         }
         let endpoint = &self.endpoints[self.current];
-        Err(error).with_context(|| format!("{endpoint} can't do {op:?}"))
+        Err(error).with_context(|| format!("{endpoint} cannot do {op:?}"))
     }
 
     async fn attempt(&mut self, op: &Op) -> Result<(), Error> {
         match op {
             Op::Put(put) => {
                 let (key, value) = (put.key.clone(), put.value.clone());
-                let answer = self.client.put(key, value, Some(put.options())).await?;
-                self.saw(answer.header());
+                let response = self.client.put(key, value, Some(put.options())).await?;
+                self.saw(response.header());
             }
             Op::Delete(span) => {
                 let options = span.delete_options();
-                let answer = self.client.delete(span.start(), Some(options)).await?;
-                self.saw(answer.header());
+                let response = self.client.delete(span.start(), Some(options)).await?;
+                self.saw(response.header());
             }
             Op::Read(read) => {
                 let options = read.options(self.counters.revision);
-                let answer = self.client.get(read.span.start(), Some(options)).await?;
-                self.saw(answer.header());
+                let response = self.client.get(read.span.start(), Some(options)).await?;
+                self.saw(response.header());
             }
             Op::Swap { put, stale } => self.swap(put, *stale).await?,
             Op::Txn(plan) => {
-                let answer = self.client.txn(plan.txn(self.counters.revision)).await?;
-                self.saw(answer.header());
-                if answer.succeeded() {
+                let response = self.client.txn(plan.txn(self.counters.revision)).await?;
+                self.saw(response.header());
+                if response.succeeded() {
                     self.counters.txn_then += 1;
                 } else {
                     self.counters.txn_else += 1;
@@ -126,12 +126,12 @@ impl Worker {
             }
             Op::Grant { id, ttl } => {
                 let options = LeaseGrantOptions::new().with_id(*id);
-                let answer = self.client.lease_grant(*ttl, Some(options)).await?;
-                self.saw(answer.header());
+                let response = self.client.lease_grant(*ttl, Some(options)).await?;
+                self.saw(response.header());
             }
             Op::Revoke { id } => {
-                let answer = self.client.lease_revoke(*id).await?;
-                self.saw(answer.header());
+                let response = self.client.lease_revoke(*id).await?;
+                self.saw(response.header());
             }
         }
         Ok(())
@@ -152,9 +152,9 @@ impl Worker {
             .when([compare])
             .and_then([then])
             .or_else([TxnOp::get(key, None)]);
-        let answer = self.client.txn(txn).await?;
-        self.saw(answer.header());
-        if answer.succeeded() {
+        let response = self.client.txn(txn).await?;
+        self.saw(response.header());
+        if response.succeeded() {
             self.counters.swapped += 1;
         } else {
             self.counters.not_swapped += 1;

@@ -104,11 +104,11 @@ impl Nodes {
 
     /// Creates `/dubbo` and the parent nodes for the providers of `services` services.
     pub async fn add_services(&mut self, services: usize) -> Result<()> {
-        let folders =
+        let directories =
             (0..services).map(|number| format!("/dubbo/com.example.shop.Service{number}"));
-        let folders = folders.flat_map(|service| [service.clone(), service + "/providers"]);
+        let directories = directories.flat_map(|service| [service.clone(), service + "/providers"]);
         self.add(&["/dubbo"]).await?;
-        self.send(folders.map(|path| create(&path, "", Kind::Persistent)))
+        self.send(directories.map(|path| create(&path, "", Kind::Persistent)))
             .await
     }
 

@@ -37,7 +37,7 @@ pub struct ZooKeeper {
     pub servers: Vec<Process>,
     pub addresses: Vec<String>,
     jars: String,
-    folder: TestDir,
+    directory: TestDir,
 }
 
 impl ZooKeeper {
@@ -51,7 +51,7 @@ impl ZooKeeper {
             servers: Vec::new(),
             addresses: Vec::new(),
             jars: jars(release)?,
-            folder: TestDir::new("zookeeper")?,
+            directory: TestDir::new("zookeeper")?,
         };
         let mut common = format!(
             "tickTime=2000\ninitLimit=30\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
@@ -83,7 +83,7 @@ impl ZooKeeper {
     }
 
     fn home(&self, id: usize) -> PathBuf {
-        self.folder.path().join(id.to_string())
+        self.directory.path().join(id.to_string())
     }
 
     fn spawn(&self, id: usize) -> Result<Process> {

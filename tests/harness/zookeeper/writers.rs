@@ -81,8 +81,8 @@ pub async fn three_writers(version: Version, seed: u64, time: Duration) -> Resul
         tally: Tally::default(),
     };
     writers.grant().await?;
-    let began = Instant::now();
-    while began.elapsed() < time {
+    let started = Instant::now();
+    while started.elapsed() < time {
         for _ in 0..OPERATIONS_PER_ROUND {
             match writers.random.usize(..2_000) {
                 victim @ 0..2 => {

@@ -29,13 +29,13 @@ struct Operator<'a> {
 }
 
 impl<'a> Operator<'a> {
-    fn new(named: &'a [DocumentedCommand], binaries: &Binaries, answer: &str) -> Result<Self> {
+    fn new(named: &'a [DocumentedCommand], binaries: &Binaries, response: &str) -> Result<Self> {
         Ok(Self {
             named,
             terminal: Terminal::new(binaries)?,
             connections: Connections::default(),
             // etcdctl prompts once for the login's password, and twice for a new password.
-            answers: format!("{answer}\n").repeat(3),
+            answers: format!("{response}\n").repeat(3),
             covered: BTreeSet::new(),
         })
     }

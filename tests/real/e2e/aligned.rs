@@ -158,8 +158,8 @@ async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
         status["raft"]["durable"].as_u64() < Some(committed),
         "{status}"
     );
-    let answer = syncer.get("/insync").await?;
-    ensure!(answer.status == 200, "{answer:?}");
+    let response = syncer.get("/insync").await?;
+    ensure!(response.status == 200, "{response:?}");
 
     let options = PutOptions::new().with_lease(lease);
     client.put("lock", "mine", Some(options)).await?;
@@ -248,9 +248,9 @@ async fn goes_on(standby: &Client, held: &Held, before: &Keys) -> Result<()> {
     let (revision, now) = read_keys(standby).await?;
     kv.put("end", "", None).await?;
     'watching: loop {
-        let answer = watch.message().await?.context("the watch has ended")?;
-        ensure!(!answer.canceled(), "{answer:?}");
-        for event in answer.events() {
+        let response = watch.message().await?.context("the watch has ended")?;
+        ensure!(!response.canceled(), "{response:?}");
+        for event in response.events() {
             let kv = event.kv().context("an event without a key")?;
             if kv.key() == b"end" {
                 break 'watching;

@@ -27,9 +27,9 @@ fn local(port: u16) -> String {
 }
 
 /// Returns a valid set of options.
-fn right(primary: &Cluster, standby: &Cluster, folder: &tempfile::TempDir) -> Result<Options> {
+fn right(primary: &Cluster, standby: &Cluster, directory: &tempfile::TempDir) -> Result<Options> {
     let ours = local(free_port()?);
-    let data = folder.path().join("data").display().to_string();
+    let data = directory.path().join("data").display().to_string();
     Ok(BTreeMap::from([
         ("primary-peer-urls", primary.peer_urls().join(",")),
         ("primary-endpoints", primary.endpoints()),
@@ -118,10 +118,10 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
             .put(format!("k{number}"), vec![b'v'; 100_000], None)
             .await?;
     }
-    let folder = tempfile::tempdir()?;
-    let right = right(&primary, &standby, &folder)?;
-    std::fs::write(folder.path().join("file"), "")?;
-    let file = folder.path().join("file/data").display().to_string();
+    let directory = tempfile::tempdir()?;
+    let right = right(&primary, &standby, &directory)?;
+    std::fs::write(directory.path().join("file"), "")?;
+    let file = directory.path().join("file/data").display().to_string();
     let endpoints = |cluster: &Cluster| cluster.endpoints();
     let both = |one: String, other: String| format!("{one},{other}");
     let (nobody, taken) = (local(free_port()?), endpoints(&standby));
@@ -225,9 +225,9 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     ensure!(!kept.status.success(), "nothing named it: {kept:?}");
     let member = format!("--member={left:x}");
     let gone = run("detach", &endpoints, &["--yes", &member]).await?;
-    let said = String::from_utf8_lossy(&gone.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&gone.stdout).into_owned();
     ensure!(
-        gone.status.success() && said.contains("nothing listens at its URL"),
+        gone.status.success() && printed.contains("nothing listens at its URL"),
         "{gone:?}"
     );
     ensure!(primary.member_list().await?.len() == 1, "it is still there");
@@ -242,8 +242,8 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
     let (primary, standby) =
         tokio::try_join!(one().secured(Login::Passwords).start(), one().start())?;
     let security = primary.security().context("it is secured")?;
-    let folder = tempfile::tempdir()?;
-    let mut right = right(&primary, &standby, &folder)?;
+    let directory = tempfile::tempdir()?;
+    let mut right = right(&primary, &standby, &directory)?;
     let ours = right["listen-peer-url"].replace("http:", "https:");
     right.insert("listen-peer-url", ours.clone());
     right.insert("advertise-peer-url", ours.clone());
@@ -251,7 +251,7 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
     let issue = |name: &'static str, change: fn(&mut CertificateSpec)| {
         let mut wanted = CertificateSpec::new(name, &["127.0.0.1"]);
         change(&mut wanted);
-        let files = security.ca.issue(&wanted, folder.path(), name)?;
+        let files = security.ca.issue(&wanted, directory.path(), name)?;
         let (cert, key) = (
             files.cert.display().to_string(),
             files.key.display().to_string(),
@@ -314,8 +314,8 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
             primary.status(0).await?.raft_term(),
         );
         let builder = Syncer::builder(&primary, &standby)?;
-        let folder = tempfile::tempdir()?;
-        let mut options = right(&primary, &standby, &folder)?;
+        let directory = tempfile::tempdir()?;
+        let mut options = right(&primary, &standby, &directory)?;
         options.insert("listen-peer-url", builder.peer_url());
         options.insert("advertise-peer-url", builder.peer_url());
         let replica = local(free_port()?);
@@ -360,8 +360,8 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -> Result<()> {
     let (primary, standby) = tokio::try_join!(one().start(), one().start())?;
-    let folder = tempfile::tempdir()?;
-    let mut options = right(&primary, &standby, &folder)?;
+    let directory = tempfile::tempdir()?;
+    let mut options = right(&primary, &standby, &directory)?;
     let other = format!("--replica-peer-urls={}", options["advertise-peer-url"]);
     let mut syncer = Syncer::builder(&primary, &standby)?.args([other]).spawn()?;
     let both = format!("{},{}", syncer.peer_url(), options["advertise-peer-url"]);
@@ -389,8 +389,8 @@ async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
     let taken = format!("--max-request-bytes={TAKEN}");
     let primary = one().members(3).extra_args([taken]);
     let (primary, mut standby) = tokio::try_join!(primary.start(), one().start())?;
-    let folder = tempfile::tempdir()?;
-    let mut options = right(&primary, &standby, &folder)?;
+    let directory = tempfile::tempdir()?;
+    let mut options = right(&primary, &standby, &directory)?;
     options.insert("include-prefix", "k*,x".to_owned());
     let (found, is_content) = checks(&options).await?;
     ensure!(!is_content, "{found:#?}");
@@ -435,7 +435,7 @@ async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
 async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
     let cluster = |members| Cluster::builder(Version::V3_6).members(members).start();
     let (primary, mut standby) = tokio::try_join!(cluster(1), cluster(3))?;
-    let (folder, urls) = (tempfile::tempdir()?, standby.peer_urls());
+    let (directory, urls) = (tempfile::tempdir()?, standby.peer_urls());
     let follower = urls[(standby.leader().await? + 1) % 3].clone();
     let before = revision(&standby).await?;
     for (given, outcome, words) in [
@@ -444,7 +444,7 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
         (Some(follower), "warning", "is not the leader"),
         (Some(standby.endpoints()), "warning", "not a peer URL"),
     ] {
-        let mut options = right(&primary, &standby, &folder)?;
+        let mut options = right(&primary, &standby, &directory)?;
         options.extend(given.map(|urls| ("standby-peer-urls", urls)));
         let (checks, is_good) = checks(&options).await?;
         let check = checks

@@ -158,9 +158,9 @@ async fn store_checkpoint(client: &mut Client, value: impl Into<Vec<u8>>) -> Res
 }
 
 /// Runs etcd-syncer to completion in `folder`, without inherited `ETCD_SYNCER_` variables.
-async fn run(folder: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {
+async fn run(directory: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {
     let mut command = tokio::process::Command::new(binary());
-    command.current_dir(folder).args(args);
+    command.current_dir(directory).args(args);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("ETCD_SYNCER_") {
             command.env_remove(name);
@@ -173,5 +173,5 @@ async fn run(folder: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Outp
     tokio::time::timeout(SOON, ended)
         .await
         .with_context(|| format!("{args:?} does not end"))?
-        .context("can't run the program")
+        .context("cannot run the program")
 }

@@ -133,8 +133,8 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
         (nobody, 2, "the primary does not respond"),
     ] {
         let output = command("check", &standby, &["--primary-endpoints", &urls]).await?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        let is_right = output.status.code() == Some(code) && said.contains(says);
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let is_right = output.status.code() == Some(code) && printed.contains(says);
         ensure!(is_right, "{urls}: {output:?}");
     }
     Ok(())

@@ -63,10 +63,10 @@ async fn a_switch_does_not_lose_a_key_that_was_deleted_in_the_standby() -> Resul
     damage_standby(&standby.client().await?, vec![TxnOp::delete("a", None)]).await?;
 
     let refused = command("switch", &standby, &["--yes", &urls]).await?;
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let printed = String::from_utf8_lossy(&refused.stderr);
     ensure!(
-        !refused.status.success() && said.contains("is missing 1 key"),
-        "{said}"
+        !refused.status.success() && printed.contains("is missing 1 key"),
+        "{printed}"
     );
     report("check", &standby, &["--repair", &urls]).await?;
     let again = command("switch", &standby, &["--dry-run", &urls]).await?;

@@ -20,9 +20,9 @@ const LEASE: i64 = 5;
 const LEASE_TTL: i64 = 5;
 
 /// Returns the options for connecting and logging in to `primary`.
-async fn primary_args(primary: &Cluster, folder: &Path) -> Result<Vec<String>> {
+async fn primary_args(primary: &Cluster, directory: &Path) -> Result<Vec<String>> {
     let security = primary.security().context("it is secured")?;
-    let password = folder.join("password");
+    let password = directory.join("password");
     std::fs::write(&password, PASSWORD)?;
     Ok(vec![
         "--yes".to_owned(),
@@ -30,7 +30,7 @@ async fn primary_args(primary: &Cluster, folder: &Path) -> Result<Vec<String>> {
         format!("--primary-cacert={}", security.ca_file()),
         "--primary-user=root".to_owned(),
         format!("--primary-password-file={}", password.display()),
-        format!("--dir={}", folder.display()),
+        format!("--dir={}", directory.display()),
     ])
 }
 
@@ -40,10 +40,10 @@ fn borrowed(args: &[String]) -> Vec<&str> {
 
 fn keep_alive(client: Client) -> JoinHandle<Result<()>> {
     tokio::spawn(async move {
-        let (mut keeper, mut answers) = client.lease_client().keep_alive(LEASE).await?;
+        let (mut keeper, mut responses) = client.lease_client().keep_alive(LEASE).await?;
         loop {
             keeper.keep_alive().await?;
-            answers.message().await?.context("an answer")?;
+            responses.message().await?.context("an answer")?;
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     })
@@ -86,14 +86,14 @@ async fn held_for_late_clients(new: &Cluster, args: &[&str]) -> Result<()> {
 
 /// Runs a switchover that is killed after each step, then `switch --back`: the old primary becomes
 /// the standby and resumes from its existing data.
-async fn switched(old: &Cluster, new: &Cluster, folder: &Path, from: Version) -> Result<Syncer> {
+async fn switched(old: &Cluster, new: &Cluster, directory: &Path, from: Version) -> Result<Syncer> {
     let there = old.client().await?;
     let options = LeaseGrantOptions::new().with_id(LEASE);
     there.lease_client().grant(LEASE_TTL, Some(options)).await?;
     let alive = keep_alive(there.clone());
     put_with_lease(&there, "held").await?;
     there.kv_client().put("old", "1", None).await?;
-    let args = primary_args(old, folder).await?;
+    let args = primary_args(old, directory).await?;
     let args = &borrowed(&args)[..5];
     let steps = run_killed_at_each_step("switch", new, args).await?;
     println!("{steps:#?}");
@@ -115,7 +115,7 @@ async fn switched(old: &Cluster, new: &Cluster, folder: &Path, from: Version) ->
         Ok(())
     })
     .await?;
-    let args = primary_args(new, folder).await?;
+    let args = primary_args(new, directory).await?;
     let args = [&["--back"], &borrowed(&args)[..]].concat();
     let done = report("switch", old, &args).await?;
     println!("{done:#}");
@@ -148,7 +148,12 @@ async fn without_leases(client: &Client) -> Result<Keys> {
 
 /// Fails over from the new primary, which then returns with unreplicated writes and is made a
 /// standby.
-async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Syncer) -> Result<()> {
+async fn lost(
+    old: &Cluster,
+    new: &mut Cluster,
+    directory: &Path,
+    mut syncer: Syncer,
+) -> Result<()> {
     let here = new.client().await?;
     syncer.pause()?;
     here.kv_client().put("lost", "1", None).await?;
@@ -165,10 +170,10 @@ async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Synce
     syncer.resume()?;
     let disk = new.data_dir(0)?.display().to_string();
     let late = command("replay", old, &["--data-dir", &disk]).await?;
-    let said = String::from_utf8_lossy(&late.stderr);
+    let printed = String::from_utf8_lossy(&late.stderr);
     ensure!(
-        !late.status.success() && said.contains("was promoted"),
-        "{said}"
+        !late.status.success() && printed.contains("was promoted"),
+        "{printed}"
     );
     eventually("the end of the stream", SOON, async || {
         let log = syncer.log()?;
@@ -180,7 +185,7 @@ async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Synce
 
     new.spawn(0)?;
     new.wait_ready().await?;
-    let args = primary_args(old, folder).await?;
+    let args = primary_args(old, directory).await?;
     let args = [&["--back"], &borrowed(&args)[..]].concat();
     let steps = run_killed_at_each_step("switch", new, &args).await?;
     println!("{steps:#?}");
@@ -188,16 +193,16 @@ async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Synce
     Ok(())
 }
 
-fn saved(folder: &Path) -> Result<Vec<PathBuf>> {
-    let files = std::fs::read_dir(folder)?.map(|file| Ok(file?.path()));
+fn saved(directory: &Path) -> Result<Vec<PathBuf>> {
+    let files = std::fs::read_dir(directory)?.map(|file| Ok(file?.path()));
     let files = files.collect::<Result<Vec<_>>>()?;
     let is_database = |file: &PathBuf| file.extension().is_some_and(|ending| ending == "db");
     Ok(files.into_iter().filter(is_database).collect())
 }
 
 /// The writes that the failback overwrote must be recoverable from the snapshot that it saved.
-async fn check_saved(folder: &Path, old: &Cluster, release: Version) -> Result<()> {
-    let files = saved(folder)?;
+async fn check_saved(directory: &Path, old: &Cluster, release: Version) -> Result<()> {
+    let files = saved(directory)?;
     let file = files
         .first()
         .context("nothing was saved")?
@@ -235,16 +240,16 @@ async fn there_and_back(from: Version, to: Version) -> Result<()> {
         builder.secured(Login::Passwords).start()
     };
     let (mut old, mut new) = tokio::try_join!(cluster(from), cluster(to))?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let mut first = attach(&old, &new, &[]).await?;
-    let back = Box::pin(switched(&old, &new, folder.path(), from)).await?;
-    Box::pin(lost(&old, &mut new, folder.path(), back)).await?;
+    let back = Box::pin(switched(&old, &new, directory.path(), from)).await?;
+    Box::pin(lost(&old, &mut new, directory.path(), back)).await?;
     // The roles are the original ones again, so the first instance can resume.
     first.respawn()?;
     wait_phase(&mut first, "streaming").await?;
     wait_same_keys_and_values(&old, &new, SOON).await?;
     ensure!(count(&new.client().await?, "lost").await? == 0);
-    check_saved(folder.path(), &new, to).await?;
+    check_saved(directory.path(), &new, to).await?;
 
     let forgotten = command("promote", &old, &["--forget", "--yes"]).await?;
     ensure!(forgotten.status.success(), "{forgotten:?}");

@@ -33,8 +33,8 @@ impl Session {
 async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()> {
     let id = cluster.cluster_id().await?;
     haproxy.restart()?;
-    let began = Instant::now();
-    while began.elapsed() < SOON {
+    let started = Instant::now();
+    while started.elapsed() < SOON {
         if let Ok(reached) = haproxy.reached().await {
             ensure!(reached == id, "wrong cluster: {}", haproxy.log());
             return Ok(());
@@ -45,8 +45,8 @@ async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()>
 
 /// Asserts that no connection succeeds until `text` appears in the log after the offset `logged`.
 async fn refuses_until(haproxy: &Haproxy, logged: usize, text: &str) -> Result<()> {
-    let began = Instant::now();
-    while began.elapsed() < SOON {
+    let started = Instant::now();
+    while started.elapsed() < SOON {
         let is_logged = haproxy.log()[logged..].contains(text);
         let reached = haproxy.reached().await;
         ensure!(reached.is_err(), "{reached:x?}: {}", haproxy.log());

@@ -14,9 +14,9 @@ use crate::harness::{Cluster, Syncer, Version, eventually};
 const SOON: Duration = Duration::from_secs(20);
 
 async fn answers(syncer: &Syncer, path: &str, code: u16, words: &str) -> Result<()> {
-    let answer = syncer.get(path).await?;
-    ensure!(answer.status == code, "{path} answers {answer:?}");
-    ensure!(answer.body.contains(words), "{path} answers {answer:?}");
+    let response = syncer.get(path).await?;
+    ensure!(response.status == code, "{path} answers {response:?}");
+    ensure!(response.body.contains(words), "{path} answers {response:?}");
     Ok(())
 }
 

@@ -161,8 +161,8 @@ async fn counts_since(standby: &Client, from: i64) -> Result<Vec<i64>> {
 }
 
 async fn revision_of(client: &Client) -> Result<i64> {
-    let answer = client.kv_client().get("k", None).await?;
-    Ok(answer.header().context("a header")?.revision())
+    let response = client.kv_client().get("k", None).await?;
+    Ok(response.header().context("a header")?.revision())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -384,8 +384,8 @@ async fn an_id_that_is_granted_again_during_a_switch_gets_its_new_ttl() -> Resul
     revoke(&pair.client, 7).await?;
     grant(&pair.client, 7, TTL).await?;
     put(&pair.client, "k", 7).await?;
-    let (is_done, said) = switching.finish().await?;
-    ensure!(is_done, "{said}");
+    let (is_done, printed) = switching.finish().await?;
+    ensure!(is_done, "{printed}");
     let mut moved = pair.standby.client().await?;
     assert_eq!(moved.lease_time_to_live(7, None).await?.granted_ttl(), TTL);
     Ok(())

@@ -62,10 +62,10 @@ async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
     syncer.terminate()?;
     ensure!(syncer.wait_exit(SOON).await? == Some(0));
     let dry = command("promote", &standby, &["--dry-run"]).await?;
-    let said = String::from_utf8_lossy(&dry.stderr);
+    let text = String::from_utf8_lossy(&dry.stderr);
     ensure!(
-        said.contains(&format!("revision {last} (")) && !said.contains("Backlog:"),
-        "{said}"
+        text.contains(&format!("revision {last} (")) && !text.contains("Backlog:"),
+        "{text}"
     );
     let dry = command("promote", &standby, &["--dry-run", "--data-dir=nowhere"]).await?;
     ensure!(!dry.status.success(), "{dry:?}");
@@ -82,8 +82,8 @@ async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()>
             .wait_status("its turn", SOON, |status| status["phase"] == "joining")
             .await?;
         let dry = command("promote", &standby, &["--dry-run"]).await?;
-        let said = String::from_utf8_lossy(&dry.stderr);
-        let printed = said.split('`').nth(1).with_context(|| said.to_string())?;
+        let text = String::from_utf8_lossy(&dry.stderr);
+        let printed = text.split('`').nth(1).with_context(|| text.to_string())?;
         let file = syncer.data_dir().join("unfinished.db");
         let printed = printed.replace("unfinished.db", &file.to_string_lossy());
         let mut replay = tokio::process::Command::new(binary());
@@ -155,9 +155,9 @@ async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
         }
         primary.kill(0)?;
         let done = command("promote", &standby, &["--yes"]).await?;
-        let said = String::from_utf8_lossy(&done.stdout);
+        let text = String::from_utf8_lossy(&done.stdout);
         ensure!(
-            said.contains(&format!("Data loss: unknown, at least {lost}.")),
+            text.contains(&format!("Data loss: unknown, at least {lost}.")),
             "{done:?}"
         );
     }

@@ -51,8 +51,8 @@ async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
     // Grant the short leases last, as nothing renews them yet.
     leases.sort_by_key(|(_, ttl)| std::cmp::Reverse(*ttl));
     for part in leases.chunks(2_000) {
-        for answer in etcd.grant(part).await {
-            answer?;
+        for response in etcd.grant(part).await {
+            response?;
         }
         let puts = part.iter().map(|(lease, _)| {
             let options = PutOptions::new().with_lease(lease.0);
@@ -226,8 +226,8 @@ async fn a_standby_is_promoted_through_a_proxy() -> Result<()> {
         .kill_on_drop(true)
         .output();
     let promoted = tokio::time::timeout(Duration::from_secs(60), promoted).await??;
-    let said = String::from_utf8_lossy(&promoted.stderr);
-    ensure!(promoted.status.success(), "{said}");
-    ensure!(leased(&other).await? == 20, "{said}");
+    let printed = String::from_utf8_lossy(&promoted.stderr);
+    ensure!(promoted.status.success(), "{printed}");
+    ensure!(leased(&other).await? == 20, "{printed}");
     Ok(())
 }

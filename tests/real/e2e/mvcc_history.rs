@@ -39,12 +39,12 @@ pub(super) async fn events(client: &Client, first: i64, last: i64) -> Result<Opt
     let mut watch = client.watch_client().watch("k/", Some(options)).await?;
     let mut all = Vec::new();
     loop {
-        let answer = tokio::time::timeout(SOON, watch.message()).await??;
-        let answer = answer.context("the watch has ended")?;
-        if answer.compact_revision() > 0 {
+        let response = tokio::time::timeout(SOON, watch.message()).await??;
+        let response = response.context("the watch has ended")?;
+        if response.compact_revision() > 0 {
             return Ok(None);
         }
-        for event in answer.events() {
+        for event in response.events() {
             all.push(format!("{event:?}"));
             if event.kv().context("no key")?.mod_revision() >= last {
                 return Ok(Some(all));
@@ -132,8 +132,8 @@ async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
     )
     .await?;
     ensure!(serde_json::from_slice::<Value>(&dry.stdout)?["clients"] == "merged");
-    let said = String::from_utf8_lossy(&dry.stderr);
-    ensure!(said.contains("revisions were merged"), "{said}");
+    let printed = String::from_utf8_lossy(&dry.stderr);
+    ensure!(printed.contains("revisions were merged"), "{printed}");
     let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
     ensure!(done["clients"] == "merged", "{done}");
     ensure!(events(&other, merged, merged).await?.is_none());

@@ -186,10 +186,10 @@ async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result
         pair.syncer.kill()?;
         clear_alarms(&old, &both).await?;
         let repeated = command("switch", &pair.standby, &pair.args(&[])).await?;
-        let said = String::from_utf8(repeated.stderr)?;
+        let printed = String::from_utf8(repeated.stderr)?;
         ensure!(
-            !repeated.status.success() && said.contains("SPLIT BRAIN"),
-            "{said}"
+            !repeated.status.success() && printed.contains("SPLIT BRAIN"),
+            "{printed}"
         );
         pair.syncer.respawn()?;
         let status = pair.wait_guard("frozen", 1).await?;

@@ -202,10 +202,10 @@ async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()>
         &[&args[..], &["--yes", "--json"]].concat(),
     )
     .await?;
-    let said = String::from_utf8_lossy(&done.stderr);
+    let printed = String::from_utf8_lossy(&done.stderr);
     ensure!(
-        done.status.success() && !said.contains("not apply"),
-        "{said}"
+        done.status.success() && !printed.contains("not apply"),
+        "{printed}"
     );
     let done: Value = serde_json::from_slice(&done.stdout)?;
     ensure!(

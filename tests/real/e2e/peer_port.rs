@@ -30,10 +30,10 @@ async fn primary_upgrade_completes_while_the_standby_is_down() -> Result<()> {
     primary.restart_as(0, Version::V3_6).await?;
     let address = primary.client_endpoints()[0].replace("http://", "");
     eventually("the cluster runs 3.6", SOON, async || {
-        let answer = http_get(&address, "/version").await?;
+        let response = http_get(&address, "/version").await?;
         ensure!(
-            answer.body.contains(r#""etcdcluster":"3.6.0""#),
-            "{answer:?}"
+            response.body.contains(r#""etcdcluster":"3.6.0""#),
+            "{response:?}"
         );
         Ok(())
     })

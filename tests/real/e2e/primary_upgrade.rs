@@ -53,8 +53,8 @@ fn watch_lag(syncer: &Syncer) -> Arc<Mutex<f64>> {
 async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_5).members(3).start().await?;
     let standby = Cluster::builder(Version::V3_5).start().await?;
-    let folder = tempfile::tempdir()?;
-    let captured = folder.path().to_str().context("a path")?;
+    let directory = tempfile::tempdir()?;
+    let captured = directory.path().to_str().context("a path")?;
     let mut syncer = attach(&primary, &standby, &["--capture", captured]).await?;
     primary.client().await?.put("count", "0", None).await?;
     let lag = watch_lag(&syncer);
@@ -176,8 +176,8 @@ async fn entries_follow_the_rules_of_the_version_that_applied_them() -> Result<(
     syncer.respawn()?;
     arrives("a2").await?;
     let in_sync = eventually("it is in sync", SOON, async || {
-        let answer = syncer.get("/insync").await?;
-        ensure!(answer.status == 200, "{answer:?}");
+        let response = syncer.get("/insync").await?;
+        ensure!(response.status == 200, "{response:?}");
         Ok(())
     });
     in_sync.await

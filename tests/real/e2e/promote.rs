@@ -48,10 +48,10 @@ pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
     let options = WatchOptions::new().with_start_revision(seen + 1);
     let mut watch = client.watch("last", Some(options)).await?;
     let told = loop {
-        let answer = tokio::time::timeout(SOON, watch.message()).await??;
-        let answer = answer.context("an answer")?;
-        if !answer.created() {
-            break answer;
+        let response = tokio::time::timeout(SOON, watch.message()).await??;
+        let response = response.context("an answer")?;
+        if !response.created() {
+            break response;
         }
     };
     ensure!(
@@ -107,18 +107,18 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
         &ca,
     ];
     let refused = command("promote", &standby, &asked).await?;
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let printed = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success(), "{refused:?}");
-    ensure!(said.contains("the primary accepts writes"), "{said}");
+    ensure!(printed.contains("the primary accepts writes"), "{printed}");
 
     for member in 0..primary.size() {
         primary.kill(member)?;
     }
     let unasked = command("promote", &standby, &[]).await?;
-    let said = String::from_utf8_lossy(&unasked.stderr);
+    let printed = String::from_utf8_lossy(&unasked.stderr);
     ensure!(
-        !unasked.status.success() && said.contains("--yes"),
-        "{said}"
+        !unasked.status.success() && printed.contains("--yes"),
+        "{printed}"
     );
 
     // Of two concurrent promotions, one succeeds and the other reports the conflict.
@@ -130,8 +130,8 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
         .into_iter()
         .filter_map(|done| done.as_ref().err())
     {
-        let said = format!("{told:#}");
-        ensure!(said.contains("another command"), "{said}");
+        let printed = format!("{told:#}");
+        ensure!(printed.contains("another command"), "{printed}");
     }
     // If one command started much later, it finds the promotion complete and reports fewer steps.
     let steps = format!("{:?}", [&one, &other]);

@@ -31,9 +31,12 @@ async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> R
         let outdated = format!("--primary-endpoints=http://127.0.0.1:{}", free_port()?);
         for args in [&["--dry-run"][..], &["--yes", &outdated]] {
             let refused = command("promote", &pair.standby, args).await?;
-            let said = String::from_utf8_lossy(&refused.stderr);
+            let printed = String::from_utf8_lossy(&refused.stderr);
             let is_refused = refused.status.code() == Some(1);
-            ensure!(is_refused && said.contains("in contact with its"), "{said}");
+            ensure!(
+                is_refused && printed.contains("in contact with its"),
+                "{printed}"
+            );
         }
         ensure!(open_key(&pair.standby).await?.is_none());
         // The leftover signal of an instance that died with the primary must not block the
@@ -41,10 +44,10 @@ async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> R
         pair.syncer.kill()?;
         pair.primary.kill(0)?;
         let promoted = command("promote", &pair.standby, &["--yes"]).await?;
-        let said = String::from_utf8_lossy(&promoted.stderr);
+        let printed = String::from_utf8_lossy(&promoted.stderr);
         ensure!(
-            promoted.status.success() && said.contains("NOT CHECKED"),
-            "{said}"
+            promoted.status.success() && printed.contains("NOT CHECKED"),
+            "{printed}"
         );
         Ok(())
     };
@@ -63,8 +66,8 @@ async fn forced_promotion_can_freeze_a_healthy_primary() -> Result<()> {
     client.user_revoke_role(SYNCER, "root").await?;
     let dry_run = pair.args(&["--force", "--fence-primary", "--dry-run"]);
     let refused = command("promote", &pair.standby, &dry_run).await?;
-    let said = String::from_utf8(refused.stderr)?;
-    ensure!(said.contains("--fence-primary needs"), "{said}");
+    let printed = String::from_utf8(refused.stderr)?;
+    ensure!(printed.contains("--fence-primary needs"), "{printed}");
     client.user_grant_role(SYNCER, "root").await?;
     pair.run("promote", &["--force", "--fence-primary"]).await?;
     let written = pair.primary.client().await?.put("a", "", None).await;
@@ -117,10 +120,10 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     new.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(frozen))
         .await?;
     let stale = command("switch", &pair.standby, &pair.args(&[&config])).await?;
-    let said = String::from_utf8(stale.stderr)?;
+    let printed = String::from_utf8(stale.stderr)?;
     ensure!(
-        said.contains("DO NOT CLEAR") && stale.stdout.is_empty(),
-        "{said}"
+        printed.contains("DO NOT CLEAR") && stale.stdout.is_empty(),
+        "{printed}"
     );
     Ok(())
 }
@@ -137,8 +140,8 @@ async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()
     standby.client().await?.put(damaged, "x", None).await?;
     let refused = command("switch", &standby, &["--abort", &urls]).await?;
     ensure!(!refused.status.success(), "{refused:?}");
-    let said = String::from_utf8(refused.stderr)?;
-    let (_, remedy) = said.split_once("NEVER OPEN").unwrap_or_default();
+    let printed = String::from_utf8(refused.stderr)?;
+    let (_, remedy) = printed.split_once("NEVER OPEN").unwrap_or_default();
     run_quoted_commands(remedy).await?;
     primary.client().await?.put("a", "", None).await?;
     Ok(())
@@ -240,10 +243,10 @@ async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
         "{promoted}"
     );
     let refused = command("promote", &standby, &["--forget", "--dry-run"]).await?;
-    let said = String::from_utf8(refused.stderr)?;
+    let printed = String::from_utf8(refused.stderr)?;
     ensure!(
-        !refused.status.success() && said.contains("user passwd"),
-        "{said}"
+        !refused.status.success() && printed.contains("user passwd"),
+        "{printed}"
     );
     let forced = command("promote", &standby, &["--forget", "--force", "--yes"]).await?;
     ensure!(forced.status.success(), "{forced:?}");

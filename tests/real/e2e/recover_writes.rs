@@ -141,8 +141,8 @@ async fn promote_recovers_unreplicated_writes_from_a_surviving_member() -> Resul
     let login = ["--primary-password-file", password];
     let args = [&["--yes", "--primary-endpoints", &urls], &login[..]].concat();
     let shown = command("promote", &standby, &[&args[..], &["--dry-run"]].concat()).await?;
-    let said = String::from_utf8_lossy(&shown.stderr);
-    ensure!(said.contains("will be recovered first"), "{said}");
+    let printed = String::from_utf8_lossy(&shown.stderr);
+    ensure!(printed.contains("will be recovered first"), "{printed}");
     let done = report("promote", &standby, &args).await?;
     ensure!(done["revision"].as_i64() == Some(revision), "{done}");
     ensure!(done["brought_over"].as_u64() > Some(200), "{done}");
@@ -176,9 +176,9 @@ async fn missing_writes_are_recovered_from_data_directories() -> Result<()> {
     let urls = primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let refused = command("promote", &standby, &args).await?;
-    let said = String::from_utf8_lossy(&refused.stderr);
-    ensure!(!refused.status.success(), "{said}");
-    ensure!(said.contains("--data-dir"), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr);
+    ensure!(!refused.status.success(), "{printed}");
+    ensure!(printed.contains("--data-dir"), "{printed}");
     primary.kill(2)?;
     let mut args = vec!["--yes"];
     for member in 0..3 {

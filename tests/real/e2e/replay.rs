@@ -39,10 +39,10 @@ async fn assert_replay_refused(
     let client = standby.client().await?;
     let before = read_keys(&client).await?;
     let output = replay(standby, args).await?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(code), "{args:?}: {output:?}");
     for word in words {
-        ensure!(said.contains(word), "no {word:?} in {said}");
+        ensure!(printed.contains(word), "no {word:?} in {printed}");
     }
     ensure!(read_keys(&client).await? == before, "something was written");
     Ok(())

@@ -44,8 +44,8 @@ async fn restored(version: Version, copies: bool, lost: Course, new: Course) -> 
         &[]
     };
     let mut syncer = attach(&primary, &standby, args).await?;
-    let folder = tempfile::tempdir()?;
-    let saved = folder.path().join("saved.db");
+    let directory = tempfile::tempdir()?;
+    let saved = directory.path().join("saved.db");
     run(
         &mut primary,
         "kept",
@@ -155,8 +155,8 @@ async fn files_put_back(restarts: usize, evidence: &str) -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6).start().await?;
     let standby = Cluster::builder(Version::V3_6).start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
-    let folder = tempfile::tempdir()?;
-    let copy = folder.path().join("copy");
+    let directory = tempfile::tempdir()?;
+    let copy = directory.path().join("copy");
     primary.stop(0).await?;
     primary.copy_files(0, &copy)?;
     primary.restart(0).await?;
@@ -206,8 +206,8 @@ async fn written_on(version: Version, is_away: bool, puts: usize, evidence: &str
     let builder = Syncer::builder(&primary, &standby)?.args(["--primary-endpoints", &endpoints]);
     primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
-    let folder = tempfile::tempdir()?;
-    let copy = folder.path().join("copy");
+    let directory = tempfile::tempdir()?;
+    let copy = directory.path().join("copy");
     primary.stop(0).await?;
     primary.copy_files(0, &copy)?;
     primary.restart(0).await?;

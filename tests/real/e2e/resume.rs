@@ -69,10 +69,10 @@ async fn histories(cluster: &Cluster) -> Result<Histories> {
     let mut stream = client.watch("k", Some(options)).await?;
     let mut histories = Histories::new();
     loop {
-        let answer = tokio::time::timeout(Duration::from_secs(20), stream.message()).await??;
-        let answer = answer.context("the watch ended")?;
-        ensure!(!answer.canceled(), "the history was compacted");
-        for event in answer.events() {
+        let response = tokio::time::timeout(Duration::from_secs(20), stream.message()).await??;
+        let response = response.context("the watch ended")?;
+        ensure!(!response.canceled(), "the history was compacted");
+        for event in response.events() {
             let kv = event.kv().context("an event without a key")?;
             if kv.key() == b"k-end" {
                 if kv.mod_revision() == end {
@@ -101,8 +101,8 @@ async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
         .secured(Login::Certificates)
         .start()
         .await?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
     let mut syncer = attach(
         &primary,

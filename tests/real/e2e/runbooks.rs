@@ -109,9 +109,12 @@ async fn the_failover_runbook_works() -> Result<()> {
     for member in 0..primary.size() {
         primary.kill(member)?;
     }
-    let said = operator.run("etcd-syncer promote --fence-primary").await?;
-    ensure!(said.contains("now accepts writes."), "{said}");
-    ensure!(said.contains("point clients at this cluster"), "{said}");
+    let printed = operator.run("etcd-syncer promote --fence-primary").await?;
+    ensure!(printed.contains("now accepts writes."), "{printed}");
+    ensure!(
+        printed.contains("point clients at this cluster"),
+        "{printed}"
+    );
     check_clients(&standby, seen).await?;
     operator.is_done()
 }
@@ -125,8 +128,8 @@ async fn the_switchover_runbook_works() -> Result<()> {
     operator.run("etcd-syncer switch --abort").await?;
     let mut client = primary.client_of(0).await?;
     client.put("a", "last write", None).await?;
-    let said = operator.run("etcd-syncer switch").await?;
-    ensure!(said.contains("Clients could not write for"), "{said}");
+    let printed = operator.run("etcd-syncer switch").await?;
+    ensure!(printed.contains("Clients could not write for"), "{printed}");
     let mut client = standby.client().await?;
     let last = client.get("a", None).await?;
     ensure!(last.kvs()[0].value() == b"last write", "{last:?}");

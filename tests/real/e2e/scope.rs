@@ -222,8 +222,8 @@ async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
     let from = Cluster::builder(from).snapshot_count(1_000_000);
     let (mut primary, standby) = pair(from, to).await?;
     let strangers = put_strangers(&standby).await?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let args = args(dump.to_str().context("a path")?);
     let mut syncer = attach(&primary, &standby, &args).await?;
     work(&primary, seed, 1_000).await?;
@@ -279,8 +279,8 @@ async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
     let (mut primary, standby) = pair(from, to).await?;
     let strangers = put_strangers(&standby).await?;
     work(&primary, seed, 1_000).await?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let args = args(dump.to_str().context("a path")?);
     let mut syncer = attach(&primary, &standby, &args).await?;
     work(&primary, seed + 1, 500).await?;
@@ -508,22 +508,25 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     let syncer = attach(&primary, &standby, &["--include-prefix=/registry/*", &urls]).await?;
     let soon = Duration::from_secs(20);
     eventually("in sync, of nothing", soon, async || {
-        let answer = syncer.get("/insync").await?;
-        ensure!(answer.status == 200, "{answer:?}");
-        ensure!(answer.body.contains("no key is in scope"), "{answer:?}");
+        let response = syncer.get("/insync").await?;
+        ensure!(response.status == 200, "{response:?}");
+        ensure!(response.body.contains("no key is in scope"), "{response:?}");
         Ok(())
     })
     .await?;
     let address = format!("--listen-status={}", syncer.status_address());
     let mut status = tokio::process::Command::new(binary());
     let status = status.args(["status", &address]).output().await?;
-    let said = String::from_utf8_lossy(&status.stdout).replace("\n            ", " ");
+    let printed = String::from_utf8_lossy(&status.stdout).replace("\n            ", " ");
     ensure!(
-        status.status.success() && said.contains("no key is in scope"),
-        "{said}"
+        status.status.success() && printed.contains("no key is in scope"),
+        "{printed}"
     );
-    ensure!(said.contains("0 keys in scope, 0 on the primary"), "{said}");
-    ensure!(!said.contains("keep their watches"), "{said}");
+    ensure!(
+        printed.contains("0 keys in scope, 0 on the primary"),
+        "{printed}"
+    );
+    ensure!(!printed.contains("keep their watches"), "{printed}");
     ensure!(syncer.log()?.contains("did you mean /registry/?"));
 
     client.put("/registry/*1", "", None).await?;
@@ -533,10 +536,10 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
             *keys == serde_json::json!({"primary": 1, "standby": 1}),
             "{keys}"
         );
-        let answer = syncer.get("/insync").await?;
+        let response = syncer.get("/insync").await?;
         ensure!(
-            answer.status == 200 && !answer.body.contains("no key"),
-            "{answer:?}"
+            response.status == 200 && !response.body.contains("no key"),
+            "{response:?}"
         );
         Ok(())
     })

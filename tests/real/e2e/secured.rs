@@ -69,9 +69,9 @@ async fn asked(endpoint: &str, args: &[String]) -> Result<String> {
     Ok(String::from_utf8(output.stderr)?.replace("\n  hint: ", "; hint: "))
 }
 
-fn certificate(ca: &Authority, folder: &tempfile::TempDir) -> Result<[String; 2]> {
+fn certificate(ca: &Authority, directory: &tempfile::TempDir) -> Result<[String; 2]> {
     let wanted = CertificateSpec::new("etcd-syncer", &["127.0.0.1"]);
-    let Files { cert, key } = ca.issue(&wanted, folder.path(), "ours")?;
+    let Files { cert, key } = ca.issue(&wanted, directory.path(), "ours")?;
     let (cert, key) = (cert.display(), key.display());
     Ok([
         format!("--standby-cert={cert}"),
@@ -82,8 +82,8 @@ fn certificate(ca: &Authority, folder: &tempfile::TempDir) -> Result<[String; 2]
 /// etcd tells a client little about why it closes a connection, and even that is sometimes lost.
 #[tokio::test]
 async fn tls_or_login_rejection_by_the_standby_is_explained() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let stranger = certificate(&Authority::new("another CA")?, &folder)?;
+    let directory = tempfile::tempdir()?;
+    let stranger = certificate(&Authority::new("another CA")?, &directory)?;
     for (version, login) in [
         (Version::V3_4, Login::Certificates),
         (Version::V3_7, Login::Certificates),
@@ -143,12 +143,12 @@ async fn tls_or_login_rejection_by_the_standby_is_explained() -> Result<()> {
 
 #[tokio::test]
 async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let ca = Authority::new("CA of the status")?;
-    let ca_file = folder.path().join("ca.crt");
+    let ca_file = directory.path().join("ca.crt");
     ca.write(&ca_file)?;
     let wanted = CertificateSpec::new("status", &["127.0.0.1"]);
-    let Files { cert, key } = ca.issue(&wanted, folder.path(), "status")?;
+    let Files { cert, key } = ca.issue(&wanted, directory.path(), "status")?;
     let address = format!("127.0.0.1:{}", free_port()?);
     let program = || tokio::process::Command::new(binary());
     let mut running = program();
@@ -164,7 +164,7 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
             &address,
         ])
         .arg("--data-dir")
-        .arg(folder.path().join("data"))
+        .arg(directory.path().join("data"))
         .args([OsStr::new("--status-cert-file"), cert.as_os_str()])
         .args([OsStr::new("--status-key-file"), key.as_os_str()]);
     let _running = running.kill_on_drop(true).spawn()?;
@@ -175,9 +175,9 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
     };
     let trusting = [OsStr::new("--cacert"), ca_file.as_os_str()];
     eventually("a status over TLS", Duration::from_secs(20), async || {
-        let answer = ask(&trusting).await?;
-        let text = String::from_utf8_lossy(&answer.stdout).into_owned();
-        ensure!(text.contains("in sync     no: "), "{answer:?}");
+        let response = ask(&trusting).await?;
+        let text = String::from_utf8_lossy(&response.stdout).into_owned();
+        ensure!(text.contains("in sync     no: "), "{response:?}");
         Ok(())
     })
     .await?;

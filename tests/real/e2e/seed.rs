@@ -35,9 +35,9 @@ fn report(output: &Output) -> Result<Value> {
 }
 
 fn refused(output: &Output, code: i32, words: &str) -> Result<()> {
-    let said = String::from_utf8_lossy(&output.stderr);
+    let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(code), "{output:?}");
-    ensure!(said.contains(words), "no {words:?} in {said}");
+    ensure!(printed.contains(words), "no {words:?} in {printed}");
     Ok(())
 }
 
@@ -59,9 +59,9 @@ async fn write(mut client: Client) -> Result<()> {
 /// metadata.
 async fn keys(client: &Client, revision: i64) -> Result<Keys> {
     let options = GetOptions::new().with_from_key().with_revision(revision);
-    let answer = client.clone().get([0], Some(options)).await;
-    let mut answer = answer.with_context(|| format!("read at revision {revision}"))?;
-    let kvs = answer.take_kvs().into_iter().map(|kv| {
+    let response = client.clone().get([0], Some(options)).await;
+    let mut response = response.with_context(|| format!("read at revision {revision}"))?;
+    let kvs = response.take_kvs().into_iter().map(|kv| {
         let stored = Stored {
             value: kv.value().to_vec(),
             create_revision: kv.create_revision(),
@@ -107,8 +107,8 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
         primary.etcdctl(&args).await?;
     }
 
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("seed.db");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("seed.db");
     let theirs = client(&primary, ROOT).await?;
     let output = tokio::select! {
         output = seed(&primary, &file, &["--primary-user=root"]) => output?,
@@ -121,8 +121,8 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
 
     standby.restore(&file).await?;
     let ours = standby.client().await?;
-    let answer = ours.clone().get("-", None).await?;
-    let begins_at = answer.header().context("a header")?.revision();
+    let response = ours.clone().get("-", None).await?;
+    let begins_at = response.header().context("a header")?.revision();
     ensure!(begins_at == revision, "{begins_at} for {report}");
     for revision in revision - HISTORY..=revision {
         let (expected, found) = (keys(&theirs, revision), keys(&ours, revision));
@@ -164,15 +164,15 @@ async fn seeded_standby_starts_with_the_primary_revisions() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for version in [Version::V3_4, Version::V3_6] {
         let primary = Cluster::builder(version).start().await?;
         primary.client().await?.put("a", "b", None).await?;
-        let saved = folder.path().join(version.minor());
+        let saved = directory.path().join(version.minor());
         let saved = saved.to_str().context("a path")?;
         primary.etcdctl(&["snapshot", "save", saved]).await?;
         let cluster = format!("{:x}", primary.cluster_id().await?);
-        let file = folder.path().join(format!("{version}.db"));
+        let file = directory.path().join(format!("{version}.db"));
         let from = ["--from", saved];
         refused(&seed(&primary, &file, &from).await?, 64, "cluster_id")?;
         let from = [&from[..], &["--primary-cluster-id", &cluster]].concat();
@@ -206,8 +206,8 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
     let options = PutOptions::new().with_lease(lease);
     let put = client.put("lock", "mine", Some(options)).await?;
     let held = put.header().context("a header")?.revision();
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("seed.db");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("seed.db");
     report(&seed(&primary, &file, &[]).await?)?;
     standby.restore(&file).await?;
 
@@ -236,10 +236,10 @@ async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> 
         let args: Vec<&str> = line.split(' ').collect();
         primary.etcdctl(&args).await?;
     }
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("seed.db");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("seed.db");
     let output = seed(&primary, &file, &["--primary-user=root"]).await?;
     refused(&output, 1, "write any key to the primary while it runs")?;
-    ensure!(std::fs::read_dir(folder.path())?.next().is_none());
+    ensure!(std::fs::read_dir(directory.path())?.next().is_none());
     Ok(())
 }

@@ -68,8 +68,8 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
         primary.catch_up_entries(100).start().await?
     };
     let standby = Cluster::builder(to).start().await?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
     let before = Workload::new(seed).clients(8).operations(1_500).keys(300);
     before.run(&primary).await?;
@@ -117,8 +117,8 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
         .start()
         .await?;
     let standby = Cluster::builder(Version::V3_5).start().await?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
     let work = Workload::new(1).clients(4).operations(1_000).keys(200);
     work.run(&primary).await?;
@@ -171,8 +171,8 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
 async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_5).start().await?;
     let standby = Cluster::builder(Version::V3_7).start().await?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
     let work = Workload::new(3).clients(4).operations(500).keys(100);
     work.run(&primary).await?;
@@ -185,9 +185,9 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     let mut resync = Command::new(binary());
     resync.args(["resync", "--standby-endpoints", &endpoints, "--stream"]);
     let output = resync.arg("test").output()?;
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "{output:?}");
-    ensure!(said.contains("was at index"), "{said}");
+    ensure!(printed.contains("was at index"), "{printed}");
     primary.client().await?.put("late", "", None).await?;
     let code = syncer.wait_exit(Duration::from_secs(15)).await?;
     ensure!(code == Some(18), "{code:?}: {}", syncer.log()?);
@@ -217,10 +217,10 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
         .arg("--standby-timeout=1s")
         .arg("--stream=none")
         .output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.code() == Some(64),
-        "twice the stream: {output:?}, {said}"
+        "twice the stream: {output:?}, {printed}"
     );
     Ok(())
 }

@@ -89,9 +89,9 @@ async fn switchover_overtaken_by_a_promotion_leaves_the_primary_frozen() -> Resu
     let switching = run_until_step("switch", &world.standby, &args, "froze the primary").await?;
     let promoted = command("promote", &world.standby, &args).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
-    let (is_done, said) = switching.finish().await?;
-    ensure!(!is_done && said.contains("another command"), "{said}");
-    ensure!(world.takes_writes().await? == [false, true], "{said}");
+    let (is_done, printed) = switching.finish().await?;
+    ensure!(!is_done && printed.contains("another command"), "{printed}");
+    ensure!(world.takes_writes().await? == [false, true], "{printed}");
     Ok(())
 }
 
@@ -105,12 +105,12 @@ async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
     let promoting = run_until_step("promote", &world.standby, &args, "has stopped").await?;
     let abort = command("switch", &world.standby, &["--abort", &world.urls]).await?;
     ensure!(abort.status.success(), "{abort:?}");
-    let (is_done, said) = promoting.finish().await?;
+    let (is_done, printed) = promoting.finish().await?;
     ensure!(
-        !is_done && said.contains("the primary accepts writes again"),
-        "{said}"
+        !is_done && printed.contains("the primary accepts writes again"),
+        "{printed}"
     );
-    ensure!(world.takes_writes().await? == [true, false], "{said}");
+    ensure!(world.takes_writes().await? == [true, false], "{printed}");
     world.goes_on().await
 }
 

@@ -161,9 +161,11 @@ fn saved(file: &Path) -> Result<Vec<String>> {
 }
 
 /// Reads and removes the file of stray writes whose path is in a command's output.
-fn saved_by_command(said: &str) -> Result<Vec<String>> {
-    let (_, rest) = said.split_once("saved in ").context(said.to_owned())?;
-    let (name, _) = rest.split_once(".jsonl").context(said.to_owned())?;
+fn saved_by_command(printed: &str) -> Result<Vec<String>> {
+    let (_, rest) = printed
+        .split_once("saved in ")
+        .context(printed.to_owned())?;
+    let (name, _) = rest.split_once(".jsonl").context(printed.to_owned())?;
     let file = PathBuf::from(format!("{name}.jsonl"));
     let saved = saved(&file);
     std::fs::remove_file(file)?;
@@ -303,9 +305,9 @@ async fn unsaved_stray_writes_are_not_repaired_and_block_a_switchover() -> Resul
         command("switch", &pair.standby, &real)
     )?;
     for refused in [dry_run, real] {
-        let said = String::from_utf8_lossy(&refused.stderr);
-        let is_named = said.contains("4 keys (app/added\\n, app/changed");
-        ensure!(!refused.status.success() && is_named, "{said}");
+        let printed = String::from_utf8_lossy(&refused.stderr);
+        let is_named = printed.contains("4 keys (app/added\\n, app/changed");
+        ensure!(!refused.status.success() && is_named, "{printed}");
     }
     pair.primary.client().await?.put("x", "", None).await?;
     ensure!(app(&pair.standby).await? == written);
@@ -323,10 +325,13 @@ async fn a_switch_repairs_writes_just_before_the_fence() -> Result<()> {
     let args = ["--yes", &pair.primary_endpoints()];
     let switching = run_until_step("switch", &pair.standby, &args, "froze the primary").await?;
     write_strays(&pair.standby).await?;
-    let (has_succeeded, said) = switching.finish().await?;
-    ensure!(has_succeeded, "{said}");
-    ensure!(said.contains("repaired stray writes to 4 keys"), "{said}");
-    ensure!(saved_by_command(&said)? == SAVED);
+    let (has_succeeded, printed) = switching.finish().await?;
+    ensure!(has_succeeded, "{printed}");
+    ensure!(
+        printed.contains("repaired stray writes to 4 keys"),
+        "{printed}"
+    );
+    ensure!(saved_by_command(&printed)? == SAVED);
     assert_right(&pair.standby).await
 }
 
@@ -339,9 +344,10 @@ async fn a_switch_that_cannot_save_late_writes_unfreezes_the_primary() -> Result
     let switching = run_until_step_with("switch", &pair.standby, &args, &envs, step).await?;
     write_strays(&pair.standby).await?;
     let written = app(&pair.standby).await?;
-    let (has_succeeded, said) = switching.finish().await?;
-    let is_named = said.contains("NOT REPAIRED in 4 keys") && said.contains("cannot be saved");
-    ensure!(!has_succeeded && is_named, "{said}");
+    let (has_succeeded, printed) = switching.finish().await?;
+    let is_named =
+        printed.contains("NOT REPAIRED in 4 keys") && printed.contains("cannot be saved");
+    ensure!(!has_succeeded && is_named, "{printed}");
     pair.primary.client().await?.put("x", "", None).await?;
     ensure!(app(&pair.standby).await? == written);
     Ok(())

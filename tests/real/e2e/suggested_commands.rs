@@ -73,9 +73,12 @@ async fn switch_is_refused_before_it_freezes_a_restored_primary() -> Result<()> 
     primary.restore(backup.path()).await?;
 
     let refused = command("switch", &standby, &["--dry-run", &endpoints]).await?;
-    let said = String::from_utf8(refused.stderr)?;
-    ensure!(refused.status.code() == Some(1), "{said}");
-    ensure!(said.contains("only copy of later writes"), "{said}");
-    ensure!(said.contains("resync --standby-endpoints=http"), "{said}");
+    let printed = String::from_utf8(refused.stderr)?;
+    ensure!(refused.status.code() == Some(1), "{printed}");
+    ensure!(printed.contains("only copy of later writes"), "{printed}");
+    ensure!(
+        printed.contains("resync --standby-endpoints=http"),
+        "{printed}"
+    );
     Ok(())
 }

@@ -128,8 +128,8 @@ async fn switchover_loses_no_acknowledged_write() -> Result<()> {
 
     let abort = [&args[..], &["--abort"]].concat();
     let late = command("switch", &world.standby, &abort).await?;
-    let said = String::from_utf8_lossy(&late.stderr);
-    ensure!(said.contains("cannot abort"), "{said}");
+    let printed = String::from_utf8_lossy(&late.stderr);
+    ensure!(printed.contains("cannot abort"), "{printed}");
     let refused = client.put("late", "", None).await;
     ensure!(refused.is_err(), "the old primary takes writes again");
     Ok(())
@@ -141,9 +141,12 @@ async fn failed_switchover_leaves_the_primary_writable() -> Result<()> {
     world.syncer.pause()?;
     let failed = command("switch", &world.standby, &world.args()).await?;
     world.syncer.resume()?;
-    let said = String::from_utf8_lossy(&failed.stderr);
-    ensure!(!failed.status.success(), "{said}");
-    ensure!(said.contains("the standby is not catching up"), "{said}");
+    let printed = String::from_utf8_lossy(&failed.stderr);
+    ensure!(!failed.status.success(), "{printed}");
+    ensure!(
+        printed.contains("the standby is not catching up"),
+        "{printed}"
+    );
     let client = world.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
     wait_same_keys_and_values(&world.primary, &world.standby, SOON).await
@@ -160,8 +163,8 @@ async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
     wait_same_keys_and_values(&world.primary, &world.standby, SOON).await?;
     let switching = run_until_step("switch", &world.standby, &world.args(), "without keys").await?;
     client.lease_revoke(ended).await?;
-    let (is_done, said) = switching.finish().await?;
-    ensure!(is_done, "{said}");
+    let (is_done, printed) = switching.finish().await?;
+    ensure!(is_done, "{printed}");
     let leases = world.standby.client().await?.leases().await?;
     let is_there = |id| leases.leases().iter().any(|lease| lease.id() == id);
     ensure!(is_there(kept) && !is_there(ended), "{leases:?}");
@@ -176,9 +179,12 @@ async fn standby_failure_during_a_switchover_unfreezes_the_primary() -> Result<(
         run_until_step("switch", &world.standby, &world.args(), "froze the primary").await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
     world.standby.pause(0)?;
-    let (is_done, said) = frozen.finish().await?;
+    let (is_done, printed) = frozen.finish().await?;
     world.standby.resume(0)?;
-    ensure!(!is_done && said.contains("accepts writes again"), "{said}");
+    ensure!(
+        !is_done && printed.contains("accepts writes again"),
+        "{printed}"
+    );
     let client = world.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
     Ok(())
@@ -201,10 +207,10 @@ async fn raise(client: &Client, member: MemberId, kinds: &[AlarmType]) -> Result
 /// Runs `switch`, which must fail with `reason`, and returns its error output.
 async fn refused(world: &World, args: &[&str], reason: &str) -> Result<String> {
     let output = command("switch", &world.standby, args).await?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(!output.status.success(), "{args:?}: {said}");
-    ensure!(said.contains(reason), "{args:?}: {said}");
-    Ok(said)
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(!output.status.success(), "{args:?}: {printed}");
+    ensure!(printed.contains(reason), "{args:?}: {printed}");
+    Ok(printed)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -219,12 +225,12 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     raise(&client, other, &both).await?;
     refused(&world, &args, "frozen for another standby").await?;
     let promoted = command("promote", &world.standby, &args).await?;
-    let said = String::from_utf8_lossy(&promoted.stderr);
-    ensure!(said.contains("frozen for another standby"), "{said}");
-    let said = refused(&world, &abort, "frozen for another standby").await?;
+    let printed = String::from_utf8_lossy(&promoted.stderr);
+    ensure!(printed.contains("frozen for another standby"), "{printed}");
+    let printed = refused(&world, &abort, "frozen for another standby").await?;
     let late = client.kv_client().put("late", "", None).await;
     ensure!(late.is_err(), "it was thawed");
-    run_quoted_commands(&said).await?;
+    run_quoted_commands(&printed).await?;
     client.kv_client().put("disarmed", "", None).await?;
 
     // Another `switch` has raised only the first of its two alarms: it is in progress or was
@@ -264,8 +270,8 @@ async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> 
     auth.role_grant_permission("writer", everything).await?;
     auth.user_grant_role("writer", "writer").await?;
 
-    let folder = tempfile::tempdir()?;
-    let password = folder.path().join("password");
+    let directory = tempfile::tempdir()?;
+    let password = directory.path().join("password");
     std::fs::write(&password, PASSWORD)?;
     let password = format!("--primary-password-file={}", password.display());
     let security = primary.security().context("it is secured")?;
@@ -274,8 +280,8 @@ async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> 
     let user = "--primary-user=writer";
     let args = ["--dry-run", &urls, &trusted, user, &password];
     let output = command("switch", &standby, &args).await?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(!output.status.success(), "{said}");
-    ensure!(said.contains("must have role root"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success(), "{printed}");
+    ensure!(printed.contains("must have role root"), "{printed}");
     Ok(())
 }

@@ -13,10 +13,10 @@ const SOON: Duration = Duration::from_secs(30);
 /// After one of two alarms is cleared, etcd 3.5 accepts writes again, but later versions do not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let binaries = Version::V3_5
         .binaries()?
-        .with_unknown_patch_version(folder.path())?;
+        .with_unknown_patch_version(directory.path())?;
     let cluster = || Cluster::builder(Version::V3_5);
     let (primary, standby) = tokio::try_join!(cluster().start_from(binaries), cluster().start())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;

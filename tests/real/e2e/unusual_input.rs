@@ -92,10 +92,10 @@ async fn the_promote_command_that_the_status_offers_can_be_pasted() -> Result<()
     let syncer = attach(&primary, &standby, &[&primary_args(&primary)?.concat()]).await?;
     primary.kill(0)?;
     let offered = eventually("a command", SOON, async || {
-        let said = syncer.get("/insync").await?.body;
-        let mut commands = said.split('`');
+        let printed = syncer.get("/insync").await?.body;
+        let mut commands = printed.split('`');
         let offered = commands.find(|it| it.starts_with("etcd-syncer promote"));
-        Ok(offered.context(said.clone())?.to_owned())
+        Ok(offered.context(printed.clone())?.to_owned())
     });
     run_quoted_commands(&format!("`{} --dry-run`", offered.await?)).await
 }
@@ -135,9 +135,12 @@ async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<
 async fn missing_stream_and_unreachable_standby_are_distinguished() -> Result<()> {
     let mut standby = Cluster::builder(Version::V3_6).start().await?;
     let drilled = command("drill", &standby, &[]).await?;
-    let said = String::from_utf8(drilled.stderr)?;
+    let printed = String::from_utf8(drilled.stderr)?;
     let id = standby.cluster_id().await?;
-    ensure!(said.contains(&format!("{id:x} has no stream")), "{said}");
+    ensure!(
+        printed.contains(&format!("{id:x} has no stream")),
+        "{printed}"
+    );
     standby.kill(0)?;
     let promoted = command("promote", &standby, &["--dry-run"]).await?;
     ensure!(promoted.status.code() == Some(2), "{promoted:?}");

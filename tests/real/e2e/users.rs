@@ -585,8 +585,8 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
     })
     .await?;
     // Restart as the same learner, now with a password file.
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("word");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("word");
     std::fs::write(&file, format!("{OUR_WORD}\n"))?;
     let option = format!("--standby-password-file={}", file.display());
     world.syncer.add_arg(option);
@@ -710,8 +710,8 @@ async fn secrets_appear_in_no_output_file_or_ledger_record() -> Result<()> {
 }
 
 async fn nothing_secret(from: Version) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (data, dump) = (folder.path().join("data"), folder.path().join("dump"));
+    let directory = tempfile::tempdir()?;
+    let (data, dump) = (directory.path().join("data"), directory.path().join("dump"));
     let with = |builder: SyncerBuilder| {
         builder
             .env("RUST_LOG", "debug,etcd_syncer=trace")

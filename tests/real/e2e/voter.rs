@@ -71,13 +71,13 @@ async fn voter_removes_itself_before_the_primary_loses_quorum() -> Result<()> {
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let mut syncer = attach(&primary, &standby, &[&endpoints]).await?;
     promote(&primary, &syncer).await?;
-    let said = eventually("it says so", SOON, async || {
+    let printed = eventually("it says so", SOON, async || {
         let in_sync = syncer.get("/insync").await?;
         let is_said = in_sync.status == 503 && in_sync.body.contains("as a voter");
         ensure!(is_said, "{in_sync:?}");
         Ok(())
     });
-    said.await?;
+    printed.await?;
     writes_go_on(&mut primary, "promoted").await?;
     ends_as_removed(&mut syncer).await?;
     primary.restart(0).await?;

@@ -24,7 +24,8 @@ const LEAF: u64 = 2;
 
 impl Database {
     pub(crate) fn read(path: &Path) -> Result<Self> {
-        let file = std::fs::read(path).with_context(|| format!("can't read {}", path.display()))?;
+        let file =
+            std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
         let file = Bytes::from(file);
         let page_bytes = usize::try_from(number(&file, 24, 4)?)?;
         let mut newest = None;

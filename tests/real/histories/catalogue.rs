@@ -37,10 +37,10 @@ struct Stage {
 
 impl Stage {
     async fn start(version: Version, part: &Part) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let mut args: Vec<String> = FLAGS.map(str::to_owned).to_vec();
         if part.jwt {
-            let key = folder.path().join("key");
+            let key = directory.path().join("key");
             std::fs::write(
                 &key,
                 b"not much of a secret, and long enough for a signature",
@@ -108,16 +108,16 @@ impl Stage {
 
     async fn run(&mut self, row: &Row) -> Result<()> {
         for (who, request) in &row.first {
-            let answer = self.send(*who, request).await?;
+            let response = self.send(*who, request).await?;
             ensure!(
-                matches!(answer, Answer::Done(_)),
-                "{}: {answer:?}",
+                matches!(response, Answer::Done(_)),
+                "{}: {response:?}",
                 row.name
             );
         }
         let token = self.token(row.who).await?;
         let before = self.at_rest().await?;
-        let answer = self.connection.send(&row.request, token.as_deref()).await?;
+        let response = self.connection.send(&row.request, token.as_deref()).await?;
         let after = self.at_rest().await?;
         let moved = (
             after.applied - before.applied,
@@ -126,22 +126,22 @@ impl Stage {
         );
         ensure!(
             moved == row.moves,
-            "{}: {moved:?} for {:?}, {answer:?}",
+            "{}: {moved:?} for {:?}, {response:?}",
             row.name,
             row.moves
         );
-        let is_done = matches!(answer, Answer::Done(_));
-        ensure!(is_done == row.is_done, "{}: {answer:?}", row.name);
+        let is_done = matches!(response, Answer::Done(_));
+        ensure!(is_done == row.is_done, "{}: {response:?}", row.name);
         self.seen.push(Seen {
             name: row.name,
             before,
             after,
         });
         for (who, request) in &row.then {
-            let answer = self.send(*who, request).await?;
+            let response = self.send(*who, request).await?;
             ensure!(
-                matches!(answer, Answer::Done(_)),
-                "after {}: {answer:?}",
+                matches!(response, Answer::Done(_)),
+                "after {}: {response:?}",
                 row.name
             );
         }

@@ -95,10 +95,10 @@ impl Plan {
 
     /// 3.6 cannot start if it must replay the entry that 3.4 logs for a health check, so runs with
     /// upgrades take raft snapshots often. The WAL files are kept.
-    pub(crate) async fn start(&self, folder: &Path) -> Result<Cluster> {
+    pub(crate) async fn start(&self, directory: &Path) -> Result<Cluster> {
         let mut args: Vec<String> = FLAGS.map(str::to_owned).to_vec();
         if self.jwt {
-            args.push(jwt_flag(&folder.join("key"))?);
+            args.push(jwt_flag(&directory.join("key"))?);
         }
         if self.is_small {
             args.push("--quota-backend-bytes=150000".to_owned());
@@ -114,7 +114,7 @@ impl Plan {
         }
         let mut binaries = self.version.binaries()?;
         if self.is_unknown_patch {
-            binaries = binaries.with_unknown_patch_version(folder)?;
+            binaries = binaries.with_unknown_patch_version(directory)?;
         }
         builder
             .members(self.members)
@@ -127,12 +127,15 @@ impl Plan {
 
     /// Generates the history, and checks that the resolved state matches every member.
     pub(crate) async fn run(&self) -> Result<Report> {
-        let folder = tempfile::tempdir()?;
-        let mut cluster = self.start(folder.path()).await?;
+        let directory = tempfile::tempdir()?;
+        let mut cluster = self.start(directory.path()).await?;
         let shared = Shared::new(cluster.client_endpoints())?;
         for request in injected_log::prelude() {
-            let answer = shared.send(0, &request, None).await?;
-            ensure!(matches!(answer, Answer::Done(_)), "{request:?}: {answer:?}");
+            let response = shared.send(0, &request, None).await?;
+            ensure!(
+                matches!(response, Answer::Done(_)),
+                "{request:?}: {response:?}"
+            );
         }
         shared.send(0, &enable(), None).await?;
         let mut switches = vec![(0, cluster.full_version(0)?.to_owned())];
@@ -152,13 +155,13 @@ impl Plan {
             }
         }
         let applied = wait_idle(&cluster, self.members).await?;
-        let answers = shared.counts.lock().expect("no client panics").clone();
+        let responses = shared.counts.lock().expect("no client panics").clone();
         let verdict = HistoryCheck {
             switches,
             restarted,
             applied,
         };
-        verdict.check_members(&mut cluster, answers).await
+        verdict.check_members(&mut cluster, responses).await
     }
 
     /// Runs all clients for their share of this phase's requests.
@@ -310,8 +313,8 @@ async fn upgraded(cluster: &Cluster, version: Version) -> Result<()> {
     let wanted = format!("\"etcdcluster\":\"{version}.");
     let address = cluster.client_address(0)?;
     eventually("the cluster is upgraded", QUIET_WITHIN, async || {
-        let answer = http_get(&address, "/version").await?;
-        ensure!(answer.body.contains(&wanted), "{}", answer.body);
+        let response = http_get(&address, "/version").await?;
+        ensure!(response.body.contains(&wanted), "{}", response.body);
         Ok(())
     })
     .await

@@ -73,14 +73,14 @@ impl Shared {
         token: Option<&str>,
     ) -> Result<Answer> {
         let member = member % self.members.len();
-        let answer = self.members[member].send(request, token).await?;
-        let count = match &answer {
+        let response = self.members[member].send(request, token).await?;
+        let count = match &response {
             Answer::Done(_) => "done".to_owned(),
             Answer::Refused(why) => format!("refused: {why}"),
             Answer::Unknown => "unknown".to_owned(),
         };
         *lock(&self.counts).entry(count).or_default() += 1;
-        if let Answer::Done(done) = &answer {
+        if let Answer::Done(done) = &response {
             let revision = rpc::revision(done);
             self.revision.fetch_max(revision, Ordering::Relaxed);
             if let Some(compaction) = &request.compaction {
@@ -100,7 +100,7 @@ impl Shared {
                 self.is_auth_on.store(false, Ordering::Relaxed);
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Tries every password that the tests use. Returns true if one works.
@@ -248,8 +248,8 @@ pub(crate) async fn work(
             continue;
         }
         let token = credentials(&shared, &mut generator, &request, member).await?;
-        let answer = shared.send(member, &request, token.as_deref()).await?;
-        if matches!(answer, Answer::Unknown) {
+        let response = shared.send(member, &request, token.as_deref()).await?;
+        if matches!(response, Answer::Unknown) {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     }

@@ -146,13 +146,13 @@ impl Pair {
         pair
     }
 
-    async fn start_standby(&self, folder: &Path) -> Result<Cluster> {
+    async fn start_standby(&self, directory: &Path) -> Result<Cluster> {
         let builder = Cluster::builder(self.to).members(self.standby_members);
         let builder = builder.log_level("error").extra_args(FLAGS);
         let builder = match self.tokens {
             Tokens::Simple => builder,
             Tokens::Short => builder.extra_args(["--auth-token-ttl=1"]),
-            Tokens::Signed => builder.extra_args([jwt_flag(&folder.join("standby-key"))?]),
+            Tokens::Signed => builder.extra_args([jwt_flag(&directory.join("standby-key"))?]),
         };
         let standby = builder.start().await?;
         wait_cluster_version(&standby, self.to).await?;
@@ -161,11 +161,11 @@ impl Pair {
 
     /// Generates the history, waits until it is replicated, and checks the standby.
     pub(crate) async fn run(&self) -> Result<Outcome> {
-        let folder = tempfile::tempdir()?;
-        let standby = self.start_standby(folder.path());
-        let (primary, standby) = tokio::join!(self.history.start(folder.path()), standby);
+        let directory = tempfile::tempdir()?;
+        let standby = self.start_standby(directory.path());
+        let (primary, standby) = tokio::join!(self.history.start(directory.path()), standby);
         let (mut primary, mut standby) = (primary?, standby?);
-        let mut syncer = program(&primary, &standby, folder.path())?;
+        let mut syncer = program(&primary, &standby, directory.path())?;
         if self.keeps_history {
             syncer = syncer.args(["--compaction", "none"]);
         }
@@ -197,8 +197,11 @@ impl Pair {
             syncer.kill()?;
         }
         for request in prelude {
-            let answer = shared.send(0, &request, None).await?;
-            ensure!(matches!(answer, Answer::Done(_)), "{request:?}: {answer:?}");
+            let response = shared.send(0, &request, None).await?;
+            ensure!(
+                matches!(response, Answer::Done(_)),
+                "{request:?}: {response:?}"
+            );
         }
         shared.send(0, &enable(), None).await?;
         if self.joins == Joins::BehindUsers {
@@ -233,8 +236,8 @@ impl Pair {
             restarted,
             applied: wait_idle(&primary, self.history.members).await?,
         };
-        let answers = shared.counts.lock().expect("no client panics").clone();
-        let report = verdict.check_members(&mut primary, answers).await?;
+        let responses = shared.counts.lock().expect("no client panics").clone();
+        let report = verdict.check_members(&mut primary, responses).await?;
         tokio::time::sleep(WRITTEN_WITHIN).await;
         for member in 0..self.standby_members {
             standby.stop(member).await?;
@@ -454,12 +457,12 @@ fn newer(version: Version) -> Version {
     later.next().unwrap_or(version)
 }
 
-fn program(primary: &Cluster, standby: &Cluster, folder: &Path) -> Result<SyncerBuilder> {
+fn program(primary: &Cluster, standby: &Cluster, directory: &Path) -> Result<SyncerBuilder> {
     Ok(Syncer::builder(primary, standby)?
         .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD)
         .env("RUST_LOG", "debug,etcd_syncer=trace")
         .args([format!("--standby-user={SYNCER_USER}")])
-        .data_dir(&folder.join("data")))
+        .data_dir(&directory.join("data")))
 }
 
 /// Waits until the cluster version is set. Until then, the cluster is not sent password hashes.
@@ -467,8 +470,8 @@ pub(crate) async fn wait_cluster_version(cluster: &Cluster, version: Version) ->
     let wanted = format!("\"etcdcluster\":\"{version}.");
     let address = cluster.client_address(0)?;
     eventually("the cluster has a version", SOON, async || {
-        let answer = http_get(&address, "/version").await?;
-        ensure!(answer.body.contains(&wanted), "{}", answer.body);
+        let response = http_get(&address, "/version").await?;
+        ensure!(response.body.contains(&wanted), "{}", response.body);
         Ok(())
     })
     .await
@@ -500,8 +503,8 @@ pub(crate) async fn wait_replicated(
 async fn shown(syncer: &Syncer) -> Result<secret_leaks::CollectedOutput> {
     let mut shown = secret_leaks::CollectedOutput::new();
     for path in ["/status", "/metrics", "/readyz"] {
-        let answer = syncer.get(path).await?;
-        shown.insert(path.to_owned(), answer.body.into());
+        let response = syncer.get(path).await?;
+        shown.insert(path.to_owned(), response.body.into());
     }
     Ok(shown)
 }

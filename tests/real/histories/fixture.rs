@@ -81,7 +81,7 @@ impl Fixture {
             writeln!(text, "entry {index} {term} {kind} {}", hex(data))?;
         }
         std::fs::create_dir_all(path.parent().context("a file in a folder")?)?;
-        std::fs::write(path, text).with_context(|| format!("can't write {}", path.display()))
+        std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
     }
 
     fn write_picture(&self, text: &mut String) -> Result<()> {

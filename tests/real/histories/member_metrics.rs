@@ -17,10 +17,10 @@ pub(crate) struct Gauges {
 
 impl Gauges {
     pub(crate) async fn of(cluster: &Cluster, member: usize) -> Result<Self> {
-        let answer = http_get(&cluster.client_address(member)?, "/metrics").await?;
-        ensure!(answer.status == 200, "metrics: {}", answer.status);
+        let response = http_get(&cluster.client_address(member)?, "/metrics").await?;
+        ensure!(response.status == 200, "metrics: {}", response.status);
         let gauge = |name: &str| -> Result<i64> {
-            let mut lines = answer.body.lines();
+            let mut lines = response.body.lines();
             let number = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             let number: f64 = number.with_context(|| format!("no {name}"))?.parse()?;
             format!("{number}")

@@ -136,8 +136,8 @@ async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) ->
 }
 
 pub(crate) fn failure_path(release: &str, seed: &str) -> PathBuf {
-    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("histories");
-    folder.join(format!("{release}-seed-{seed}.txt"))
+    let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("histories");
+    directory.join(format!("{release}-seed-{seed}.txt"))
 }
 
 /// Prints the counts by request kind and outcome, only in a timed or verbose run.

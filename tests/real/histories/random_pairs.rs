@@ -97,9 +97,9 @@ async fn histories_of_an_unknown_patch_version_are_replicated() -> Result<()> {
 /// `3.4-to-3.7-`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_recorded_log_is_replicated() -> Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/pairs");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/pairs");
     let (mut count, mut wrong) = (0, Vec::new());
-    for file in std::fs::read_dir(folder)? {
+    for file in std::fs::read_dir(directory)? {
         let path = file?.path();
         let name = path.file_stem().and_then(|name| name.to_str());
         let name = name.context("a name")?;

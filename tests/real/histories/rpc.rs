@@ -60,9 +60,9 @@ impl Connection {
             let path = PathAndQuery::from_static(path);
             grpc.unary(request, path, Plain).await
         };
-        let answer = tokio::time::timeout(WITHIN, exchange).await;
-        Ok(match answer {
-            Ok(Ok(answer)) => Answer::Done(answer.into_inner()),
+        let response = tokio::time::timeout(WITHIN, exchange).await;
+        Ok(match response {
+            Ok(Ok(response)) => Answer::Done(response.into_inner()),
             Ok(Err(status)) if is_certain(&status) => Answer::Refused(status.message().to_owned()),
             Ok(Err(_)) | Err(_) => Answer::Unknown,
         })
@@ -150,8 +150,8 @@ struct Header {
 }
 
 /// The revision in a response's header, or 0.
-pub(crate) fn revision(answer: &Bytes) -> i64 {
-    let headed = Headed::decode(answer.clone()).unwrap_or_default();
+pub(crate) fn revision(response: &Bytes) -> i64 {
+    let headed = Headed::decode(response.clone()).unwrap_or_default();
     headed.header.map_or(0, |header| header.revision)
 }
 
@@ -162,8 +162,8 @@ struct Token {
 }
 
 /// The token in an Authenticate response.
-pub(crate) fn token(answer: &Bytes) -> Result<String> {
-    Ok(Token::decode(answer.clone())?.token)
+pub(crate) fn token(response: &Bytes) -> Result<String> {
+    Ok(Token::decode(response.clone())?.token)
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -181,8 +181,8 @@ struct Alarm {
 }
 
 /// The alarms in an Alarm response.
-pub(crate) fn alarms(answer: &Bytes) -> Result<Vec<(u64, i32)>> {
-    let alarms = Alarms::decode(answer.clone())?.alarms.into_iter();
+pub(crate) fn alarms(response: &Bytes) -> Result<Vec<(u64, i32)>> {
+    let alarms = Alarms::decode(response.clone())?.alarms.into_iter();
     Ok(alarms.map(|alarm| (alarm.member, alarm.kind)).collect())
 }
 

@@ -22,8 +22,8 @@ const TOKEN_CHARS: usize = 18;
 pub(crate) type CollectedOutput = BTreeMap<String, Vec<u8>>;
 
 /// Collects all files under a directory.
-pub(crate) fn collect_directory(folder: &Path, shown: &mut CollectedOutput) -> Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+pub(crate) fn collect_directory(directory: &Path, shown: &mut CollectedOutput) -> Result<()> {
+    for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
             collect_directory(&path, shown)?;

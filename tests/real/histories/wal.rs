@@ -57,9 +57,9 @@ pub(crate) struct Log {
 impl Log {
     /// Reads the files in `member/wal` of a data directory.
     pub(crate) fn read(data_dir: &Path) -> Result<Self> {
-        let folder = data_dir.join("member/wal");
-        let mut files: Vec<PathBuf> = std::fs::read_dir(&folder)
-            .with_context(|| format!("can't list {}", folder.display()))?
+        let directory = data_dir.join("member/wal");
+        let mut files: Vec<PathBuf> = std::fs::read_dir(&directory)
+            .with_context(|| format!("cannot list {}", directory.display()))?
             .map(|file| Ok(file?.path()))
             .collect::<Result<_>>()?;
         files.retain(|file| file.extension().is_some_and(|ending| ending == "wal"));

@@ -20,8 +20,8 @@ pub(super) async fn dump(args: &[&str], path: &Path) -> Result<Output> {
 
 pub(super) async fn dump_json(args: &[&str], path: &Path) -> Result<Vec<Value>> {
     let output = dump(args, path).await?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}: {said}", output.status);
+    let printed = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}: {printed}", output.status);
     let lines = std::str::from_utf8(&output.stdout)?.lines();
     Ok(lines.map(serde_json::from_str).collect::<Result<_, _>>()?)
 }
@@ -182,7 +182,7 @@ async fn dump_wal_shows_entries_and_effects_and_hides_secrets() -> Result<()> {
 
 #[tokio::test]
 async fn dump_wal_reports_unusable_input() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for (args, code, words) in [
         (&["wal"][..], 1, "contains no WAL"),
         (&["wal", "--etcd-version", "3.5.33"], 1, "contains no WAL"),
@@ -192,10 +192,10 @@ async fn dump_wal_reports_unusable_input() -> Result<()> {
             "expected an etcd version",
         ),
     ] {
-        let output = dump(args, folder.path()).await?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.code() == Some(code), "{args:?}: {said}");
-        ensure!(said.contains(words), "{args:?}: {said}");
+        let output = dump(args, directory.path()).await?;
+        let printed = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.code() == Some(code), "{args:?}: {printed}");
+        ensure!(printed.contains(words), "{args:?}: {printed}");
     }
     Ok(())
 }

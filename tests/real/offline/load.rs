@@ -38,10 +38,10 @@ async fn put_until_refused(client: Client, number: usize) -> Acknowledged {
     let mut acknowledged = Vec::new();
     for count in 0.. {
         let key = format!("load/{number}/{count}");
-        let Ok(answer) = kv.put(key.clone(), vec![b'v'; 700], None).await else {
+        let Ok(response) = kv.put(key.clone(), vec![b'v'; 700], None).await else {
             break;
         };
-        let revision = answer
+        let revision = response
             .header()
             .map_or(0, etcd_client::ResponseHeader::revision);
         acknowledged.push((key.into_bytes(), revision));

@@ -22,16 +22,16 @@ async fn restore(cluster: &Cluster, saved: &Path, into: &Path) -> Result<()> {
     command.args(["--initial-advertise-peer-urls", "http://127.0.0.1:1"]);
     command.arg("--data-dir").arg(into).env("ETCDCTL_API", "3");
     let output = command.output().await?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{printed}");
     Ok(())
 }
 
 async fn check(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version).start().await?;
     Workload::new(11).operations(300).run(&cluster).await?;
-    let folder = tempfile::tempdir()?;
-    let saved = folder.path().join("saved.db");
+    let directory = tempfile::tempdir()?;
+    let saved = directory.path().join("saved.db");
     let saved_text = saved.to_str().context("a path")?;
     cluster.etcdctl(&["snapshot", "save", saved_text]).await?;
     Workload::new(12).operations(300).run(&cluster).await?;
@@ -65,7 +65,7 @@ async fn check(version: Version) -> Result<()> {
     let all = whole.len();
     ensure!((100..all - 100).contains(&compared), "{compared} of {all}");
 
-    let restored = folder.path().join("restored");
+    let restored = directory.path().join("restored");
     restore(&cluster, &saved, &restored).await?;
     let found = Recovery::of(vec![MemberDir::open(&restored)?])?;
     ensure!(found.bound() == RaftIndex(1));
@@ -82,10 +82,10 @@ async fn check(version: Version) -> Result<()> {
     ensure!(members.len() == 1 && members[0].peer_urls == ["http://127.0.0.1:1"]);
     drop(found);
     let output = dump(&["wal", "--etcd-version", &release], &restored).await?;
-    let said = String::from_utf8(output.stderr)?;
+    let printed = String::from_utf8(output.stderr)?;
     ensure!(
-        output.status.code() == Some(64) && said.contains("was restored"),
-        "{said}"
+        output.status.code() == Some(64) && printed.contains("was restored"),
+        "{printed}"
     );
     Ok(())
 }

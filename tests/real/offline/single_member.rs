@@ -118,10 +118,10 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
         let wanted = format!("\"{}.0\"", version.minor());
         let address = cluster.client_endpoints()[0].replace("http://", "");
         eventually("the version rises", Duration::from_secs(20), async || {
-            let answer = http_get(&address, "/version").await?.body;
+            let response = http_get(&address, "/version").await?.body;
             ensure!(
-                answer.contains(&format!("\"etcdcluster\":{wanted}")),
-                "{answer}"
+                response.contains(&format!("\"etcdcluster\":{wanted}")),
+                "{response}"
             );
             Ok(())
         })

@@ -89,8 +89,8 @@ async fn overwritten(version: Version) -> Result<()> {
             let key = format!("lost/{number}");
             put.kv_client().put(key, "never committed", None).await
         };
-        let answer = tokio::time::timeout(Duration::from_millis(50), put).await;
-        ensure!(!matches!(answer, Ok(Ok(_))), "it was committed");
+        let response = tokio::time::timeout(Duration::from_millis(50), put).await;
+        ensure!(!matches!(response, Ok(Ok(_))), "it was committed");
     }
     cluster.kill(leader)?;
     let alone = recovery(&cluster, &[leader])?;

@@ -108,8 +108,8 @@ async fn learner_resumes_from_a_snapshot_held_during_writes() -> Result<()> {
 async fn backs_off_failing_snapshots(version: Version) -> Result<()> {
     let primary = short_log_primary(version).start().await?;
     put(&primary, "early", entries_to_compact(version)).await?;
-    let folder = tempfile::tempdir()?;
-    let spool = folder.path().join("spool");
+    let directory = tempfile::tempdir()?;
+    let spool = directory.path().join("spool");
     std::fs::write(&spool, "this is no folder")?;
     let config = TransportConfig {
         spool: Some(spool.clone()),

@@ -255,8 +255,8 @@ async fn close_after_handshake_is_diagnosed_as_wrong_address_or_revocation() {
     );
     // A certificate that lists no hosts matches any address.
     for hosts in [&["127.0.0.1"][..], &["localhost"], &[]] {
-        let said = ask(hosts).await;
-        assert!(said.starts_with(&begin), "{hosts:?}: {said}");
+        let printed = ask(hosts).await;
+        assert!(printed.starts_with(&begin), "{hosts:?}: {printed}");
     }
     hanging_up.abort();
 }
@@ -273,8 +273,8 @@ async fn immediate_close_is_not_reported_as_a_cancelled_request() {
     });
     for _ in 0..2_000 {
         let asked = member_queries::fetch_version(None, &url, HOUR).await;
-        let said = with_causes(&asked.unwrap_err());
-        assert!(said.contains("closed the connection"), "{said}");
+        let printed = with_causes(&asked.unwrap_err());
+        assert!(printed.contains("closed the connection"), "{printed}");
     }
     hanging_up.abort();
 }

@@ -33,9 +33,9 @@ async fn host_names_match_as_in_go() {
             ..client.clone()
         })
         .unwrap();
-        let [said, _] = talk(Some(&client), Some(&server)).await;
+        let [printed, _] = talk(Some(&client), Some(&server)).await;
         let expected = if matches { "!" } else { ", not for " };
-        assert!(said.contains(expected), "{named} for {host}: {said}");
+        assert!(printed.contains(expected), "{named} for {host}: {printed}");
     }
 }
 
@@ -58,8 +58,8 @@ async fn pem_blocks_without_a_separating_newline_are_all_read() {
             trusted_ca: Some(cas.clone()),
             ..TlsSettings::new(Link::Peer)
         });
-        let said = talk(Some(&client.unwrap()), Some(&server)).await;
-        assert_eq!(said, ["!", "?"], "{joint:?}");
+        let printed = talk(Some(&client.unwrap()), Some(&server)).await;
+        assert_eq!(printed, ["!", "?"], "{joint:?}");
     }
 }
 
@@ -98,10 +98,10 @@ async fn a_good_certificate_without_its_key_is_refused() {
         let answering = Stream::accept(accept().await, "the client", Some(&ours));
         let (answered, _) = tokio::join!(answering, client);
         for error in [called.unwrap_err(), answered.unwrap_err()] {
-            let said = error.to_string();
+            let printed = error.to_string();
             assert!(
-                said.ends_with("signature does not match the key"),
-                "{version:?}: {said}"
+                printed.ends_with("signature does not match the key"),
+                "{version:?}: {printed}"
             );
         }
     }

@@ -89,20 +89,20 @@ async fn talk(client: Option<&Tls>, server: Option<&Tls>) -> [String; 2] {
         }
     };
     // The client may reconnect to probe which protocol the server speaks.
-    let (first, said) = tokio::sync::oneshot::channel();
+    let (first, printed) = tokio::sync::oneshot::channel();
     let answered = async {
         let mut first = Some(first);
         loop {
             let (tcp, _) = listener.accept().await.unwrap();
-            let said = answer(tcp, server).await;
+            let printed = answer(tcp, server).await;
             if let Some(first) = first.take() {
-                first.send(said).unwrap();
+                first.send(printed).unwrap();
             }
         }
     };
     let both = async {
         tokio::select! {
-            both = async { (asked.await, said.await.unwrap()) } => both,
+            both = async { (asked.await, printed.await.unwrap()) } => both,
             () = answered => unreachable!("it goes on for ever"),
         }
     };

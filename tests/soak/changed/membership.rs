@@ -51,8 +51,8 @@ async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
 async fn replication_continues_when_one_member_is_restored() -> Result<()> {
     let primary = one(Version::V3_5).members(3);
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
-    let folder = tempfile::tempdir()?;
-    let copy = folder.path().join("copy");
+    let directory = tempfile::tempdir()?;
+    let copy = directory.path().join("copy");
     let member = (scene.primary.leader().await? + 1) % 3;
     scene.primary.stop(member).await?;
     scene.primary.copy_files(member, &copy)?;
@@ -75,12 +75,12 @@ async fn replication_continues_when_one_member_is_restored() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clone_of_the_primary_does_not_corrupt_the_standby() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     work_for(2).await;
     scene.stop_load();
     work_for(4).await;
     scene.primary.stop(0).await?;
-    let files = folder.path().join("copy");
+    let files = directory.path().join("copy");
     scene.primary.copy_files(0, &files)?;
     scene.primary.restart(0).await?;
     let copy = scene.primary.run_copy(0, &files)?;

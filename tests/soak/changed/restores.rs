@@ -24,8 +24,8 @@ async fn restored(name: &str, primary: ClusterBuilder, course: Course) -> Result
         &[]
     };
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), args)).await?;
-    let folder = tempfile::tempdir()?;
-    let saved = folder.path().join("saved.db");
+    let directory = tempfile::tempdir()?;
+    let saved = directory.path().join("saved.db");
     work_for(2).await;
     scene.primary.save(0, &saved).await?;
     for _ in 0..course.restarts[0] {

@@ -54,8 +54,8 @@ async fn replication_resumes_after_standby_is_out_of_space() -> Result<()> {
         ensure!(times < 20, "{}", scene.syncer.status().await?);
         times += 1;
         let standby = &scene.standby;
-        let answer = standby.client().await?.get("-", None).await?;
-        let revision = answer.header().map_or(0, |header| header.revision());
+        let response = standby.client().await?.get("-", None).await?;
+        let revision = response.header().map_or(0, |header| header.revision());
         let compact = ["compact", "--physical", &revision.to_string()];
         standby.etcdctl(&compact).await?;
         standby.etcdctl(&["defrag"]).await?;
@@ -71,8 +71,8 @@ async fn replication_resumes_after_standby_is_out_of_space() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_restored_from_older_files_halts_replication() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
-    let folder = tempfile::tempdir()?;
-    let copy = folder.path().join("copy");
+    let directory = tempfile::tempdir()?;
+    let copy = directory.path().join("copy");
     scene.standby.stop(0).await?;
     scene.standby.copy_files(0, &copy)?;
     scene.standby.restart(0).await?;

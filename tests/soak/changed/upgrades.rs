@@ -95,8 +95,8 @@ async fn downgrade_to_the_previous_minor_version() -> Result<()> {
 async fn upgrade_rolled_back_from_a_backup_halts_replication() -> Result<()> {
     for is_away in [false, true] {
         let mut scene = Box::pin(Scene::begin(one(Version::V3_5), one(Version::V3_7), &[])).await?;
-        let folder = tempfile::tempdir()?;
-        let copy = folder.path().join("copy");
+        let directory = tempfile::tempdir()?;
+        let copy = directory.path().join("copy");
         scene.primary.stop(0).await?;
         scene.primary.copy_files(0, &copy)?;
         scene.primary.restart_as(0, Version::V3_6).await?;

@@ -117,7 +117,7 @@ impl Clients {
         let says = |word| {
             report["clients"]
                 .as_str()
-                .is_some_and(|said| said.starts_with(word))
+                .is_some_and(|printed| printed.starts_with(word))
         };
         self.has_merged |= says("merged");
         self.is_compacted |= !says("same");

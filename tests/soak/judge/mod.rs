@@ -105,8 +105,8 @@ impl Pair {
         self.syncer.kill()?;
         std::mem::swap(&mut self.primary, &mut self.standby);
         self.clients.begin().await?;
-        let folder = tempfile::tempdir()?;
-        let dir = format!("--dir={}", folder.path().display());
+        let directory = tempfile::tempdir()?;
+        let dir = format!("--dir={}", directory.path().display());
         self.run("switch", &["--back", &dir]).await?;
         let next = match self.reverse.take() {
             Some(mut syncer) => syncer.respawn().map(|()| syncer)?,

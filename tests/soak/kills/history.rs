@@ -64,10 +64,14 @@ async fn watched(
     let options = WatchOptions::new().with_range(end).with_start_revision(1);
     let mut stream = client.watch(key, Some(options)).await?;
     loop {
-        let answer = tokio::time::timeout(Duration::from_secs(60), stream.message()).await??;
-        let answer = answer.context("the watch ended")?;
-        ensure!(!answer.canceled(), "canceled: {}", answer.cancel_reason());
-        for event in answer.events() {
+        let response = tokio::time::timeout(Duration::from_secs(60), stream.message()).await??;
+        let response = response.context("the watch ended")?;
+        ensure!(
+            !response.canceled(),
+            "canceled: {}",
+            response.cancel_reason()
+        );
+        for event in response.events() {
             let kv = event.kv().context("an event without a key")?;
             let is_put = event.event_type() == EventType::Put;
             let state = is_put.then(|| kv.value().to_vec());

@@ -104,9 +104,9 @@ impl Observer {
             .watch(reserved::stream_prefix(STREAM), Some(options))
             .await?;
         tokio::spawn(async move {
-            while let Ok(Some(answer)) = stream.message().await {
+            while let Ok(Some(response)) = stream.message().await {
                 latest_in.send_modify(|latest| {
-                    for kv in answer.events().iter().filter_map(|event| event.kv()) {
+                    for kv in response.events().iter().filter_map(|event| event.kv()) {
                         if kv.key() == checkpoint {
                             latest.checkpoint = Checkpoint::decode(kv.value()).ok();
                         } else if let Some(chunk) = generation(kv.key()) {

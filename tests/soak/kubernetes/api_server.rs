@@ -128,8 +128,8 @@ impl ApiServer {
             .kill_on_drop(true)
             .output()
             .await?;
-        let said = String::from_utf8_lossy(&stderr);
-        ensure!(status.success(), "kubectl {args:?}: {status}: {said}");
+        let printed = String::from_utf8_lossy(&stderr);
+        ensure!(status.success(), "kubectl {args:?}: {status}: {printed}");
         Ok(String::from_utf8(stdout)?)
     }
 }

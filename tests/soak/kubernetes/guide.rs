@@ -126,9 +126,9 @@ fn run_instance(machine: &mut Machine) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_guide_for_kubernetes_leads_to_a_new_control_plane() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    fill(folder.path()).await?;
-    let [mut a1, mut b1] = pair(folder.path(), [&NODES, &[OTHER]])?;
+    let directory = tempfile::tempdir()?;
+    fill(directory.path()).await?;
+    let [mut a1, mut b1] = pair(directory.path(), [&NODES, &[OTHER]])?;
     a1.resolve(ENDPOINT, NODES[0])?;
     b1.resolve(ENDPOINT, NODES[0])?;
     a1.shell(PREPARE)?;

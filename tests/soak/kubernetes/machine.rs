@@ -108,10 +108,10 @@ impl Machine {
     /// Runs shell lines, each of which must succeed, and returns their stdout.
     pub(super) fn shell(&self, lines: &str) -> Result<String> {
         let output = self.command("sh").args(["-e", "-c", lines]).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.success(),
-            "{lines}\n{}\n{said}",
+            "{lines}\n{}\n{printed}",
             output.status
         );
         Ok(String::from_utf8(output.stdout)?)

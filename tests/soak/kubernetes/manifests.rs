@@ -74,8 +74,8 @@ async fn an_api_server_accepts_the_manifests() -> Result<()> {
     let established = [&established[..], &["-f", DEFINITIONS]].concat();
     api.kubectl(&established).await?;
 
-    let folder = tempfile::tempdir()?;
-    let copy = folder.path().join("copy");
+    let directory = tempfile::tempdir()?;
+    let copy = directory.path().join("copy");
     let copied = Command::new("cp")
         .arg("-r")
         .args([Path::new(DEPLOY), &copy])

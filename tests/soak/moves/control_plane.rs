@@ -123,9 +123,9 @@ async fn tour(sites: &mut Sites, api: &ApiServer, exits: &AtomicUsize) -> Result
     let writer = Writer::start(curl);
     writer.wait_for_a_write().await?;
     for (step, kind) in TOUR.into_iter().enumerate() {
-        let began = Box::pin(perform(sites, step)).await?;
+        let started = Box::pin(perform(sites, step)).await?;
         sleep(OBSERVED).await;
-        let gap = writer.longest_gap(began).await?;
+        let gap = writer.longest_gap(started).await?;
         deploy(api, &format!("after-{step}")).await?;
         let exits = exits.swap(0, Ordering::Relaxed);
         println!("  Kubernetes: {gap:.1?} without writes; {exits} leaders exited");

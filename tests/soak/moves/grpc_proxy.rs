@@ -85,7 +85,7 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
     sites.primary.client().await?.auth_disable().await?;
     let security = sites.primary.security().context("it is secured")?;
     let files = security.issue_like(&CertificateSpec::new("", &[]), "proxy")?;
-    let (folder, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
+    let (directory, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
     let mut command = Command::new(&sites.primary.binaries()?.etcd);
     command
         .args(["grpc-proxy", "start", "--listen-addr", &address])
@@ -94,8 +94,8 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
         .args(["--cacert", &security.ca_file()])
         .arg(format!("--cert={}", files.cert.display()))
         .arg(format!("--key={}", files.key.display()))
-        .current_dir(folder.path());
-    let proxy = Process::spawn("grpc-proxy", command, &folder.path().join("log"))?;
+        .current_dir(directory.path());
+    let proxy = Process::spawn("grpc-proxy", command, &directory.path().join("log"))?;
 
     let (mut tasks, mut watchers) = (JoinSet::<()>::new(), Vec::new());
     for _ in 0..WATCHERS {

@@ -40,7 +40,7 @@ async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
     if step > 0 {
         Box::pin(sites.reverse_direction()).await?;
     }
-    let began = Instant::now();
+    let started = Instant::now();
     let report = match TOUR[step] {
         Move::Switchover => sites.run("switch", &[]).await?,
         Move::Failover => {
@@ -48,7 +48,7 @@ async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
             sites.run("promote", &["--fence-primary"]).await?
         }
     };
-    let (kind, took, clients) = (TOUR[step], began.elapsed(), &report["clients"]);
+    let (kind, took, clients) = (TOUR[step], started.elapsed(), &report["clients"]);
     println!("move {step}, {kind:?}: the command took {took:.1?}, clients {clients}");
     sites.haproxy.wait_for(&sites.standby).await?;
     if TOUR[step] == Move::Failover {
@@ -56,7 +56,7 @@ async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
         sites.primary.restart_all().await?;
         wait_frozen(sites).await?;
     }
-    Ok(began)
+    Ok(started)
 }
 
 async fn wait_frozen(sites: &Sites) -> Result<()> {
@@ -115,10 +115,10 @@ impl Writer {
     }
 
     /// Waits for one more write, and returns the longest time between two writes after `began`.
-    async fn longest_gap(&self, began: Instant) -> Result<Duration> {
+    async fn longest_gap(&self, started: Instant) -> Result<Duration> {
         self.wait_for_a_write().await?;
         let successes = self.successes.lock().unwrap();
-        let pairs = successes.windows(2).filter(|pair| pair[1] > began);
+        let pairs = successes.windows(2).filter(|pair| pair[1] > started);
         let gaps = pairs.map(|pair| pair[1] - pair[0]);
         gaps.max().context("only one write")
     }

@@ -182,12 +182,12 @@ impl Database {
     /// Restarts the replica once the leader's lease would have expired, and gives it time to take
     /// over. Without a restart, the replica would remember the leader's address, contact the
     /// leader, and not promote itself.
-    async fn check(&mut self, sites: &Sites, began: Instant) -> Result<()> {
+    async fn check(&mut self, sites: &Sites, started: Instant) -> Result<()> {
         sleep(PAST_THE_TTL).await;
         self.replica.restart().await?;
         sleep(TWO_CYCLES).await;
         ensure!(self.writers[1].count() == 0, "promoted: {}", self.logs());
-        let gap = self.writers[0].longest_gap(began).await;
+        let gap = self.writers[0].longest_gap(started).await;
         let gap = gap.with_context(|| self.logs())?;
         let mut etcd = sites.standby.client().await?;
         let found = etcd.get("/service/db/leader", None).await?;
@@ -210,8 +210,8 @@ async fn the_leader_stays_across_moves() -> Result<()> {
     let mut sites = start_sites().await?;
     let mut database = Database::start(&sites, Route::Haproxy, Route::Haproxy).await?;
     for step in 0..TOUR.len() {
-        let began = Box::pin(perform(&mut sites, step)).await?;
-        database.check(&sites, began).await?;
+        let started = Box::pin(perform(&mut sites, step)).await?;
+        database.check(&sites, started).await?;
     }
     Ok(())
 }
@@ -220,8 +220,8 @@ async fn the_leader_stays_across_moves() -> Result<()> {
 async fn a_leader_on_the_old_primary_keeps_its_lock() -> Result<()> {
     let mut sites = start_sites().await?;
     let mut database = Database::start(&sites, Route::MemberList, Route::Haproxy).await?;
-    let began = Box::pin(perform(&mut sites, 0)).await?;
-    database.check(&sites, began).await?;
+    let started = Box::pin(perform(&mut sites, 0)).await?;
+    database.check(&sites, started).await?;
 
     // As a control, show that without etcd-syncer a second database becomes writable.
     sites.syncer.kill()?;
@@ -243,9 +243,9 @@ async fn a_hook_that_stops_the_old_members_moves_direct_clients() -> Result<()> 
     for i in 0..sites.primary.size() {
         hook += &format!(" {}", sites.primary.process(i)?.id());
     }
-    let began = Instant::now();
+    let started = Instant::now();
     sites.run("switch", &["--on-open", &hook]).await?;
-    database.check(&sites, began).await?;
+    database.check(&sites, started).await?;
     for i in 0..sites.primary.size() {
         ensure!(!sites.primary.is_running(i)?, "member {i} still runs");
     }

@@ -20,8 +20,9 @@ pub(super) struct Host(TempDir);
 
 pub(super) fn faketime_library() -> Result<PathBuf> {
     let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let folders = [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"];
-    let files = folders.map(|folder| PathBuf::from(folder).join("faketime/libfaketimeMT.so.1"));
+    let directories = [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"];
+    let files =
+        directories.map(|directory| PathBuf::from(directory).join("faketime/libfaketimeMT.so.1"));
     let found = files.into_iter().find(|file| file.exists());
     found.context("fault schedules set clocks with libfaketime: install that package")
 }

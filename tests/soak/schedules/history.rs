@@ -38,8 +38,8 @@ pub(super) fn stored(kv: &KeyValue) -> Stored {
 }
 
 pub(super) async fn revision(client: &Client) -> Result<i64> {
-    let answer = client.kv_client().get("any", None).await?;
-    Ok(answer.header().context("no header")?.revision())
+    let response = client.kv_client().get("any", None).await?;
+    Ok(response.header().context("no header")?.revision())
 }
 
 impl History {
@@ -67,13 +67,13 @@ impl History {
         let mut watcher = client.watch_client().max_decoding_message_size(usize::MAX);
         let mut watch = watcher.watch("", Some(options)).await?;
         while self.last < end {
-            let answer = timeout(ANSWER_WITHIN, watch.message()).await??;
-            let answer = answer.context("the watch has ended")?;
-            if answer.compact_revision() > 0 {
-                self.last = answer.compact_revision();
+            let response = timeout(ANSWER_WITHIN, watch.message()).await??;
+            let response = response.context("the watch has ended")?;
+            if response.compact_revision() > 0 {
+                self.last = response.compact_revision();
                 break;
             }
-            let events = answer.events().iter().filter_map(|event| event.kv());
+            let events = response.events().iter().filter_map(|event| event.kv());
             events
                 .filter(|kv| kv.mod_revision() > start)
                 .for_each(|kv| self.add(kv));

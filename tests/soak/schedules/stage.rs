@@ -306,18 +306,21 @@ impl Stage {
         eventually("the standby is in sync", PATIENCE, async || {
             let fronts = self.fronts.values_mut().try_for_each(Front::check);
             fronts.map_err(|error| Fatal::because(&error))?;
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for syncer in &mut self.syncers {
                 if let Some(status) = syncer.exit_status()? {
                     return Err(Fatal::because(&anyhow!("a syncer ended with {status}")));
                 }
-                let answer = http_get(&syncer.status_address(), "/insync").await?;
-                if answer.body.contains("halted") {
-                    return Err(Fatal::because(&anyhow!(answer.body)));
+                let response = http_get(&syncer.status_address(), "/insync").await?;
+                if response.body.contains("halted") {
+                    return Err(Fatal::because(&anyhow!(response.body)));
                 }
-                answers.push(answer);
+                responses.push(response);
             }
-            ensure!(answers.iter().any(|one| one.status == 200), "{answers:?}");
+            ensure!(
+                responses.iter().any(|one| one.status == 200),
+                "{responses:?}"
+            );
             let reached = checkpoint(&standby).await?.0.revision.0;
             ensure!(reached >= due, "at revision {reached} of {due}");
             Ok(())
@@ -373,19 +376,22 @@ impl Stage {
     /// Copies the logs of all processes to a directory that is not deleted.
     pub(super) fn save_logs(&self) -> Result<PathBuf> {
         let prefix = format!("etcd-syncer-schedule-{}-", self.setup.seed);
-        let folder = TempDir::with_prefix(prefix)?.keep();
+        let directory = TempDir::with_prefix(prefix)?.keep();
         for (number, syncer) in self.syncers.iter().enumerate() {
-            std::fs::write(folder.join(format!("syncer{number}.log")), syncer.log()?)?;
+            std::fs::write(directory.join(format!("syncer{number}.log")), syncer.log()?)?;
         }
         for (name, cluster) in [("primary", &self.primary), ("standby", &self.standby)] {
             for member in 0..cluster.size() {
-                let file = folder.join(format!("{name}{member}.log"));
+                let file = directory.join(format!("{name}{member}.log"));
                 std::fs::write(file, cluster.member_logs(member)?)?;
             }
         }
         for (side, front) in &self.fronts {
-            std::fs::write(folder.join(format!("proxy-of-{side:?}.log")), front.log()?)?;
+            std::fs::write(
+                directory.join(format!("proxy-of-{side:?}.log")),
+                front.log()?,
+            )?;
         }
-        Ok(folder)
+        Ok(directory)
     }
 }

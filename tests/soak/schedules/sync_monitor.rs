@@ -40,9 +40,9 @@ struct Sample {
 /// The checkpoint, and the standby's revision at which it was read.
 pub(super) async fn checkpoint(standby: &Client) -> Result<(Checkpoint, i64)> {
     let key = reserved::checkpoint_key(STREAM);
-    let answer = standby.kv_client().get(key, None).await?;
-    let record = answer.kvs().first().context("no checkpoint")?;
-    let revision = answer.header().context("no header")?.revision();
+    let response = standby.kv_client().get(key, None).await?;
+    let record = response.kvs().first().context("no checkpoint")?;
+    let revision = response.header().context("no header")?.revision();
     Ok((Checkpoint::decode(record.value())?, revision))
 }
 
@@ -50,14 +50,14 @@ pub(super) async fn checkpoint(standby: &Client) -> Result<(Checkpoint, i64)> {
 pub(super) async fn keys_at(client: &Client, revision: i64) -> Result<(Keys, i64)> {
     let options = GetOptions::new().with_from_key().with_revision(revision);
     // etcd-syncer's metadata keys sort before letters, so this range excludes them.
-    let answer = client.kv_client().get("a", Some(options)).await?;
-    let keys = answer
+    let response = client.kv_client().get("a", Some(options)).await?;
+    let keys = response
         .kvs()
         .iter()
         .map(|kv| (kv.key().to_vec(), stored(kv)));
     Ok((
         keys.collect(),
-        answer.header().context("no header")?.revision(),
+        response.header().context("no header")?.revision(),
     ))
 }
 
@@ -70,8 +70,8 @@ impl Monitor {
         loop {
             ticks.tick().await;
             let asked = Instant::now();
-            let answer = http_get(&self.status_address, "/insync").await;
-            if !answer.is_ok_and(|answer| answer.status == 200) {
+            let response = http_get(&self.status_address, "/insync").await;
+            if !response.is_ok_and(|response| response.status == 200) {
                 self.tally.add("/insync: no, or no answer", 1);
                 continue;
             }

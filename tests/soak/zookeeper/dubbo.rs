@@ -14,10 +14,10 @@ const SOURCE: &str = concat!(
     "/tests/zookeeper/dubbo/Greeting.java"
 );
 
-fn start(folder: &Path, name: &str, args: &[&str]) -> Result<Process> {
+fn start(directory: &Path, name: &str, args: &[&str]) -> Result<Process> {
     let mut program = java(&format!("{}:.", jars("dubbo")?));
     program
-        .current_dir(folder)
+        .current_dir(directory)
         // Dubbo does not register a loopback address, but accepts a host name that resolves to one.
         .env("DUBBO_IP_TO_BIND", "provider.test")
         .args([
@@ -33,7 +33,7 @@ fn start(folder: &Path, name: &str, args: &[&str]) -> Result<Process> {
         )
         .arg("Greeting")
         .args(args);
-    Process::spawn(name, program, &folder.join(format!("{name}.log")))
+    Process::spawn(name, program, &directory.join(format!("{name}.log")))
 }
 
 async fn hears(consumer: &Process, line: &str) -> Result<()> {
@@ -51,31 +51,31 @@ async fn hears(consumer: &Process, line: &str) -> Result<()> {
 #[tokio::test]
 async fn a_consumer_on_etcd_calls_providers_from_zookeeper() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
-    let folder = tempfile::tempdir()?;
-    let folder = folder.path();
+    let directory = tempfile::tempdir()?;
+    let directory = directory.path();
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
         .into_owned();
     std::fs::write(
-        folder.join("hosts"),
+        directory.join("hosts"),
         format!("127.0.0.1 localhost provider.test {host}\n"),
     )?;
     let compiled = Command::new("javac")
         .args(["-cp", &jars("dubbo")?, SOURCE, "-d"])
-        .arg(folder)
+        .arg(directory)
         .output()?;
     ensure!(compiled.status.success(), "{compiled:?}");
     let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
     let registry = format!("zookeeper://{}", zookeeper.connect_string());
     let consumer = start(
-        folder,
+        directory,
         "consumer",
         &[&format!("etcd3://{}", etcd.client_address(0)?)],
     )?;
     hears(&consumer, "no provider").await?;
     for port in [free_port()?, free_port()?].map(|port| port.to_string()) {
-        let mut provider = start(folder, &port, &[&registry, &port])?;
+        let mut provider = start(directory, &port, &[&registry, &port])?;
         let heard = hears(&consumer, &format!("hello from {port}")).await;
         heard.map_err(|error| error.context(provider.log_excerpt()))?;
         provider.terminate(PATIENCE).await?;

@@ -95,8 +95,8 @@ async fn name_wrong_certificates(version: Version) -> Result<()> {
 /// Checks the message for a CA that the other side does not trust, in both directions.
 async fn name_strangers(security: &Security, syncer: &mut Syncer) -> Result<()> {
     let stranger = Authority::new("another CA")?;
-    let folder = tempfile::tempdir()?;
-    let Files { cert, key } = stranger.issue(&good(), folder.path(), LEARNER)?;
+    let directory = tempfile::tempdir()?;
+    let Files { cert, key } = stranger.issue(&good(), directory.path(), LEARNER)?;
     let ours = security.issue_like(&good(), LEARNER)?;
     std::fs::copy(key, ours.key)?;
     std::fs::copy(cert, ours.cert)?;

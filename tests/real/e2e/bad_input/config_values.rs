@@ -13,22 +13,22 @@ async fn config(
     flags: &[&str],
     envs: &[(&str, &str)],
 ) -> Result<Result<String, String>> {
-    let folder = tempfile::tempdir()?;
-    std::fs::write(folder.path().join("s.yaml"), file)?;
+    let directory = tempfile::tempdir()?;
+    std::fs::write(directory.path().join("s.yaml"), file)?;
     let args = [&["config", "--config=s.yaml"], flags].concat();
     let envs = [&[("HOME", "/home/me")], envs].concat();
-    let output = run(folder.path(), &args, &envs).await?;
+    let output = run(directory.path(), &args, &envs).await?;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let (printed, said) = (text(&output.stdout), text(&output.stderr));
+    let (printed, message) = (text(&output.stdout), text(&output.stderr));
     ensure!(
-        !format!("{printed}{said}").contains("hunter2"),
+        !format!("{printed}{message}").contains("hunter2"),
         "{output:?}"
     );
     ensure!(matches!(output.status.code(), Some(0 | 64)), "{output:?}");
     Ok(if output.status.success() {
         Ok(printed)
     } else {
-        Err(said)
+        Err(message)
     })
 }
 

@@ -29,7 +29,7 @@ async fn ended(syncer: &mut Syncer, code: i32, words: &str) -> Result<String> {
 #[tokio::test]
 async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
     let (mut primary, standby) = pair().await?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let (theirs, standby_url) = (&primary.peer_urls()[0], &standby.client_endpoints()[0]);
     let options = |primary: &str, ours: &str| {
         [
@@ -46,14 +46,14 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
         .into_iter()
         .chain(args.iter().map(String::as_str))
         .collect();
-    let output = run(folder.path(), &args, &[]).await?;
+    let output = run(directory.path(), &args, &[]).await?;
     ensure!(output.status.code() == Some(12), "{output:?}");
-    let said = String::from_utf8(output.stderr)?;
+    let printed = String::from_utf8(output.stderr)?;
     let expected = format!(
         "etcd-syncer: {theirs} is the URL of m0, a running member of the primary\n  hint: use a \
          separate peer URL for etcd-syncer\n"
     );
-    ensure!(said.ends_with(&expected), "{said}");
+    ensure!(printed.ends_with(&expected), "{printed}");
 
     let unknown = vec!["http://etcd-b.invalid:2380".to_owned()];
     let mut syncer = Syncer::builder(&primary, &standby)?
@@ -87,13 +87,13 @@ async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
 
     primary.remove_member(learner).await?;
     let words = "this member was removed from the primary";
-    let said = ended(&mut syncer, 17, words).await?;
+    let printed = ended(&mut syncer, 17, words).await?;
     let advice = format!(
         "add it again with `etcdctl --endpoints={client} member add etcd-syncer-test --learner \
          --peer-urls={ours}`, then restart etcd-syncer"
     );
-    assert_contains_all(&said, &[&advice])?;
-    run_quoted_commands(&said).await?;
+    assert_contains_all(&printed, &[&advice])?;
+    run_quoted_commands(&printed).await?;
     syncer.respawn()?;
     wait_streaming(&mut syncer).await?;
     Ok(())
@@ -106,15 +106,15 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
     first.terminate()?;
     first.wait_exit(SOON).await?;
     primary.stop(0).await?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let url = &standby.client_endpoints()[0];
     let standby_url = format!("--standby-endpoints={url}");
     let data = primary.data_dir(0)?.display().to_string();
     // The operator forgets `--stream` when replaying the primary's data directory.
     let args = ["replay", &standby_url, "--data-dir", &data];
-    let output = run(folder.path(), &args, &[]).await?;
+    let output = run(directory.path(), &args, &[]).await?;
     ensure!(output.status.code() == Some(14), "{output:?}");
-    let said = String::from_utf8(output.stderr)?;
+    let printed = String::from_utf8(output.stderr)?;
     let expected = [
         "stream \"default\" overlaps stream \"test\" in the standby (every key)",
         "hint: to resume the existing stream, pass `--stream test`",
@@ -124,9 +124,9 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
     ];
     let delete = format!("`etcdctl --endpoints={url} del --prefix -- -etcd-syncer-meta-/test/`");
     for words in expected.into_iter().chain([delete.as_str()]) {
-        ensure!(said.contains(words), "{said}\nfor\n{words}");
+        ensure!(printed.contains(words), "{printed}\nfor\n{words}");
     }
-    run_quoted_commands(&said).await?;
+    run_quoted_commands(&printed).await?;
     let mut client = standby.client().await?;
     let left = client
         .get("-etcd-syncer-meta-/test/checkpoint", None)
@@ -163,8 +163,11 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
     // The standby is recognized as the primary without logging in to it.
     let mut syncer = Syncer::builder(&primary, &primary)?.spawn()?;
     let words = "primary and standby are the same cluster";
-    let said = ended(&mut syncer, 13, words).await?;
-    assert_contains_all(&said, &["set --standby-endpoints to a different cluster"])
+    let printed = ended(&mut syncer, 13, words).await?;
+    assert_contains_all(
+        &printed,
+        &["set --standby-endpoints to a different cluster"],
+    )
 }
 
 /// Before 3.5.31 and 3.6.12, `member update` turns a learner into a voter.

@@ -109,14 +109,14 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
         auth.user_grant_role(user, "root").await?;
     }
     auth.auth_enable().await?;
-    let (folder, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
+    let (directory, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
     for (user, file, words) in [
         ("root", &b"\xef\xbb\xbfword\r\n"[..], "0 streams"),
         ("earlier", b"\xef\xbb\xbfword\r\n", "0 streams"),
         ("root", b"\xff\xfew\0o\0r\0d\0\r\0\n\0", "0 streams"),
         ("root", b"word \n", "ends with whitespace"),
     ] {
-        std::fs::write(folder.path().join("p"), file)?;
+        std::fs::write(directory.path().join("p"), file)?;
         let args = [
             "status",
             "--standby-endpoints",
@@ -125,7 +125,7 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
             user,
             "--standby-password-file=p",
         ];
-        let output = run(folder.path(), &args, &[]).await?;
+        let output = run(directory.path(), &args, &[]).await?;
         assert_contains_all(
             &String::from_utf8([output.stdout, output.stderr].concat())?,
             &[words],

@@ -22,28 +22,28 @@ const STANDBY: &str = "--standby-endpoints=127.0.0.1:3";
 
 /// Asserts that the command fails and prints `words`, but not the secret as text, bytes or Base64.
 async fn assert_hidden(
-    folder: &Path,
+    directory: &Path,
     args: &[&str],
     envs: &[(&str, &str)],
     words: &str,
 ) -> Result<()> {
     // The data directory is a file, so the command also fails if the configuration is accepted.
-    std::fs::write(folder.join("occupied"), "")?;
-    let output = run(folder, args, envs).await?;
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said).into_owned();
-    ensure!(!output.status.success(), "{args:?} {envs:?}: {said}");
+    std::fs::write(directory.join("occupied"), "")?;
+    let output = run(directory, args, envs).await?;
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed).into_owned();
+    ensure!(!output.status.success(), "{args:?} {envs:?}: {printed}");
     let numbers = format!("{:?}", &SECRET.as_bytes()[..6]);
     let numbers = numbers.trim_matches(['[', ']']);
     for secret in [&SECRET[..6], numbers, "Y0bmFyeW"] {
         ensure!(
-            !said.contains(secret),
-            "{args:?} {envs:?} shows a secret: {said}"
+            !printed.contains(secret),
+            "{args:?} {envs:?} shows a secret: {printed}"
         );
     }
     ensure!(
-        said.contains(words),
-        "{args:?} {envs:?} lacks {words:?}: {said}"
+        printed.contains(words),
+        "{args:?} {envs:?} lacks {words:?}: {printed}"
     );
     Ok(())
 }
@@ -98,18 +98,18 @@ const LINKS: [[&str; 4]; 4] = [
 
 #[tokio::test]
 async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let folder = folder.path();
+    let directory = tempfile::tempdir()?;
+    let directory = directory.path();
     let ca = Authority::new("a CA")?;
-    ca.write(&folder.join("ca.crt"))?;
+    ca.write(&directory.join("ca.crt"))?;
     let good = ca.issue(
         &CertificateSpec::new(LEARNER, &["127.0.0.1"]),
-        folder,
+        directory,
         "good",
     )?;
     let (cert, key) = (good.cert.display(), good.key.display());
     for (number, text) in malformed().iter().enumerate() {
-        std::fs::write(folder.join("bad.pem"), text)?;
+        std::fs::write(directory.join("bad.pem"), text)?;
         for [url, cert_option, key_option, ca_option] in LINKS {
             let good = [
                 format!("{cert_option}={cert}"),
@@ -129,7 +129,7 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
                 args.push(url);
                 args.extend(given.iter().map(String::as_str));
                 let expected = format!("{option} bad.pem: ");
-                assert_hidden(folder, &args, &[], &expected).await?;
+                assert_hidden(directory, &args, &[], &expected).await?;
             }
         }
         let crl = [&RUN[..1], &RUN[2..], &[STANDBY, LINKS[0][0]]].concat();
@@ -140,9 +140,9 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
         ];
         let pair = pair.iter().map(String::as_str);
         let args: Vec<&str> = crl.into_iter().chain(more).chain(pair).collect();
-        assert_hidden(folder, &args, &[], "--peer-crl-file bad.pem: ").await?;
+        assert_hidden(directory, &args, &[], "--peer-crl-file bad.pem: ").await?;
         let args = ["status", "--cacert=bad.pem"];
-        assert_hidden(folder, &args, &[], "bad.pem").await?;
+        assert_hidden(directory, &args, &[], "bad.pem").await?;
     }
     Ok(())
 }
@@ -153,7 +153,7 @@ fn same(one: &str, other: &str) -> bool {
 
 #[tokio::test]
 async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let run = [&RUN[..], &[STANDBY]].concat();
     let body = SECRET.repeat(30);
     let pem = format!("-----BEGIN PRIVATE KEY-----\n{body}\n-----END PRIVATE KEY-----\n");
@@ -166,7 +166,7 @@ async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
         ("ETCD_SYNCER_CONFIG", "read the configuration"),
     ] {
         for value in [SECRET, &body, &format!("{SECRET}/{SECRET}"), &pem] {
-            assert_hidden(folder.path(), &run, &[(variable, value)], option).await?;
+            assert_hidden(directory.path(), &run, &[(variable, value)], option).await?;
         }
     }
     for value in [SECRET, &body, &pem] {
@@ -174,15 +174,15 @@ async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
             ("ETCD_SYNCER_STANDBY_CERT", "x"),
             ("ETCD_SYNCER_STANDBY_KEY", value),
         ];
-        std::fs::write(folder.path().join("x"), "")?;
-        assert_hidden(folder.path(), &protected, &envs, "--standby-key").await?;
+        std::fs::write(directory.path().join("x"), "")?;
+        assert_hidden(directory.path(), &protected, &envs, "--standby-key").await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn a_password_that_cannot_be_used_is_not_shown() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let long = SECRET.repeat(8);
     let run = [&RUN[..], &[STANDBY]].concat();
     for text in [
@@ -190,22 +190,22 @@ async fn a_password_that_cannot_be_used_is_not_shown() -> Result<()> {
         &format!("{SECRET}\n{SECRET}"),
         &format!("{SECRET}\u{7}"),
     ] {
-        std::fs::write(folder.path().join("password"), text)?;
+        std::fs::write(directory.path().join("password"), text)?;
         let args = [&run[..], &["--standby-password-file=password"]].concat();
-        assert_hidden(folder.path(), &args, &[], "the password in password: it").await?;
+        assert_hidden(directory.path(), &args, &[], "the password in password: it").await?;
         let name = "ETCD_SYNCER_STANDBY_PASSWORD";
-        assert_hidden(folder.path(), &run, &[(name, text)], name).await?;
+        assert_hidden(directory.path(), &run, &[(name, text)], name).await?;
     }
     let mut bytes = SECRET.as_bytes().to_vec();
     bytes.push(0xff);
-    std::fs::write(folder.path().join("password"), bytes)?;
+    std::fs::write(directory.path().join("password"), bytes)?;
     let args = [&run[..], &["--standby-password-file=password"]].concat();
-    assert_hidden(folder.path(), &args, &[], "UTF-8").await
+    assert_hidden(directory.path(), &args, &[], "UTF-8").await
 }
 
 #[tokio::test]
 async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let args = [&RUN[..], &[STANDBY, "--config=syncer.yaml"]].concat();
     for (text, words) in [
         (
@@ -236,8 +236,8 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
         ("standby-password-file: SECRET", "--standby-password-file"),
     ] {
         let text = text.replace("SECRET", SECRET);
-        std::fs::write(folder.path().join("syncer.yaml"), &text)?;
-        let hidden = assert_hidden(folder.path(), &args, &[], words).await;
+        std::fs::write(directory.path().join("syncer.yaml"), &text)?;
+        let hidden = assert_hidden(directory.path(), &args, &[], words).await;
         hidden.with_context(|| text)?;
     }
     Ok(())
@@ -246,7 +246,7 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
 /// Includes passwords with a comma, at which a list of URLs is split.
 #[tokio::test]
 async fn url_with_credentials_is_refused_and_not_echoed() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let run = [&RUN[..], &[STANDBY]].concat();
     for option in [
         "primary-peer-urls",
@@ -276,11 +276,11 @@ async fn url_with_credentials_is_refused_and_not_echoed() -> Result<()> {
             let rest = run[1..].iter().filter(|arg| !same(arg, &flag)).copied();
             let rest: Vec<&str> = [verb].into_iter().chain(rest).collect();
             let args = [&rest[..], &[&given]].concat();
-            assert_hidden(folder.path(), &args, &[], &flag).await?;
+            assert_hidden(directory.path(), &args, &[], &flag).await?;
             let envs = [(variable.as_str(), url.as_str())];
-            assert_hidden(folder.path(), &rest, &envs, &flag).await?;
+            assert_hidden(directory.path(), &rest, &envs, &flag).await?;
         }
     }
     let status = format!("--listen-status=u:{SECRET}@127.0.0.1:9");
-    assert_hidden(folder.path(), &["status", &status], &[], "HOST:PORT").await
+    assert_hidden(directory.path(), &["status", &status], &[], "HOST:PORT").await
 }

@@ -241,8 +241,8 @@ async fn shutdown_under_load_leaves_a_consistent_prefix() -> Result<()> {
         .get("count/", Some(options.clone().with_revision(revision)))
         .await?;
     let now = client.get("count/", Some(options)).await?;
-    let contents = |answer: &etcd_client::GetResponse| -> Vec<(Vec<u8>, Vec<u8>)> {
-        let kvs = answer.kvs().iter();
+    let contents = |response: &etcd_client::GetResponse| -> Vec<(Vec<u8>, Vec<u8>)> {
+        let kvs = response.kvs().iter();
         kvs.map(|kv| (kv.key().to_vec(), kv.value().to_vec()))
             .collect()
     };

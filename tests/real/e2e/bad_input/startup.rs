@@ -41,16 +41,16 @@ async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
     assert_exits(&mut syncer, 20, &words).await?;
     drop(taken);
 
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().to_str().context("a path")?;
-    let holder = Syncer::builder(&primary, &standby)?.data_dir(folder.path());
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().to_str().context("a path")?;
+    let holder = Syncer::builder(&primary, &standby)?.data_dir(directory.path());
     let mut holder = holder.spawn()?;
     holder
         .wait_status("it runs", super::SOON, |status| {
             status["phase"] == "joining"
         })
         .await?;
-    let builder = Syncer::builder(&primary, &standby)?.data_dir(folder.path());
+    let builder = Syncer::builder(&primary, &standby)?.data_dir(directory.path());
     let mut syncer = builder.spawn()?;
     let words = [
         "--data-dir",

@@ -13,10 +13,10 @@ use crate::harness::{
 async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
     let (primary, standby) = pair().await?;
     let (syncer, learner) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let address = syncer.status_address();
     let args = ["status", "--listen-status", &address];
-    let output = run(folder.path(), &args, &[]).await?;
+    let output = run(directory.path(), &args, &[]).await?;
     ensure!(output.status.success(), "{output:?}");
     let theirs = standby.cluster_id().await?;
     let text = String::from_utf8(output.stdout)?;
@@ -41,7 +41,7 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
 
     // The address can also come from the environment.
     let env = [("ETCD_SYNCER_LISTEN_STATUS", address.as_str())];
-    let output = run(folder.path(), &["status", "--json"], &env).await?;
+    let output = run(directory.path(), &["status", "--json"], &env).await?;
     ensure!(output.status.success(), "{output:?}");
     let shown: Value = serde_json::from_slice(&output.stdout)?;
     ensure!(shown["member_id"] == format!("{learner:x}"), "{shown}");
@@ -88,13 +88,13 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
 
 /// Waits until `status` exits with `code` and prints all of `words`.
 async fn assert_shows(args: &[&str], code: i32, words: &[&str]) -> Result<()> {
-    let (folder, args) = (tempfile::tempdir()?, [&["status"], args].concat());
+    let (directory, args) = (tempfile::tempdir()?, [&["status"], args].concat());
     let shows = eventually("status shows it", SOON, async || {
-        let output = run(folder.path(), &args, &[]).await?;
+        let output = run(directory.path(), &args, &[]).await?;
         ensure!(output.status.code() == Some(code), "{output:?}");
-        let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
         assert_contains_all(
-            &said.split_whitespace().collect::<Vec<_>>().join(" "),
+            &printed.split_whitespace().collect::<Vec<_>>().join(" "),
             words,
         )
     });
@@ -169,21 +169,21 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
 
 #[tokio::test]
 async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let address = format!("127.0.0.1:{}", free_port()?);
     let args = ["status", "--listen-status", &address];
-    let output = run(folder.path(), &args, &[]).await?;
+    let output = run(directory.path(), &args, &[]).await?;
     ensure!(output.status.code() == Some(2), "{output:?}");
     ensure!(output.stdout.is_empty(), "{output:?}");
-    let said = String::from_utf8(output.stderr)?;
+    let printed = String::from_utf8(output.stderr)?;
     let words = [
         "no status from",
         &address,
         "refused",
         "check that etcd-syncer is running",
     ];
-    assert_contains_all(&said, &words)?;
-    let output = run(folder.path(), &["status", "--listen-status", "x"], &[]).await?;
+    assert_contains_all(&printed, &words)?;
+    let output = run(directory.path(), &["status", "--listen-status", "x"], &[]).await?;
     ensure!(output.status.code() == Some(2), "{output:?}");
     Ok(())
 }

@@ -34,26 +34,26 @@ fn flags(changes: &[(&str, Option<&str>)]) -> Vec<String> {
 }
 
 async fn assert_code(
-    folder: &Path,
+    directory: &Path,
     args: &[String],
     envs: &[(&str, &str)],
     code: i32,
     words: &[&str],
 ) -> Result<()> {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let output = run(folder, &args, envs).await?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let output = run(directory, &args, envs).await?;
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     let found = output.status.code();
     ensure!(
         found == Some(code),
-        "{args:?}: {found:?} for {code}: {said}"
+        "{args:?}: {found:?} for {code}: {printed}"
     );
-    assert_contains_all(&said, words).with_context(|| format!("{args:?}"))
+    assert_contains_all(&printed, words).with_context(|| format!("{args:?}"))
 }
 
 #[tokio::test]
 async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for (option, value, words) in [
         (
             "primary-peer-urls",
@@ -135,14 +135,14 @@ async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
         let mut words = words.to_vec();
         let flag = format!("--{option}");
         words.push(&flag);
-        assert_code(folder.path(), &args, &[], USAGE, &words).await?;
+        assert_code(directory.path(), &args, &[], USAGE, &words).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn https_url_requires_a_trusted_ca() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let url = "https://127.0.0.1:9";
     for (option, needed) in [
         ("primary-peer-urls", "--peer-trusted-ca-file"),
@@ -153,7 +153,7 @@ async fn https_url_requires_a_trusted_ca() -> Result<()> {
         let args = flags(&[(option, Some(url))]);
         let needs = format!("{url} needs {needed}");
         let words = [needs.as_str(), "insecure-skip-tls-verify"];
-        assert_code(folder.path(), &args, &[], USAGE, &words).await?;
+        assert_code(directory.path(), &args, &[], USAGE, &words).await?;
     }
     Ok(())
 }
@@ -161,7 +161,7 @@ async fn https_url_requires_a_trusted_ca() -> Result<()> {
 /// Covers prefixes that are valid alone but conflict, from flags, the environment and the file.
 #[tokio::test]
 async fn conflicting_prefixes_are_reported() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let together = |rest: &[(&'static str, &'static str)]| {
         let rest = rest.iter().map(|(option, value)| (*option, Some(*value)));
         let all = [("include-prefix", Some("a/,b/"))];
@@ -189,48 +189,62 @@ async fn conflicting_prefixes_are_reported() -> Result<()> {
             &["a/x and b/ would both be c/x"],
         ),
     ] {
-        assert_code(folder.path(), &together(rest), &[], USAGE, words).await?;
+        assert_code(directory.path(), &together(rest), &[], USAGE, words).await?;
     }
-    let file = folder.path().join("syncer.yaml");
+    let file = directory.path().join("syncer.yaml");
     std::fs::write(&file, "rewrite-prefix: [a/=c/]\nexclude-prefix: x/\n")?;
     let args = flags(&[("config", file.to_str())]);
     let envs = [("ETCD_SYNCER_INCLUDE_PREFIX", "a/,b/")];
     let words = ["--exclude-prefix x/", "no included key"];
-    assert_code(folder.path(), &args, &envs, USAGE, &words).await?;
+    assert_code(directory.path(), &args, &envs, USAGE, &words).await?;
     let envs = [("ETCD_SYNCER_INCLUDE_PREFIX", "")];
     let words = ["--include-prefix", "unset its environment variable"];
-    assert_code(folder.path(), &args, &envs, USAGE, &words).await
+    assert_code(directory.path(), &args, &envs, USAGE, &words).await
 }
 
 #[tokio::test]
 async fn missing_or_unknown_option_is_reported() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for (option, _) in NEEDED {
         let variable = format!("ETCD_SYNCER_{}", option.replace('-', "_").to_uppercase());
         let flag = format!("--{option} is missing");
         let words = [flag.as_str(), &variable, "--config"];
-        assert_code(folder.path(), &flags(&[(option, None)]), &[], USAGE, &words).await?;
+        assert_code(
+            directory.path(),
+            &flags(&[(option, None)]),
+            &[],
+            USAGE,
+            &words,
+        )
+        .await?;
     }
     let unknown = flags(&[("standby-endpoint", Some("http://127.0.0.1:3"))]);
-    assert_code(folder.path(), &unknown, &[], USAGE, &["--standby-endpoint"]).await?;
     assert_code(
-        folder.path(),
+        directory.path(),
+        &unknown,
+        &[],
+        USAGE,
+        &["--standby-endpoint"],
+    )
+    .await?;
+    assert_code(
+        directory.path(),
         &["follow".to_owned()],
         &[],
         USAGE,
         &["follow"],
     )
     .await?;
-    assert_code(folder.path(), &["--version".to_owned()], &[], 0, &[]).await
+    assert_code(directory.path(), &["--version".to_owned()], &[], 0, &[]).await
 }
 
 #[tokio::test]
 async fn invalid_config_file_is_reported_with_path_and_line() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("syncer.yaml");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("syncer.yaml");
     let args = flags(&[("config", file.to_str())]);
     let name = file.to_str().context("a path")?;
-    assert_code(folder.path(), &args, &[], USAGE, &[name, "No such file"]).await?;
+    assert_code(directory.path(), &args, &[], USAGE, &[name, "No such file"]).await?;
     for (text, words) in [
         (
             "stream: one\nstandby-endpoint: a\n",
@@ -249,16 +263,16 @@ async fn invalid_config_file_is_reported_with_path_and_line() -> Result<()> {
         std::fs::write(&file, text)?;
         let mut words = words.to_vec();
         words.push(name);
-        assert_code(folder.path(), &args, &[], USAGE, &words).await?;
+        assert_code(directory.path(), &args, &[], USAGE, &words).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn config_file_accepts_comma_separated_and_yaml_lists() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    std::fs::write(folder.path().join("occupied"), "")?;
-    let file = folder.path().join("syncer.yaml");
+    let directory = tempfile::tempdir()?;
+    std::fs::write(directory.path().join("occupied"), "")?;
+    let file = directory.path().join("syncer.yaml");
     let rest = "listen-peer-url: http://127.0.0.1:2\nadvertise-peer-url: http://127.0.0.1:2/\n\
                 standby-endpoints: 127.0.0.1:3\ndata-dir: occupied\nbatch-ops-max: 10\n\
                 standby-timeout: 500ms\nhistory: keep\n";
@@ -272,16 +286,16 @@ async fn config_file_accepts_comma_separated_and_yaml_lists() -> Result<()> {
         ("[]", USAGE, &["--primary-peer-urls is missing"]),
     ] {
         std::fs::write(&file, format!("primary-peer-urls: {urls}\n{rest}"))?;
-        assert_code(folder.path(), &args, &[], code, words).await?;
+        assert_code(directory.path(), &args, &[], code, words).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn flags_override_the_environment_which_overrides_the_file() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     std::fs::write(
-        folder.path().join("syncer.yaml"),
+        directory.path().join("syncer.yaml"),
         "stream: of/file\nstandby-endpoints: [ftp://file]\n",
     )?;
     let file = [("ETCD_SYNCER_CONFIG", "syncer.yaml")];
@@ -312,7 +326,7 @@ async fn flags_override_the_environment_which_overrides_the_file() -> Result<()>
         ),
     ] {
         let word = format!("'{word}'");
-        assert_code(folder.path(), &flags(changes), envs, USAGE, &[&word]).await?;
+        assert_code(directory.path(), &flags(changes), envs, USAGE, &[&word]).await?;
     }
     Ok(())
 }

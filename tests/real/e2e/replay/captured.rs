@@ -16,8 +16,8 @@ async fn captured(version: Version) -> Result<()> {
     let mut primary = primary.start().await?;
     let standby = Cluster::builder(Version::V3_7).start().await?;
     let other = Cluster::builder(Version::V3_5).start().await?;
-    let folder = tempfile::tempdir()?;
-    let (file, dump) = (folder.path().join("log"), folder.path().join("state"));
+    let directory = tempfile::tempdir()?;
+    let (file, dump) = (directory.path().join("log"), directory.path().join("state"));
     let (file, dump) = (path(&file)?, path(&dump)?);
     let mut syncer = attach(&primary, &standby, &["--capture", file]).await?;
     let work = Workload::new(12).operations(1_000);
@@ -54,7 +54,7 @@ async fn captured(version: Version) -> Result<()> {
     assert_same_state(&Dump::read(dump.as_ref())?, &primary).await?;
 
     // A capture that starts at a later index needs a standby that has reached that index.
-    let earlier = folder.path().join("earlier");
+    let earlier = directory.path().join("earlier");
     std::fs::rename(file, &earlier)?;
     let client = primary.client().await?;
     client.kv_client().put("later/1", "", None).await?;

@@ -36,13 +36,13 @@ async fn is_between(standby: &Cluster) -> Result<bool> {
 
 /// Kills the instance soon after it has started to install a snapshot.
 async fn killed_half_way(syncer: &mut Syncer, standby: &Cluster) -> Result<()> {
-    let begun = eventually("some of the keys", SOON, async || {
+    let started = eventually("some of the keys", SOON, async || {
         let held = keys(standby).await?;
         ensure!(held.len() > KEYS / 10, "{} yet", held.len());
         Ok(())
     });
-    let begun = begun.await;
-    begun.with_context(|| syncer.log().unwrap_or_default())?;
+    let started = started.await;
+    started.with_context(|| syncer.log().unwrap_or_default())?;
     syncer.kill()?;
     ensure!(is_between(standby).await?, "it was done too soon");
     Ok(())
@@ -55,8 +55,8 @@ async fn halfway(version: Version) -> Result<()> {
         .start()
         .await?;
     let standby = Cluster::builder(Version::V3_6).start().await?;
-    let folder = tempfile::tempdir()?;
-    let dump = folder.path().join("state");
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state");
     let dump = path(&dump)?.to_owned();
     Workload::new(31).operations(500).run(&primary).await?;
     let mut kv = primary.client().await?.kv_client();

@@ -34,8 +34,8 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     Workload::new(1).operations(300).run(&primary).await?;
     killed_under_load(&mut primary, 2).await?;
     let release = primary.binaries()?.version.clone();
-    let folder = tempfile::tempdir()?;
-    let (with_database, log_only) = (folder.path().join("a"), folder.path().join("b"));
+    let directory = tempfile::tempdir()?;
+    let (with_database, log_only) = (directory.path().join("a"), directory.path().join("b"));
     let data_dir = primary.data_dir(0)?;
     let report = replay_report(
         &standby,
@@ -173,8 +173,8 @@ async fn undetermined(version: Version) -> Result<()> {
     for number in 0..3 {
         let mut kv = client.kv_client();
         let put = kv.put(format!("alone/{number}"), "a secret value", None);
-        let answer = tokio::time::timeout(Duration::from_millis(100), put).await;
-        ensure!(!matches!(answer, Ok(Ok(_))), "it was committed");
+        let response = tokio::time::timeout(Duration::from_millis(100), put).await;
+        ensure!(!matches!(response, Ok(Ok(_))), "it was committed");
     }
     primary.kill(leader)?;
     let release = primary.binaries()?.version.clone();
@@ -182,9 +182,9 @@ async fn undetermined(version: Version) -> Result<()> {
     let args = ["--data-dir", &dir, "--primary-version", &release];
     let output = replay(&standby, &args).await?;
     ensure!(output.status.success(), "{output:?}");
-    let said = String::from_utf8(output.stdout)?;
-    ensure!(!said.contains("a secret value"), "{said}");
-    let report: Value = serde_json::from_str(&said)?;
+    let printed = String::from_utf8(output.stdout)?;
+    ensure!(!printed.contains("a secret value"), "{printed}");
+    let report: Value = serde_json::from_str(&printed)?;
     let tail = &report["undetermined"][0];
     ensure!(tail["applied"] == false, "{report}");
     let listed = tail["entries"].as_array().context("no list")?;

@@ -11,8 +11,8 @@ async fn saved(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version).start().await?;
     let standby = Cluster::builder(Version::V3_6).start().await?;
     Workload::new(6).operations(300).run(&primary).await?;
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("saved.db");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("saved.db");
     let (file, release) = (path(&file)?, primary.binaries()?.version.clone());
     let endpoint = primary.client_endpoints().remove(0);
     let mut etcdctl = Command::new(&primary.binaries()?.etcdctl);

@@ -43,8 +43,8 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     }
     primary.stop(0).await?;
     let release = primary.binaries()?.version.clone();
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("word");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("word");
     std::fs::write(&file, WORD)?;
     let endpoints = standby.client_endpoints();
     let syncer = |command: &str| {
@@ -59,9 +59,9 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     let login = ["--standby-password-file", path(&file)?];
 
     let nobody = syncer("replay").args(files).output().await?;
-    let said = String::from_utf8_lossy(&nobody.stderr);
-    ensure!(nobody.status.code() == Some(22), "{said}");
-    ensure!(said.contains("--standby-password-file"), "{said}");
+    let printed = String::from_utf8_lossy(&nobody.stderr);
+    ensure!(nobody.status.code() == Some(22), "{printed}");
+    ensure!(printed.contains("--standby-password-file"), "{printed}");
     let done = syncer("replay").args(files).args(login).output().await?;
     ensure!(done.status.success(), "{done:?}");
     let options = ConnectOptions::new().with_user("root", "rooted");

@@ -28,14 +28,14 @@ async fn unusable_data_directories_are_refused() -> Result<()> {
     assert_replay_refused(&standby, &none, 1, &["/nonexistent"]).await?;
     // Without the database, nothing records what preceded the WAL, including the etcd version.
     let wal = primary.data_dir(0)?.join("member/wal");
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for file in std::fs::read_dir(&wal)? {
         let file = file?;
-        std::fs::copy(file.path(), folder.path().join(file.file_name()))?;
+        std::fs::copy(file.path(), directory.path().join(file.file_name()))?;
     }
-    let names: Vec<_> = std::fs::read_dir(folder.path())?.collect::<Result<_, _>>()?;
+    let names: Vec<_> = std::fs::read_dir(directory.path())?.collect::<Result<_, _>>()?;
     ensure!(!names.is_empty());
-    let log_only = ["--data-dir", path(folder.path())?];
+    let log_only = ["--data-dir", path(directory.path())?];
     assert_replay_refused(&standby, &log_only, 64, &["--primary-version", "3.5.33"]).await?;
 
     let report = replay_report(&standby, &of_primary).await?;
@@ -68,13 +68,13 @@ async fn wal_with_a_gap_is_refused_without_the_database() -> Result<()> {
     for member in 0..3 {
         primary.stop(member).await?;
     }
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let wal = primary.data_dir(late)?.join("member/wal");
     for file in std::fs::read_dir(&wal)? {
         let file = file?;
-        std::fs::copy(file.path(), folder.path().join(file.file_name()))?;
+        std::fs::copy(file.path(), directory.path().join(file.file_name()))?;
     }
-    let copy = path(folder.path())?;
+    let copy = path(directory.path())?;
     let args = ["--data-dir", copy, "--primary-version", "3.7.1"];
     let words = ["is in none of the data directories", "install"];
     assert_replay_refused(&standby, &args, 16, &words).await?;

@@ -91,9 +91,12 @@ async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> 
     all_in_sync.await?;
 
     // A command does not wait for the deferred checkpoint's time limit.
-    let began = Instant::now();
+    let started = Instant::now();
     let (code, text) = run(&standby, &["check", "--stream=s3", &endpoints(&primary)]).await?;
-    ensure!(code == Some(0) && began.elapsed().as_secs() < 20, "{text}");
+    ensure!(
+        code == Some(0) && started.elapsed().as_secs() < 20,
+        "{text}"
+    );
 
     // A killed stream resumes from its older checkpoint, and misses nothing.
     client.put("/7/key", "last", None).await?;

@@ -22,7 +22,7 @@ async fn defragments_during_transfer(source: Source) -> Result<()> {
     let (primary, standby) = tokio::try_join!(primary.start(), cluster().start())?;
     fill(&primary, 80).await?;
     let builder = Syncer::builder(&primary, &standby)?.source(source);
-    let (link, builder, begun) = if source == Source::Raft {
+    let (link, builder, started) = if source == Source::Raft {
         let link = Link::slow(&builder.listen_url(), 1_000_000).await?;
         primary.add_learner(&link.url).await?;
         let builder = builder
@@ -37,7 +37,7 @@ async fn defragments_during_transfer(source: Source) -> Result<()> {
     };
     let syncer = builder.spawn()?;
     eventually("the transfer begins", SOON, async || {
-        ensure!(primary.member_logs(0)?.contains(begun));
+        ensure!(primary.member_logs(0)?.contains(started));
         Ok(())
     })
     .await?;

@@ -65,8 +65,8 @@ async fn lagging_member_removes_no_user_or_lease_in_a_promotion() -> Result<()> 
     put_last(&client).await?;
     let mut syncer = watching(&primary, &standby, &[]).await?;
     // An older copy of the data directory stands in for a member that was partitioned.
-    let folder = tempfile::tempdir()?;
-    let old = folder.path().join("old");
+    let directory = tempfile::tempdir()?;
+    let old = directory.path().join("old");
     primary.stop(0).await?;
     primary.copy_files(0, &old)?;
     primary.restart(0).await?;

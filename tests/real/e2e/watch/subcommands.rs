@@ -43,8 +43,8 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
             "{moved:?}"
         );
 
-        let folder = tempfile::tempdir()?;
-        let dir = format!("--dir={}", folder.path().display());
+        let directory = tempfile::tempdir()?;
+        let dir = format!("--dir={}", directory.path().display());
         report(
             "switch",
             &primary,

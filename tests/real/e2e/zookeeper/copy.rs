@@ -141,18 +141,18 @@ async fn one_shot_watches_follow_through_outages() -> Result<()> {
 
 #[tokio::test]
 async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result<()> {
-    let (folder, port, authority) = (
+    let (directory, port, authority) = (
         tempfile::tempdir()?,
         free_port()?,
         Authority::new("zookeeper")?,
     );
     let (ca, store) = (
-        authority.write(&folder.path().join("ca.pem"))?,
-        folder.path().join("store.pem"),
+        authority.write(&directory.path().join("ca.pem"))?,
+        directory.path().join("store.pem"),
     );
     let pair = authority.issue(
         &CertificateSpec::new("both", &["127.0.0.1"]),
-        folder.path(),
+        directory.path(),
         "both",
     )?;
     std::fs::write(
@@ -183,7 +183,7 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
         .send([Request::login(&user), restrict("/prod/a")])
         .await?;
     let [right, wrong] = ["s3cret", "other"].map(|password| {
-        let file = folder.path().join(password.len().to_string());
+        let file = directory.path().join(password.len().to_string());
         std::fs::write(&file, password)
             .map(|()| [format!("--zookeeper-password-file={}", file.display())])
     });

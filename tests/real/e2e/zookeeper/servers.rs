@@ -137,7 +137,7 @@ async fn a_response_above_the_limit_is_refused() -> Result<()> {
 /// alternative name.
 #[tokio::test]
 async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Result<()> {
-    let (folder, port) = (tempfile::tempdir()?, free_port()?);
+    let (directory, port) = (tempfile::tempdir()?, free_port()?);
     for action in [
         "-genkeypair -keyalg RSA -keysize 2048 -dname cn=zk.test -keypass secret",
         "-exportcert -rfc -file ca.pem",
@@ -145,7 +145,7 @@ async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Resul
         let made = Command::new("keytool")
             .args(action.split(' '))
             .args("-alias zk -keystore store.jks -storepass secret -storetype JKS".split(' '))
-            .current_dir(&folder)
+            .current_dir(&directory)
             .output()?;
         ensure!(made.status.success(), "{made:?}");
     }
@@ -153,13 +153,16 @@ async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Resul
         "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none\n\
          serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
          ssl.keyStore.password=secret\nssl.keyStore.location={}",
-        folder.path().join("store.jks").display()
+        directory.path().join("store.jks").display()
     );
     let zookeeper = ZooKeeper::start_with("3.9", 1, &settings);
     let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
     zookeeper.client().await?.add(&["/dubbo"]).await?;
     let mut syncer = stream(&format!("127.0.0.1:{port}"), &etcd)?
-        .env("ETCD_SYNCER_ZOOKEEPER_CACERT", folder.path().join("ca.pem"))
+        .env(
+            "ETCD_SYNCER_ZOOKEEPER_CACERT",
+            directory.path().join("ca.pem"),
+        )
         .args(["--zookeeper-server-name=zk.test"])
         .spawn()?;
     wait_in_sync(&mut syncer).await?;

@@ -70,11 +70,11 @@ impl Ends {
             ordinary,
             folder,
         };
-        let answers = eventually("etcd answers", SOON, async || {
+        let responses = eventually("etcd answers", SOON, async || {
             let verdict = Box::pin(ends.call_etcd(&ends.ordinary, &ends.ordinary)).await?;
             verdict.map_err(|error| anyhow!(error))
         });
-        answers.await.with_context(|| ends.etcd.log_excerpt())?;
+        responses.await.with_context(|| ends.etcd.log_excerpt())?;
         Ok(ends)
     }
 
@@ -100,8 +100,8 @@ impl Ends {
             stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
             anyhow::Ok(stream.read_u8().await?)
         };
-        let answer = timeout(SOON, call).await?;
-        Ok(answer.map(drop).map_err(|error| error.to_string()))
+        let response = timeout(SOON, call).await?;
+        Ok(response.map(drop).map_err(|error| error.to_string()))
     }
 
     async fn answer_etcdctl(&self, ours: &KeyPairPaths, theirs: &KeyPairPaths) -> Result<Verdict> {

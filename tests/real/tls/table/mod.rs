@@ -30,7 +30,7 @@ async fn judge(version: Version, flags: &[&str], rows: &[Row]) -> Result<()> {
         ] {
             let is_right = match (fault, &verdicts.etcd, &verdicts.ours) {
                 (None, Ok(()), Ok(())) => true,
-                (Some(words), Err(_), Err(said)) => said.contains(words),
+                (Some(words), Err(_), Err(printed)) => printed.contains(words),
                 _ => false,
             };
             if !is_right {
