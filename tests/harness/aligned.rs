@@ -7,7 +7,7 @@ use etcd_client::Client;
 
 use super::cluster::Cluster;
 use super::compare::{Keys, META_PREFIX, Stored, read_keys};
-use super::poll::eventually;
+use super::poll::{PATIENCE, eventually};
 
 /// Waits until both clusters are at the same revision. Returns that revision and the keys of the
 /// primary and of the standby, without etcd-syncer's metadata keys.
@@ -16,7 +16,7 @@ pub async fn at_one_revision(
     standby: &Client,
     within: Duration,
 ) -> Result<(i64, Keys, Keys)> {
-    let theirs = |keys: Keys| -> Keys {
+    let without_metadata = |keys: Keys| -> Keys {
         let all = keys.into_iter();
         all.filter(|(key, _)| !key.starts_with(META_PREFIX))
             .collect()
@@ -25,7 +25,7 @@ pub async fn at_one_revision(
         let (revision, keys) = read_keys(primary).await?;
         let (other, copies) = read_keys(standby).await?;
         ensure!(revision == other, "primary {revision}, standby {other}");
-        Ok((revision, theirs(keys), theirs(copies)))
+        Ok((revision, without_metadata(keys), without_metadata(copies)))
     })
     .await
 }
@@ -60,7 +60,7 @@ pub fn merged<'a>(keys: &'a Keys, copies: &'a Keys) -> Result<Vec<(&'a [u8], [&'
 /// equal. The exception is the lease, which the standby must not have.
 pub async fn assert_aligned(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let (primary, standby) = tokio::try_join!(primary.client(), standby.client())?;
-    let (_, keys, copies) = at_one_revision(&primary, &standby, Duration::from_secs(60)).await?;
+    let (_, keys, copies) = at_one_revision(&primary, &standby, PATIENCE).await?;
     let merged = merged(&keys, &copies)?;
     ensure!(
         merged.is_empty(),

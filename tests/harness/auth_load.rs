@@ -44,7 +44,7 @@ impl Load {
     pub async fn start(primary: &Cluster) -> Result<Self> {
         let mut clients = JoinSet::new();
         let security = primary.security().context("a primary without auth")?;
-        let by = async |user: &str| {
+        let connect_as = async |user: &str| {
             let options = ConnectOptions::new()
                 .with_tls(security.as_user(user)?)
                 .with_connect_timeout(REQUEST_WITHIN)
@@ -53,7 +53,7 @@ impl Load {
             anyhow::Ok(Client::connect(endpoints, Some(options)).await?)
         };
         let seed = fastrand::u32(..);
-        let (root, writer) = (by("root").await?, by(WRITER).await?);
+        let (root, writer) = (connect_as("root").await?, connect_as(WRITER).await?);
         clients.spawn(async move {
             for number in 0_u32.. {
                 let _refused = write(root.clone(), number, seed).await;
@@ -62,7 +62,7 @@ impl Load {
         });
         clients.spawn(async move {
             for number in 0_u32.. {
-                let _refused = dare(writer.clone(), number, seed).await;
+                let _refused = send_restricted(writer.clone(), number, seed).await;
                 tokio::time::sleep(2 * PAUSE).await;
             }
         });
@@ -76,7 +76,7 @@ impl Load {
         let client = Client::connect(primary.client_endpoints(), Some(options)).await?;
         let seed = fastrand::u32(..);
         for number in 0..8 {
-            let _refused = dare(client.clone(), number, seed).await;
+            let _refused = send_restricted(client.clone(), number, seed).await;
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ async fn write(mut root: Client, number: u32, seed: u32) -> Result<()> {
 
 /// Sends one of four transactions. Apart from the plain put, some etcd versions permit them for the
 /// writer and others deny them.
-async fn dare(mut writer: Client, number: u32, seed: u32) -> Result<()> {
+async fn send_restricted(mut writer: Client, number: u32, seed: u32) -> Result<()> {
     let value = format!("{seed}-{number}");
     let put = |key: &str, options| TxnOp::put(key, value.clone(), options);
     let op = match number % 4 {

@@ -27,26 +27,34 @@ pub struct Binaries {
     pub version: String,
 }
 
-fn all_wanted() -> bool {
+fn all_versions_selected() -> bool {
     std::env::var("ETCD_SYNCER_TEST_RELEASES").is_ok_and(|which| which == "all")
 }
 
 /// Returns only the first case, unless `ETCD_SYNCER_TEST_RELEASES=all` is set.
 pub fn cases<T>(all: &[T]) -> &[T] {
-    if all_wanted() { all } else { &all[..1] }
+    if all_versions_selected() {
+        all
+    } else {
+        &all[..1]
+    }
 }
 
 /// Runs a test on the etcd versions in `some`. `ETCD_SYNCER_TEST_RELEASES=all` selects every
 /// version instead, and `=3.6` selects only that version.
 pub async fn on(some: &[Version], test: impl AsyncFn(Version) -> Result<()>) -> Result<()> {
-    let named = std::env::var("ETCD_SYNCER_TEST_RELEASES").unwrap_or_default();
-    let mut one = Version::ALL.chunks(1).filter(|one| one[0].minor() == named);
-    let releases = one
-        .next()
-        .unwrap_or(if all_wanted() { &Version::ALL } else { some });
-    for release in releases {
-        let tested = Box::pin(test(*release)).await;
-        tested.with_context(|| format!("etcd {release}"))?;
+    let selected = std::env::var("ETCD_SYNCER_TEST_RELEASES").unwrap_or_default();
+    let mut one = Version::ALL
+        .chunks(1)
+        .filter(|one| one[0].minor() == selected);
+    let versions = one.next().unwrap_or(if all_versions_selected() {
+        &Version::ALL
+    } else {
+        some
+    });
+    for version in versions {
+        let result = Box::pin(test(*version)).await;
+        result.with_context(|| format!("etcd {version}"))?;
     }
     Ok(())
 }
@@ -69,8 +77,8 @@ impl Version {
     /// installed or can be installed.
     pub async fn choose(wanted: Option<&str>) -> Result<(Self, Binaries)> {
         let wanted = wanted.map(str::to_owned);
-        let look = move || {
-            let mut last = anyhow!("use 3.4, 3.5, 3.6 or 3.7").context("no such release of etcd");
+        let find = move || {
+            let mut last = anyhow!("use 3.4, 3.5, 3.6 or 3.7").context("no such version of etcd");
             for version in Self::ALL.into_iter().rev() {
                 if wanted.as_ref().is_some_and(|name| name != version.minor()) {
                     continue;
@@ -82,7 +90,7 @@ impl Version {
             }
             Err(last)
         };
-        tokio::task::spawn_blocking(look)
+        tokio::task::spawn_blocking(find)
             .await
             .context("looking for the etcd binaries panicked")?
     }
@@ -94,10 +102,10 @@ impl Version {
 }
 
 impl Binaries {
-    /// Copies this etcd into `folder` and edits the copy to report patch version 99 (or 9, if the
-    /// original has one digit).
+    /// Copies this etcd into `directory` and edits the copy to report patch version 99 (or 9, if
+    /// the original has one digit).
     pub fn with_unknown_patch_version(mut self, directory: &std::path::Path) -> Result<Self> {
-        let (minor, patch) = self.version.rsplit_once('.').context("no patch release")?;
+        let (minor, patch) = self.version.rsplit_once('.').context("no patch version")?;
         let unknown = format!("{minor}.{}", "9".repeat(patch.len()));
         let copy = directory.join("etcd");
         // A separate process writes the copy. If this process did, a concurrently forked child
@@ -124,16 +132,16 @@ impl Binaries {
     ///
     /// # Errors
     /// If `tests/etcd/install.sh` fails. The error includes its stderr.
-    pub fn of(release: &str) -> Result<Self> {
-        type Answers = HashMap<String, Result<Binaries, String>>;
-        static ANSWERS: Mutex<Option<Answers>> = Mutex::new(None);
-        let mut responses = ANSWERS
+    pub fn of(version: &str) -> Result<Self> {
+        type Installed = HashMap<String, Result<Binaries, String>>;
+        static INSTALLED: Mutex<Option<Installed>> = Mutex::new(None);
+        let mut installed = INSTALLED
             .lock()
-            .map_err(|_| anyhow!("looking for etcd {release} panicked before"))?;
-        responses
+            .map_err(|_| anyhow!("looking for etcd {version} panicked before"))?;
+        installed
             .get_or_insert_default()
-            .entry(release.to_owned())
-            .or_insert_with(|| install(release).map_err(|error| format!("{error:#}")))
+            .entry(version.to_owned())
+            .or_insert_with(|| install(version).map_err(|error| format!("{error:#}")))
             .clone()
             .map_err(|error| anyhow!(error))
     }
@@ -145,31 +153,31 @@ impl std::fmt::Display for Version {
     }
 }
 
-fn install(release: &str) -> Result<Binaries> {
+fn install(version: &str) -> Result<Binaries> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/etcd/install.sh");
     let output = Command::new("bash")
         .arg(script)
-        .arg(release)
+        .arg(version)
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {script}"))?;
     if !output.status.success() {
         bail!(
-            "{script} {release} failed: {}",
+            "{script} {version} failed: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         );
     }
     let line = String::from_utf8(output.stdout)
-        .with_context(|| format!("the answer of {script} {release} is not UTF-8"))?;
+        .with_context(|| format!("the output of {script} {version} is not UTF-8"))?;
     let (full, directory) = line
         .trim_end()
         .split_once(' ')
-        .with_context(|| format!("{script} {release} answered {line:?}"))?;
+        .with_context(|| format!("{script} {version} printed {line:?}"))?;
     let directory = PathBuf::from(directory);
     Ok(Binaries {
         etcd: directory.join("etcd"),
         etcdctl: directory.join("etcdctl"),
-        etcdutl: (!release.starts_with("3.4")).then(|| directory.join("etcdutl")),
+        etcdutl: (!version.starts_with("3.4")).then(|| directory.join("etcdutl")),
         version: full.to_owned(),
     })
 }

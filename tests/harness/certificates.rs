@@ -76,26 +76,26 @@ impl Authority {
 
     /// Signs a certificate, and writes it and its new key to `<name>.crt` and `<name>.key`. Each
     /// file is replaced atomically.
-    pub fn issue(&self, wanted: &CertificateSpec, directory: &Path, name: &str) -> Result<Files> {
+    pub fn issue(&self, spec: &CertificateSpec, directory: &Path, name: &str) -> Result<Files> {
         let mut params = CertificateParams::default();
-        let common_name = wanted.common_name.as_str();
+        let common_name = spec.common_name.as_str();
         params
             .distinguished_name
             .push(DnType::CommonName, common_name);
-        params.serial_number = Some(wanted.serial.into());
-        params.not_before = wanted.from.into();
-        params.not_after = wanted.until.into();
-        for host in &wanted.hosts {
+        params.serial_number = Some(spec.serial.into());
+        params.not_before = spec.from.into();
+        params.not_after = spec.until.into();
+        for host in &spec.hosts {
             params.subject_alt_names.push(match host.parse::<IpAddr>() {
                 Ok(address) => SanType::IpAddress(address),
                 Err(_) => SanType::DnsName(host.as_str().try_into()?),
             });
         }
-        for (is_wanted, purpose) in [
-            (wanted.for_clients, ExtendedKeyUsagePurpose::ClientAuth),
-            (wanted.for_servers, ExtendedKeyUsagePurpose::ServerAuth),
+        for (is_allowed, purpose) in [
+            (spec.for_clients, ExtendedKeyUsagePurpose::ClientAuth),
+            (spec.for_servers, ExtendedKeyUsagePurpose::ServerAuth),
         ] {
-            if is_wanted {
+            if is_allowed {
                 params.extended_key_usages.push(purpose);
             }
         }
@@ -128,7 +128,7 @@ impl Authority {
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let list = list.signed_by(&self.0)?;
-        if path.extension().is_some_and(|ending| ending == "pem") {
+        if path.extension().is_some_and(|extension| extension == "pem") {
             return write(path, list.pem()?.as_bytes());
         }
         write(path, list.der())

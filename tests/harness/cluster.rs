@@ -152,8 +152,8 @@ impl ClusterBuilder {
                 return Ok(cluster);
             };
             // If another process took one of the ports, retry with new ports.
-            let unlucky = cluster.members.iter_mut().any(Member::lost_its_port);
-            if !unlucky || attempt == START_ATTEMPTS {
+            let has_lost_port = cluster.members.iter_mut().any(Member::lost_its_port);
+            if !has_lost_port || attempt == START_ATTEMPTS {
                 return Err(error.context(format!("cannot start a cluster of etcd {version}")));
             }
         }
@@ -350,7 +350,7 @@ impl Cluster {
                     return Ok(index);
                 }
             }
-            bail!("no member names one that runs")
+            bail!("no member reports a running leader")
         })
         .await
     }
@@ -361,8 +361,8 @@ impl Cluster {
         let mut client = self.client_of(i).await?;
         tokio::time::timeout(Duration::from_secs(1), client.status())
             .await
-            .with_context(|| format!("member {i} gave no status within 1 s"))?
-            .with_context(|| format!("member {i} gave no status"))
+            .with_context(|| format!("member {i} returned no status within 1 s"))?
+            .with_context(|| format!("member {i} returned no status"))
     }
 
     /// The cluster id, as reported in every response header.
@@ -391,7 +391,7 @@ impl Cluster {
             bail!("etcdctl {args:?}: {}: {}", output.status, stderr.trim());
         }
         String::from_utf8(output.stdout)
-            .with_context(|| format!("the answer of etcdctl {args:?} is not UTF-8"))
+            .with_context(|| format!("the output of etcdctl {args:?} is not UTF-8"))
     }
 
     /// Kills member `i` with SIGKILL, if it is running.
@@ -430,19 +430,24 @@ impl Cluster {
     /// because the readiness check fails on a member that has an alarm or requires credentials that
     /// the harness does not know.
     pub async fn spawn_as(&mut self, i: usize, version: Version) -> Result<()> {
-        self.spawn_release(i, version, version.minor()).await
+        self.spawn_version(i, version, version.minor()).await
     }
 
     /// Like [`Cluster::restart_as`], with a patch version such as `3.5.27` of the same minor
     /// version.
-    pub async fn restart_as_patch_version(&mut self, i: usize, release: &str) -> Result<()> {
+    pub async fn restart_as_patch_version(&mut self, i: usize, full_version: &str) -> Result<()> {
         let version = self.member(i)?.version;
-        self.spawn_release(i, version, release).await?;
+        self.spawn_version(i, version, full_version).await?;
         self.member_mut(i)?.wait_ready(READY_WITHIN).await
     }
 
-    async fn spawn_release(&mut self, i: usize, version: Version, release: &str) -> Result<()> {
-        let wanted = release.to_owned();
+    async fn spawn_version(
+        &mut self,
+        i: usize,
+        version: Version,
+        full_version: &str,
+    ) -> Result<()> {
+        let wanted = full_version.to_owned();
         let binaries = tokio::task::spawn_blocking(move || Binaries::of(&wanted))
             .await
             .context("looking for the etcd binaries panicked")??;

@@ -16,8 +16,9 @@ use super::poll::eventually;
 
 /// The prefix of etcd-syncer's metadata keys, which comparisons ignore.
 pub const META_PREFIX: &[u8] = b"-etcd-syncer-meta-/";
-const PAGE: i64 = 1000;
-const ANSWER_BYTES: usize = 512 << 20;
+/// etcd counts all remaining keys for each page, so later pages grow with the number of keys read.
+const PAGE_MIN: i64 = 1000;
+const RESPONSE_BYTES: usize = 512 << 20;
 const SHOWN_DIFFERENCES: usize = 20;
 const SHOWN_BYTES: usize = 64;
 
@@ -45,7 +46,7 @@ pub struct LeaseInfo {
 /// All leases of a cluster.
 pub type Leases = BTreeMap<i64, LeaseInfo>;
 
-/// Reads all keys at the current revision, in pages of 1000, and returns that revision with them.
+/// Reads all keys at the current revision, in pages, and returns that revision with them.
 /// Fails if the revision is compacted between two pages.
 pub async fn read_keys(client: &Client) -> Result<(i64, Keys)> {
     read_keys_at(client, 0).await
@@ -53,17 +54,17 @@ pub async fn read_keys(client: &Client) -> Result<(i64, Keys)> {
 
 /// Like [`read_keys`], at `revision`. Zero means the current revision.
 pub async fn read_keys_at(client: &Client, mut revision: i64) -> Result<(i64, Keys)> {
-    let mut kv = client.kv_client().max_decoding_message_size(ANSWER_BYTES);
+    let mut kv = client.kv_client().max_decoding_message_size(RESPONSE_BYTES);
     let mut keys = Keys::new();
     let mut from = vec![0];
     loop {
         let options = GetOptions::new()
             .with_from_key()
-            .with_limit(PAGE)
+            .with_limit(PAGE_MIN.max(i64::try_from(keys.len() / 2)?))
             .with_revision(revision);
         let mut page = kv.get(from, Some(options)).await.with_context(|| {
             let count = keys.len();
-            format!("cannot read the keys behind the first {count} at revision {revision}")
+            format!("cannot read the keys after the first {count} at revision {revision}")
         })?;
         if revision == 0 {
             let header = page.header().context("a page of keys has no header")?;
@@ -116,8 +117,8 @@ pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     let mut leases = read_leases(client).await?;
     leases.remove(&lock_lease_id("test").0);
     leases.remove(&Signal::LeaderContact.lease("test").0);
-    let first_answer = liveness_probe::ack_lease(liveness_probe::member(0)).0;
-    leases.retain(|id, _| id >> 32 != first_answer >> 32);
+    let first_reply = liveness_probe::ack_lease(liveness_probe::member(0)).0;
+    leases.retain(|id, _| id >> 32 != first_reply >> 32);
     Ok(leases)
 }
 
@@ -218,7 +219,10 @@ pub async fn assert_same_leases(primary: &Cluster, standby: &Cluster) -> Result<
     let (_, keys) = read_keys(&standby).await?;
     let primary = read_leases(&primary.client().await?).await?;
     let differences = lease_differences(&primary, &known_leases(&keys)?);
-    report(&differences, "leases are not known as the primary has them")
+    report(
+        &differences,
+        "leases differ between the primary and the ledger",
+    )
 }
 
 /// Writes a key to flush buffered entries: for an aligned standby, leases without keys are written

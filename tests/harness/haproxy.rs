@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use super::client::{connect, remember_access};
 use super::cluster::Cluster;
-use super::poll::eventually;
+use super::poll::{PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::{Process, read_log};
 use super::subcommand::STREAM;
@@ -19,7 +19,6 @@ use super::test_dir::TestDir;
 
 const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/haproxy");
 const USER: &str = "haproxy";
-const SOON: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub struct Haproxy {
@@ -103,7 +102,7 @@ impl Haproxy {
         };
         let started = Instant::now();
         // The signal is lost if it arrives before the master has installed its handlers.
-        while process.signal(Signal::TERM).is_ok() && started.elapsed() < SOON {
+        while process.signal(Signal::TERM).is_ok() && started.elapsed() < PATIENCE {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -146,8 +145,11 @@ impl Haproxy {
     /// Waits until new connections reach this cluster.
     pub async fn wait_for(&self, cluster: &Cluster) -> Result<()> {
         let id = cluster.cluster_id().await?;
-        let waiting = eventually("HAProxy routes to the cluster", SOON, async || {
-            ensure!(self.reached().await? == id, "it routes to the other one");
+        let waiting = eventually("HAProxy routes to the cluster", PATIENCE, async || {
+            ensure!(
+                self.reached().await? == id,
+                "HAProxy routes to the other cluster"
+            );
             Ok(())
         });
         waiting.await.with_context(|| self.log())

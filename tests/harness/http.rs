@@ -19,7 +19,7 @@ pub struct Response {
 pub async fn get(address: &str, path: &str) -> Result<Response> {
     timeout(WITHIN, exchange(address, path))
         .await
-        .unwrap_or_else(|_| bail!("no answer within {WITHIN:?}"))
+        .unwrap_or_else(|_| bail!("no response within {WITHIN:?}"))
         .with_context(|| format!("GET http://{address}{path}"))
 }
 
@@ -37,11 +37,11 @@ async fn exchange(address: &str, path: &str) -> Result<Response> {
     stream
         .read_to_end(&mut response)
         .await
-        .context("cannot read the answer")?;
-    let response = String::from_utf8(response).context("the answer is not UTF-8")?;
+        .context("cannot read the response")?;
+    let response = String::from_utf8(response).context("the response is not UTF-8")?;
     let (head, body) = response
         .split_once("\r\n\r\n")
-        .with_context(|| format!("not an HTTP answer: {response:?}"))?;
+        .with_context(|| format!("not an HTTP response: {response:?}"))?;
     let status = head
         .split(' ')
         .nth(1)

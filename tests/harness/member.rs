@@ -139,7 +139,7 @@ impl Member {
     /// cannot be executed.
     pub fn spawn(&mut self, flags: &Flags, initial_cluster: &str, state: &str) -> Result<()> {
         if self.is_running()? {
-            bail!("member {} runs already", self.name);
+            bail!("member {} is already running", self.name);
         }
         let mut command = Command::new(&self.binaries.etcd);
         let (client_url, peer_url) = (self.client_url(), self.peer_url());
@@ -200,11 +200,11 @@ impl Member {
     /// Waits until the member serves a linearizable read, and records its id. Fails at once, with
     /// an excerpt of the log, if the process exits.
     pub async fn wait_ready(&mut self, within: Duration) -> Result<()> {
-        let what = format!("member {} answers", self.name);
+        let what = format!("member {} responds", self.name);
         // Polling the health endpoint is cheaper than retrying a gRPC client on a closed port.
         let address = self.client_address();
         let healthy = eventually(&what, within, async || {
-            if let Some(reason) = self.end()? {
+            if let Some(reason) = self.why_not_running()? {
                 return Err(Fatal::because(&anyhow!(reason)));
             }
             if self.scheme == "https" {
@@ -216,19 +216,19 @@ impl Member {
                 return Ok(());
             }
             bail!(
-                "its health check answers {}: {}",
+                "its health check returns {}: {}",
                 response.status,
                 response.body
             )
         });
         healthy.await.map_err(|error| self.with_log(error))?;
         let id = eventually(&what, within, async || {
-            if let Some(reason) = self.end()? {
+            if let Some(reason) = self.why_not_running()? {
                 return Err(Fatal::because(&anyhow!(reason)));
             }
             let client = connect(&[self.client_url()]).await?;
             let response = client.kv_client().get("ready", None).await?;
-            let header = response.header().context("the answer has no header")?;
+            let header = response.header().context("the response has no header")?;
             Ok(header.member_id())
         });
         self.id = Some(id.await.map_err(|error| self.with_log(error))?);
@@ -236,12 +236,12 @@ impl Member {
     }
 
     /// Describes why the member is not running, or returns `None` if it is.
-    fn end(&mut self) -> Result<Option<String>> {
+    fn why_not_running(&mut self) -> Result<Option<String>> {
         let Some(process) = &mut self.process else {
             return Ok(Some(format!("member {} is not started", self.name)));
         };
         let status = process.exit_status()?;
-        Ok(status.map(|status| format!("member {} ended with {status}", self.name)))
+        Ok(status.map(|status| format!("member {} exited with {status}", self.name)))
     }
 
     fn with_log(&self, error: anyhow::Error) -> anyhow::Error {
@@ -258,9 +258,9 @@ impl Member {
 
     /// Whether the process exited because one of its ports was in use.
     pub fn lost_its_port(&mut self) -> bool {
-        let ended = !self.is_running().unwrap_or(true);
+        let has_exited = !self.is_running().unwrap_or(true);
         let log = self.process.as_ref().map(Process::log_excerpt);
-        ended && log.is_some_and(|log| log.contains("address already in use"))
+        has_exited && log.is_some_and(|log| log.contains("address already in use"))
     }
 
     /// Kills the process with SIGKILL, if it is running.
@@ -293,7 +293,7 @@ impl Member {
     pub fn running(&mut self) -> Result<&mut Process> {
         self.process
             .as_mut()
-            .with_context(|| format!("member {} does not run", self.name))
+            .with_context(|| format!("member {} is not running", self.name))
     }
 
     /// The path of the bbolt file.

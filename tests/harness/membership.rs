@@ -81,14 +81,14 @@ impl Cluster {
 
     async fn add(&self, peer_url: &str, options: MemberAddOptions) -> Result<u64> {
         let mut client = self.client().await?;
-        eventually("the cluster takes a member", CHANGE_WITHIN, async || {
+        eventually("the cluster accepts a member", CHANGE_WITHIN, async || {
             let response = client
                 .member_add(
                     peer_url.split(',').collect::<Vec<_>>(),
                     Some(options.clone()),
                 )
                 .await?;
-            let member = response.member().context("the answer names no member")?;
+            let member = response.member().context("the response has no member")?;
             Ok(member.id())
         })
         .await
@@ -99,7 +99,7 @@ impl Cluster {
     pub async fn remove_member(&mut self, id: u64) -> Result<()> {
         let mut client = self.client().await?;
         let mut attempts = 0;
-        eventually("the cluster lets a member go", CHANGE_WITHIN, async || {
+        eventually("the cluster removes a member", CHANGE_WITHIN, async || {
             attempts += 1;
             match client.member_remove(id).await {
                 // The response to an earlier attempt was lost.

@@ -18,7 +18,7 @@
     dead_code,
     unused_imports,
     unreachable_pub,
-    reason = "each test binary takes this in as a module and uses a part of it"
+    reason = "each test binary includes this module and uses a part of it"
 )]
 
 mod aligned;
@@ -31,6 +31,7 @@ mod compare;
 mod grpc_proxy;
 mod haproxy;
 mod http;
+mod identifiers;
 mod interrupt;
 mod ledger;
 mod link;
@@ -53,6 +54,7 @@ mod subcommand;
 mod syncer;
 mod terminal;
 mod test_dir;
+mod wording;
 mod workload;
 pub mod zookeeper;
 
@@ -70,6 +72,7 @@ pub use compare::{
 pub use grpc_proxy::GrpcProxy;
 pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};
+pub use identifiers::{assert_fails, error_id, step_ids};
 pub use interrupt::unless_interrupted;
 pub use ledger::ledger;
 pub use link::Link;
@@ -93,4 +96,5 @@ pub use subcommand::{
 };
 pub use syncer::{Host, Syncer, SyncerBuilder, binary};
 pub use terminal::Terminal;
+pub use wording::assert_wording;
 pub use workload::{Counters, Op, OpStream, Workload};

@@ -80,80 +80,82 @@ async fn watch(
     status: String,
     stop: CancellationToken,
 ) -> Result<Observations> {
-    let mut judge = Judge::new();
+    let mut verifier = Verifier::new();
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         let primary = primary.lock().map_err(|_| anyhow!("poisoned"))?.clone();
-        let began = Instant::now();
-        let moment = compare_at_checkpoint(&primary, &standby).await;
-        let (claim, printed) = ask(&status).await;
-        judge.note((began, Instant::now()), &moment, claim, &printed)?;
+        let started = Instant::now();
+        let comparison = compare_at_checkpoint(&primary, &standby).await;
+        let (claim, insync) = read_claim(&status).await;
+        verifier.record((started, Instant::now()), &comparison, claim, &insync)?;
     }
-    Ok(judge.seen)
+    Ok(verifier.seen)
 }
 
 /// Returns the time of the instance's last verification if it reports "in sync", and the body of
 /// `/insync`.
-async fn ask(address: &str) -> (Option<Instant>, String) {
+async fn read_claim(address: &str) -> (Option<Instant>, String) {
     let responses = async {
-        let printed = http::get(address, "/insync").await?;
+        let insync = http::get(address, "/insync").await?;
         let status = http::get(address, "/status").await?;
         let status: Value = serde_json::from_str(&status.body)?;
-        anyhow::Ok((printed, status))
+        anyhow::Ok((insync, status))
     };
-    let Ok((printed, status)) = responses.await else {
+    let Ok((insync, status)) = responses.await else {
         return (None, "no process".to_owned());
     };
-    if printed.status != 200 && !status["not_in_sync"].is_null() {
-        return (None, printed.body.trim().to_owned());
+    if insync.status != 200 && !status["not_in_sync"].is_null() {
+        return (None, insync.body.trim().to_owned());
     }
-    let heard = &status["raft"]["last_heard_seconds"];
-    let age = status["proof"]["seconds_ago"].as_f64().or(heard.as_f64());
+    let last_contact = &status["raft"]["last_heard_seconds"];
+    let age = status["proof"]["seconds_ago"]
+        .as_f64()
+        .or(last_contact.as_f64());
     let age = Duration::from_secs_f64(age.unwrap_or_default());
-    let proven = Instant::now().checked_sub(age);
-    (proven, printed.body.trim().to_owned())
+    let verified = Instant::now().checked_sub(age);
+    (verified, insync.body.trim().to_owned())
 }
 
-struct Judge {
-    began: Instant,
+struct Verifier {
+    started: Instant,
     different_since: Option<Instant>,
     /// The verification time that the instance reported after the previous comparison.
     claim: Option<Instant>,
-    told: String,
+    summary: String,
     seen: Observations,
 }
 
-impl Judge {
+impl Verifier {
     fn new() -> Self {
         Self {
-            began: Instant::now(),
+            started: Instant::now(),
             different_since: None,
             claim: None,
-            told: String::new(),
+            summary: String::new(),
             seen: Observations::default(),
         }
     }
 
-    fn note(
+    fn record(
         &mut self,
-        (began, now): (Instant, Instant),
-        moment: &PrefixCheck,
+        (started, now): (Instant, Instant),
+        comparison: &PrefixCheck,
         claim: Option<Instant>,
-        printed: &str,
+        insync: &str,
     ) -> Result<()> {
-        self.tell(moment, claim.is_some(), printed);
+        self.add_to_timeline(comparison, claim.is_some(), insync);
         let before = std::mem::replace(&mut self.claim, claim);
-        match moment {
+        match comparison {
             PrefixCheck::Equal(_) => self.seen.equal += 1,
             PrefixCheck::Unknown(_) => self.seen.unknown += 1,
             PrefixCheck::Different(_) => {
                 self.seen.different += 1;
                 let since = *self.different_since.get_or_insert(now);
                 // The clusters differed both before and after the reported verification.
-                let is_false = before.is_some_and(|proven| proven > since);
+                let is_false = before.is_some_and(|verified| verified > since);
                 let is_stale =
-                    before.is_some() && began.saturating_duration_since(since) > STALE_MAX;
+                    before.is_some() && started.saturating_duration_since(since) > STALE_MAX;
                 if is_false || is_stale {
                     bail!("in sync and different:\n{}", self.seen.timeline);
                 }
@@ -164,24 +166,24 @@ impl Judge {
         Ok(())
     }
 
-    fn tell(&mut self, moment: &PrefixCheck, in_sync: bool, printed: &str) {
+    fn add_to_timeline(&mut self, comparison: &PrefixCheck, in_sync: bool, insync: &str) {
         self.seen.in_sync += usize::from(in_sync);
         self.seen.not_in_sync += usize::from(!in_sync);
         // Leave out the numbers, which change with every sample.
-        let kind = match moment {
+        let kind = match comparison {
             PrefixCheck::Equal(_) => "equal",
             PrefixCheck::Different(_) => "different",
             PrefixCheck::Unknown(_) => "unknown",
         };
-        let without_figures = printed.split(|c: char| c.is_ascii_digit()).next();
-        let told = format!("{kind} {}", without_figures.unwrap_or_default());
-        if self.told != told {
-            let seconds = self.began.elapsed().as_secs_f64();
+        let without_figures = insync.split(|c: char| c.is_ascii_digit()).next();
+        let summary = format!("{kind} {}", without_figures.unwrap_or_default());
+        if self.summary != summary {
+            let seconds = self.started.elapsed().as_secs_f64();
             let _in_memory = writeln!(
                 self.seen.timeline,
-                "{seconds:6.1} s  {moment:?}\n          {printed}"
+                "{seconds:6.1} s  {comparison:?}\n          {insync}"
             );
-            self.told = told;
+            self.summary = summary;
         }
     }
 }

@@ -149,7 +149,7 @@ impl Pair {
         Box::pin(Self::builder(primary, standby).start()).await
     }
 
-    /// Waits until both clusters have the same keys, values and leases.
+    /// Puts the key `last`, and waits until both clusters have the same keys, values and leases.
     pub async fn wait_same(&self) -> Result<()> {
         let same = wait_same(&self.primary, &self.standby, PATIENCE).await;
         same.with_context(|| self.syncer.log().unwrap_or_default())

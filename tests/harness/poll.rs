@@ -29,7 +29,7 @@ impl std::error::Error for Fatal {}
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The longest pause after a slow attempt.
-const REST_MAX: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Retries `attempt` until it succeeds. The pause grows from 5 to 200 ms; after a slow attempt it
 /// is twice the attempt's duration, up to one second.
@@ -44,7 +44,7 @@ pub async fn eventually<T>(
 ) -> Result<T> {
     let deadline = Instant::now() + within;
     let mut pause = Duration::from_millis(5);
-    let mut last = anyhow!("the first attempt did not end in time");
+    let mut last = anyhow!("the first attempt did not finish in time");
     loop {
         let started = Instant::now();
         match timeout_at(deadline, attempt()).await {
@@ -58,11 +58,11 @@ pub async fn eventually<T>(
             }
         }
         // Leave CPU time for the process that the test is waiting for.
-        let rest = pause.max((2 * started.elapsed()).min(REST_MAX));
-        if Instant::now() + rest >= deadline {
+        let delay = pause.max((2 * started.elapsed()).min(DELAY_MAX));
+        if Instant::now() + delay >= deadline {
             return Err(last.context(format!("still waiting until {what} after {within:?}")));
         }
-        sleep(rest).await;
+        sleep(delay).await;
         pause = (pause * 2).min(Duration::from_millis(200));
     }
 }

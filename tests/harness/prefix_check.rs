@@ -22,32 +22,32 @@ pub enum PrefixCheck {
 /// Compares the clusters at these client URLs.
 pub async fn compare_at_checkpoint(primary: &[String], standby: &[String]) -> PrefixCheck {
     match compare(primary, standby).await {
-        Ok(moment) => moment,
+        Ok(comparison) => comparison,
         Err(error) => PrefixCheck::Unknown(format!("{error:#}")),
     }
 }
 
 async fn compare(primary: &[String], standby: &[String]) -> Result<PrefixCheck> {
-    let (_, here) = read_keys(&connect(standby).await?).await?;
+    let (_, copies) = read_keys(&connect(standby).await?).await?;
     let key = reserved::checkpoint_key(STREAM);
-    let record = here.get(&key[..]);
+    let record = copies.get(&key[..]);
     let checkpoint = Checkpoint::decode(&record.context("no checkpoint")?.value)?;
     if checkpoint.phase != Phase::Streaming {
         let between = "the standby is between two states".to_owned();
         return Ok(PrefixCheck::Different(between));
     }
     let revision = checkpoint.revision.0;
-    let there = read_keys_at(&connect(primary).await?, revision).await;
-    let (_, there) = match there {
+    let originals = read_keys_at(&connect(primary).await?, revision).await;
+    let (_, originals) = match originals {
         // The primary was read after the standby, and linearizably, so it must have reached any
         // revision that the standby got from it.
         Err(error) if format!("{error:#}").contains("future revision") => {
             let missing = format!("the primary has not reached revision {revision}");
             return Ok(PrefixCheck::Different(missing));
         }
-        there => there?,
+        originals => originals?,
     };
-    let differences = key_differences(&there, &here);
+    let differences = key_differences(&originals, &copies);
     Ok(match differences.first() {
         None => PrefixCheck::Equal(revision),
         Some(first) => PrefixCheck::Different(format!(

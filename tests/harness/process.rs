@@ -59,7 +59,7 @@ impl Process {
             self.exited = self
                 .child
                 .try_wait()
-                .with_context(|| format!("cannot ask for the state of {}", self.name))?;
+                .with_context(|| format!("cannot query the state of {}", self.name))?;
         }
         Ok(self.exited)
     }
@@ -67,7 +67,7 @@ impl Process {
     /// Fails if the process has exited.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         if let Some(status) = self.exit_status()? {
-            bail!("{} has ended with {status}: no {signal:?} sent", self.name);
+            bail!("{} has exited with {status}: no {signal:?} sent", self.name);
         }
         // The process is not reaped yet, so its pid cannot have been reused.
         kill_process(Pid::from_child(&self.child), signal)
@@ -76,9 +76,9 @@ impl Process {
 
     /// Waits for the process to exit by itself.
     pub async fn wait_exit(&mut self, within: Duration) -> Result<ExitStatus> {
-        let what = format!("{} ends", self.name);
+        let what = format!("{} exits", self.name);
         eventually(&what, within, async || {
-            self.exit_status()?.context("it still runs")
+            self.exit_status()?.context("the process is still running")
         })
         .await
     }
@@ -88,7 +88,7 @@ impl Process {
     pub async fn terminate(&mut self, within: Duration) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         // A process that was not paused may have exited already.
-        let _ended = self.signal(Signal::CONT);
+        let _exited = self.signal(Signal::CONT);
         self.wait_exit(within).await
     }
 
@@ -148,7 +148,7 @@ impl Process {
             .find_map(|line| line.strip_prefix(field))
             .and_then(|rest| rest.trim().strip_suffix(" kB"))
             .and_then(|number| number.parse().ok())
-            .with_context(|| format!("no {field} of {}; has it ended?", self.name))?;
+            .with_context(|| format!("no {field} of {}; has the process exited?", self.name))?;
         Ok(kib * 1024)
     }
 
@@ -173,7 +173,7 @@ impl Process {
 }
 
 impl Drop for Process {
-    #[allow(clippy::print_stderr, reason = "nobody takes an error here")]
+    #[allow(clippy::print_stderr, reason = "drop cannot return an error")]
     fn drop(&mut self) {
         if let Err(error) = self.kill() {
             eprintln!("{error:#}");

@@ -9,13 +9,13 @@ use super::auth_load::Load;
 use super::cluster::{Cluster, ClusterBuilder};
 use super::compare::assert_same_leases;
 use super::observer::{Observations, Observer};
-use super::poll::eventually;
+use super::pair::as_strs;
+use super::poll::{PATIENCE, eventually};
 use super::secured_cluster::Login;
 use super::start_replication::{attach_within, primary_args};
 use super::subcommand::command;
 use super::syncer::Syncer;
 
-const BEGUN_WITHIN: Duration = Duration::from_secs(60);
 const SETTLED_WITHIN: Duration = Duration::from_secs(90);
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl Scene {
             // These tests load the machine heavily, and the lock is not under test.
             .args(["--lock-ttl=1m"])
             .args(args.iter().copied());
-        let (syncer, _) = Box::pin(attach_within(&primary, builder, BEGUN_WITHIN)).await?;
+        let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
         let observer = Observer::start(&primary, &standby, &syncer);
         let load = Some(Load::start(&primary).await?);
         let mut scene = Self {
@@ -148,8 +148,7 @@ impl Scene {
             let why = &status["not_in_sync"];
             ensure!(why.is_null(), "not in sync: {why}");
             let args = primary_args(primary)?;
-            let args: Vec<&str> = args.iter().map(String::as_str).collect();
-            let checked = command("check", standby, &args).await?;
+            let checked = command("check", standby, &as_strs(&args)).await?;
             ensure!(checked.status.success(), "{checked:?}");
             assert_same_leases(primary, standby).await?;
             Ok(None)
@@ -171,8 +170,8 @@ impl Scene {
             // immediately.
             let url = self.syncer.peer_url();
             let members = self.primary.member_list().await?;
-            let ours = members.iter().find(|m| m.peer_urls().contains(&url));
-            if let Some(learner) = ours {
+            let learner = members.iter().find(|m| m.peer_urls().contains(&url));
+            if let Some(learner) = learner {
                 self.primary.remove_member(learner.id()).await?;
             }
         } else if !reason.contains("member add")
@@ -184,7 +183,7 @@ impl Scene {
         self.readd_learner_and_restart().await?;
         match Box::pin(self.settle()).await? {
             None => Ok(()),
-            Some(again) => bail!("it halts again: {again}"),
+            Some(again) => bail!("the stream halted again: {again}"),
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Certificates, users and flags for secured test clusters, which have auth enabled and TLS on
 //! every URL.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use etcd_client::{Certificate, Client, Identity, TlsOptions};
@@ -37,6 +38,7 @@ pub struct Security {
     pub ca: Arc<Authority>,
     pub login: Login,
     directory: PathBuf,
+    issued: Mutex<HashMap<String, Files>>,
 }
 
 /// The credentials of a harness client.
@@ -47,7 +49,7 @@ pub struct Access {
 }
 
 impl Security {
-    /// Writes the certificate and revocation list of `ca`, or of a new CA, to `folder`.
+    /// Writes the certificate and revocation list of `ca`, or of a new CA, to `directory`.
     pub fn new(directory: &Path, login: Login, ca: Option<Arc<Authority>>) -> Result<Self> {
         let ca = match ca {
             Some(ca) => ca,
@@ -55,24 +57,31 @@ impl Security {
         };
         ca.write(&directory.join("ca.crt"))?;
         ca.revoke(&[REVOKED], &directory.join("revoked.crl"))?;
-        let directory = directory.to_owned();
         Ok(Self {
             ca,
             login,
-            directory,
+            directory: directory.to_owned(),
+            issued: Mutex::default(),
         })
     }
 
-    /// Issues a certificate for the loopback address. `name` is both the common name and the base
-    /// name of the files.
+    /// Returns the certificate of `name` for the loopback address. `name` is both the common name
+    /// and the base name of the files. Each name is issued only once, because a process that is
+    /// starting could otherwise read the old certificate and the new key.
     pub fn issue(&self, name: &str) -> Result<Files> {
-        let wanted = CertificateSpec::new(name, &["127.0.0.1", "localhost"]);
-        self.ca.issue(&wanted, &self.directory, name)
+        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(files) = issued.get(name) {
+            return Ok(files.clone());
+        }
+        let spec = CertificateSpec::new(name, &["127.0.0.1", "localhost"]);
+        let files = self.issue_like(&spec, name)?;
+        issued.insert(name.to_owned(), files.clone());
+        Ok(files)
     }
 
-    /// Issues a custom certificate. `name` is the base name of the files.
-    pub fn issue_like(&self, wanted: &CertificateSpec, name: &str) -> Result<Files> {
-        self.ca.issue(wanted, &self.directory, name)
+    /// Issues a custom certificate, replacing any earlier one. `name` is the base name of the files.
+    pub fn issue_like(&self, spec: &CertificateSpec, name: &str) -> Result<Files> {
+        self.ca.issue(spec, &self.directory, name)
     }
 
     /// The file with the CAs that etcd-syncer trusts on the primary's peer ports.

@@ -2,7 +2,6 @@
 //! and auth, etcd-syncer between them, and HAProxy in front.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -11,13 +10,12 @@ use super::binaries::Version;
 use super::certificates::Authority;
 use super::cluster::Cluster;
 use super::haproxy::Haproxy;
+use super::poll::PATIENCE;
 use super::secured_cluster::Login;
 use super::start_replication::{attach_within, primary_args, seed, wait_in_sync};
 use super::subcommand::report;
 use super::syncer::Syncer;
 use super::test_dir::TestDir;
-
-const BEGUN_WITHIN: Duration = Duration::from_secs(90);
 
 /// `primary` and `standby` are swapped by [`Sites::reverse_direction`], not when the standby is promoted.
 #[derive(Debug)]
@@ -34,7 +32,7 @@ async fn attach(primary: &Cluster, standby: &Cluster) -> Result<Syncer> {
     let builder = Syncer::builder(primary, standby)?
         .args(primary_args(primary)?)
         .args(standby.ordered_args()?);
-    Ok(attach_within(primary, builder, BEGUN_WITHIN).await?.0)
+    Ok(attach_within(primary, builder, PATIENCE).await?.0)
 }
 
 impl Sites {

@@ -6,18 +6,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::cluster::Cluster;
+use super::poll::PATIENCE;
 use super::source::Source;
 use super::subcommand::STREAM;
 use super::syncer::{Syncer, SyncerBuilder};
 use super::test_dir::TestDir;
 
-const BEGUN_WITHIN: Duration = Duration::from_secs(30);
-
-/// Adds the learner to the primary, starts etcd-syncer with `args`, and waits up to 30 seconds
-/// until it is streaming.
+/// Adds the learner to the primary, starts etcd-syncer with `args`, and waits until it is
+/// streaming.
 pub async fn attach(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result<Syncer> {
     let builder = Syncer::builder(primary, standby)?.args(args.iter().copied());
-    let (syncer, _) = attach_within(primary, builder, BEGUN_WITHIN).await?;
+    let (syncer, _) = attach_within(primary, builder, PATIENCE).await?;
     Ok(syncer)
 }
 
@@ -94,7 +93,7 @@ pub async fn attach_within(
     let started = Instant::now();
     let mut syncer = builder.spawn()?;
     syncer
-        .wait_status("the stream to begin", within, |status| {
+        .wait_status("the instance is streaming", within, |status| {
             status["phase"] == "streaming" && status["raft"]["durable"].as_u64() > Some(0)
         })
         .await?;
@@ -129,10 +128,10 @@ pub async fn attach_both(primary: &Cluster, both: [SyncerBuilder; 2]) -> Result<
     Ok([first, second])
 }
 
-/// Waits up to 30 seconds until the instance reports this phase.
+/// Waits until the instance reports this phase.
 pub async fn wait_phase(syncer: &mut Syncer, phase: &str) -> Result<()> {
     let what = format!("the phase is {phase}");
-    let status = syncer.wait_status(&what, BEGUN_WITHIN, |status| status["phase"] == phase);
+    let status = syncer.wait_status(&what, PATIENCE, |status| status["phase"] == phase);
     status.await.map(drop)
 }
 
@@ -140,7 +139,7 @@ pub async fn wait_phase(syncer: &mut Syncer, phase: &str) -> Result<()> {
 pub async fn wait_in_sync(syncer: &mut Syncer, primary: &Cluster) -> Result<serde_json::Value> {
     let response = primary.client().await?.get("any", None).await?;
     let revision = response.header().map(|header| header.revision());
-    let waiting = syncer.wait_status("in sync", 3 * BEGUN_WITHIN, |status| {
+    let waiting = syncer.wait_status("in sync", PATIENCE, |status| {
         status["not_in_sync"].is_null() && status["revision"]["primary"].as_i64() >= revision
     });
     waiting.await

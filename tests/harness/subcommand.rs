@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 
 use super::binaries::Version;
 use super::cluster::Cluster;
+use super::identifiers::{ERROR_PREFIX, trailing_id};
 use super::secured_cluster::PASSWORD;
 
 /// The default stream name in tests.
@@ -51,7 +52,7 @@ pub async fn command(subcommand: &str, standby: &Cluster, args: &[&str]) -> Resu
 }
 
 /// Runs a switchover subcommand repeatedly, and kills it whenever it prints a step for the first
-/// time, until a run completes. Returns the steps with their digits removed.
+/// time, until a run completes. Returns the identifiers of the steps.
 ///
 /// # Errors
 /// If the subcommand fails. The error includes its stderr.
@@ -61,30 +62,16 @@ pub async fn run_killed_at_each_step(
     args: &[&str],
 ) -> Result<BTreeSet<String>> {
     let mut steps = BTreeSet::new();
-    'running: loop {
-        let (heard, said) = narrow_pipe()?;
-        let mut running = {
-            let mut program = program(subcommand, standby, args)?;
-            program.arg("--verbose");
-            program.stdout(Stdio::null()).stderr(said).spawn()?
-        };
-        let (mut lines, mut all) = (BufReader::new(heard).lines(), Vec::new());
-        while let Some(line) = lines.next_line().await? {
-            all.push(line.clone());
-            let Some((_, step)) = line.split_once(" s  ") else {
-                continue;
-            };
-            let step = step.chars().filter(|letter| !letter.is_ascii_digit());
-            if steps.insert(step.collect()) {
-                running.kill().await?;
-                continue 'running;
+    'restart: loop {
+        let mut command = BlockedCommand::start(program(subcommand, standby, args)?)?;
+        while let Some(step) = command.next_step().await? {
+            if steps.insert(step) {
+                command.child.kill().await?;
+                continue 'restart;
             }
         }
-        let status = running.wait().await?;
-        ensure!(
-            status.success(),
-            "{subcommand} {args:?}: {status}, {all:#?}"
-        );
+        let (is_success, stderr) = command.finish().await?;
+        ensure!(is_success, "{subcommand} {args:?}: {stderr}");
         return Ok(steps);
     }
 }
@@ -92,12 +79,13 @@ pub async fn run_killed_at_each_step(
 /// A running switchover subcommand that blocks on its stderr until the test reads the next step.
 #[derive(Debug)]
 pub struct BlockedCommand {
-    running: Child,
+    child: Child,
     lines: Lines<BufReader<pipe::Receiver>>,
-    said: String,
+    stderr: String,
 }
 
-/// Starts a subcommand and reads its stderr up to `step`. Fails if the subcommand exits earlier.
+/// Starts a subcommand and reads its stderr up to the step with the identifier `step`. Fails if the
+/// subcommand exits earlier.
 pub async fn run_until_step(
     subcommand: &str,
     standby: &Cluster,
@@ -107,7 +95,7 @@ pub async fn run_until_step(
     run_until_step_with(subcommand, standby, args, &[], step).await
 }
 
-/// Like `halfway`, with additional environment variables.
+/// Like [`run_until_step`], with additional environment variables.
 pub async fn run_until_step_with(
     subcommand: &str,
     standby: &Cluster,
@@ -115,31 +103,48 @@ pub async fn run_until_step_with(
     envs: &[(&str, &std::ffi::OsStr)],
     step: &str,
 ) -> Result<BlockedCommand> {
-    let (heard, said) = narrow_pipe()?;
     let mut program = program(subcommand, standby, args)?;
-    program.arg("--verbose").envs(envs.iter().copied());
-    let running = program.stdout(Stdio::null()).stderr(said).spawn()?;
-    drop(program);
-    let mut halfway = BlockedCommand {
-        running,
-        lines: BufReader::new(heard).lines(),
-        said: String::new(),
-    };
-    while !halfway.said.contains(step) {
-        let line = halfway.lines.next_line().await?;
-        let line = line.with_context(|| format!("no {step:?}: {}", halfway.said))?;
-        halfway.said += &line;
+    program.envs(envs.iter().copied());
+    let mut command = BlockedCommand::start(program)?;
+    while let Some(id) = command.next_step().await? {
+        if id == step {
+            return Ok(command);
+        }
     }
-    Ok(halfway)
+    bail!("{subcommand} exited before step {step}: {}", command.stderr)
 }
 
 impl BlockedCommand {
+    /// Consumes `program`, so that only the child keeps the pipe open for writing.
+    fn start(mut program: Command) -> Result<Self> {
+        let (reader, writer) = narrow_pipe()?;
+        program
+            .arg("--verbose")
+            .stdout(Stdio::null())
+            .stderr(writer);
+        Ok(Self {
+            child: program.spawn()?,
+            lines: BufReader::new(reader).lines(),
+            stderr: String::new(),
+        })
+    }
+
+    /// Returns the identifier of the next step, or `None` if the subcommand has exited.
+    async fn next_step(&mut self) -> Result<Option<String>> {
+        while let Some(line) = self.lines.next_line().await? {
+            self.stderr += &line;
+            self.stderr.push('\n');
+            if let Some(id) = trailing_id(&line).filter(|_| !line.starts_with(ERROR_PREFIX)) {
+                return Ok(Some(id.to_owned()));
+            }
+        }
+        Ok(None)
+    }
+
     /// Lets the subcommand run to its end. Returns whether it succeeded, and its complete stderr.
     pub async fn finish(mut self) -> Result<(bool, String)> {
-        while let Some(line) = self.lines.next_line().await? {
-            self.said += &line;
-        }
-        Ok((self.running.wait().await?.success(), self.said))
+        while self.next_step().await?.is_some() {}
+        Ok((self.child.wait().await?.success(), self.stderr))
     }
 }
 
@@ -169,11 +174,13 @@ pub async fn report_via(
 /// If the message contains no command, or a command fails.
 pub async fn run_quoted_commands(message: &str) -> Result<()> {
     let commands = message.split('`').skip(1).step_by(2);
-    let commands: Vec<&str> = commands.filter(|named| named.starts_with("etcd")).collect();
+    let commands: Vec<&str> = commands
+        .filter(|quoted| quoted.starts_with("etcd"))
+        .collect();
     ensure!(!commands.is_empty(), "no command in {message:?}");
-    let ours = Path::new(super::syncer::binary());
+    let program = Path::new(super::syncer::binary());
     let etcdctl = Version::V3_7.binaries()?.etcdctl;
-    let directories = [ours, &etcdctl].map(Path::parent);
+    let directories = [program, &etcdctl].map(Path::parent);
     let directories = directories.into_iter().flatten().map(Path::to_owned);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(directories.chain(std::env::split_paths(&path)))?;
@@ -195,7 +202,7 @@ pub async fn run_quoted_commands(message: &str) -> Result<()> {
 /// Creates a pipe that buffers a single write, so that the writer blocks instead of getting ahead
 /// of the reader.
 fn narrow_pipe() -> Result<(pipe::Receiver, OwnedFd)> {
-    let (heard, said) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::DIRECT)?;
-    fcntl_setpipe_size(&said, 1)?;
-    Ok((pipe::Receiver::from_owned_fd(heard)?, said))
+    let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::DIRECT)?;
+    fcntl_setpipe_size(&writer, 1)?;
+    Ok((pipe::Receiver::from_owned_fd(reader)?, writer))
 }

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::cluster::Cluster;
 use super::http;
+use super::identifiers::ensure_failure;
 use super::poll::{Fatal, PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::Process;
@@ -90,8 +91,8 @@ pub struct SyncerBuilder {
 impl SyncerBuilder {
     /// The advertised peer URL, for adding the learner before the instance starts.
     pub fn peer_url(&self) -> String {
-        let listened = || self.listen_url();
-        self.advertised.clone().unwrap_or_else(listened)
+        let listen_url = || self.listen_url();
+        self.advertised.clone().unwrap_or_else(listen_url)
     }
 
     pub fn listen_url(&self) -> String {
@@ -242,7 +243,9 @@ impl Syncer {
         if let Some(standby) = standby.security() {
             security.extend(standby.standby_args()?);
             let password = standby.password();
-            envs.extend(password.map(|word| ("ETCD_SYNCER_STANDBY_PASSWORD".into(), word.into())));
+            envs.extend(
+                password.map(|password| ("ETCD_SYNCER_STANDBY_PASSWORD".into(), password.into())),
+            );
         }
         Ok(SyncerBuilder {
             program: binary().to_owned(),
@@ -343,7 +346,7 @@ impl Syncer {
     async fn ok(&self, path: &str) -> Result<String> {
         let response = self.get(path).await?;
         if response.status != 200 {
-            bail!("{path} answers {}: {}", response.status, response.body);
+            bail!("{path} returned {}: {}", response.status, response.body);
         }
         Ok(response.body)
     }
@@ -361,7 +364,7 @@ impl Syncer {
     ) -> Result<Value> {
         let status = eventually(what, within, async || {
             if let Some(status) = self.process.exit_status()? {
-                let error = anyhow::anyhow!("etcd-syncer ended with {status}");
+                let error = anyhow::anyhow!("etcd-syncer exited with {status}");
                 return Err(Fatal::because(&error));
             }
             let status = self.status().await?;
@@ -387,6 +390,12 @@ impl Syncer {
             format!("etcd-syncer's log:\n{log}\n")
         })?;
         Ok(status.code())
+    }
+
+    /// Waits for the process to exit, and requires this exit code and error identifier.
+    pub async fn wait_failure(&mut self, code: i32, id: &str) -> Result<()> {
+        let exit_code = self.wait_exit(PATIENCE).await?;
+        ensure_failure((exit_code, &self.log()?), code, id)
     }
 
     /// Sends SIGTERM without waiting. Fails if the process has exited.
@@ -428,7 +437,8 @@ impl Syncer {
 
     /// Waits until the log contains the event with this identifier, and returns its last line.
     pub async fn wait_logged(&self, id: &str) -> Result<String> {
-        let logged = eventually(&format!("{id} is logged"), PATIENCE, async || {
+        let what = format!("{id} is logged");
+        let logged = eventually(&what, PATIENCE, async || {
             self.events(id)?.pop().context("no such event")
         });
         let excerpt = || format!("etcd-syncer's log:\n{}\n", self.process.log_excerpt());

@@ -12,12 +12,12 @@ pub struct TestDir(TempDir);
 
 impl TestDir {
     /// Creates an empty directory whose name starts with `etcd-syncer-<kind>-`.
-    #[allow(clippy::print_stderr, reason = "whoever keeps it looks for it")]
+    #[allow(clippy::print_stderr, reason = "the developer needs the path")]
     pub fn new(kind: &str) -> Result<Self> {
         let mut dir = tempfile::Builder::new()
             .prefix(&format!("etcd-syncer-{kind}-"))
             .tempdir()
-            .with_context(|| format!("cannot create a temporary folder for {kind}"))?;
+            .with_context(|| format!("cannot create a temporary directory for {kind}"))?;
         if std::env::var_os("ETCD_SYNCER_KEEP").is_some_and(|value| value == "1") {
             dir.disable_cleanup(true);
             eprintln!("keeping {}", dir.path().display());

@@ -40,7 +40,7 @@ pub async fn work(
         counters: Counters::default(),
     };
     for op in operations {
-        worker.persist(&op).await?;
+        worker.run_with_retries(&op).await?;
         if !pause.is_zero() {
             sleep(pause).await;
         }
@@ -50,7 +50,7 @@ pub async fn work(
 
 impl Worker {
     /// Runs `op`, retrying at the next endpoint whenever there is no response.
-    async fn persist(&mut self, op: &Op) -> Result<()> {
+    async fn run_with_retries(&mut self, op: &Op) -> Result<()> {
         *self.counters.kinds.entry(op.kind()).or_default() += 1;
         let deadline = Instant::now() + GIVE_UP_AFTER;
         loop {
@@ -102,22 +102,22 @@ impl Worker {
             Op::Put(put) => {
                 let (key, value) = (put.key.clone(), put.value.clone());
                 let response = self.client.put(key, value, Some(put.options())).await?;
-                self.saw(response.header());
+                self.record_revision(response.header());
             }
             Op::Delete(span) => {
                 let options = span.delete_options();
                 let response = self.client.delete(span.start(), Some(options)).await?;
-                self.saw(response.header());
+                self.record_revision(response.header());
             }
             Op::Read(read) => {
                 let options = read.options(self.counters.revision);
                 let response = self.client.get(read.span.start(), Some(options)).await?;
-                self.saw(response.header());
+                self.record_revision(response.header());
             }
             Op::Swap { put, stale } => self.swap(put, *stale).await?,
             Op::Txn(plan) => {
                 let response = self.client.txn(plan.txn(self.counters.revision)).await?;
-                self.saw(response.header());
+                self.record_revision(response.header());
                 if response.succeeded() {
                     self.counters.txn_then += 1;
                 } else {
@@ -127,11 +127,11 @@ impl Worker {
             Op::Grant { id, ttl } => {
                 let options = LeaseGrantOptions::new().with_id(*id);
                 let response = self.client.lease_grant(*ttl, Some(options)).await?;
-                self.saw(response.header());
+                self.record_revision(response.header());
             }
             Op::Revoke { id } => {
                 let response = self.client.lease_revoke(*id).await?;
-                self.saw(response.header());
+                self.record_revision(response.header());
             }
         }
         Ok(())
@@ -153,7 +153,7 @@ impl Worker {
             .and_then([then])
             .or_else([TxnOp::get(key, None)]);
         let response = self.client.txn(txn).await?;
-        self.saw(response.header());
+        self.record_revision(response.header());
         if response.succeeded() {
             self.counters.swapped += 1;
         } else {
@@ -162,7 +162,7 @@ impl Worker {
         Ok(())
     }
 
-    fn saw(&mut self, header: Option<&ResponseHeader>) {
+    fn record_revision(&mut self, header: Option<&ResponseHeader>) {
         let revision = header.map_or(0, ResponseHeader::revision);
         self.counters.revision = self.counters.revision.max(revision);
     }

@@ -41,16 +41,16 @@ pub struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    pub async fn start(release: &str) -> Result<Self> {
-        Self::start_with(release, 1, "").await
+    pub async fn start(version: &str) -> Result<Self> {
+        Self::start_with(version, 1, "").await
     }
 
     /// `settings` contains additional lines for each server's `zoo.cfg`.
-    pub async fn start_with(release: &str, size: usize, settings: &str) -> Result<Self> {
+    pub async fn start_with(version: &str, size: usize, settings: &str) -> Result<Self> {
         let mut ensemble = Self {
             servers: Vec::new(),
             addresses: Vec::new(),
-            jars: jars(release)?,
+            jars: jars(version)?,
             directory: TestDir::new("zookeeper")?,
         };
         let mut common = format!(
