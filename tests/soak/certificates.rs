@@ -2,128 +2,142 @@
 
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use crate::harness::{
-    CertificateSpec, Cluster, LEARNER, Login, SYNCER, Security, Syncer, Version, attach,
-    eventually, wait_phase,
+    CertificateSpec, Cluster, LEARNER, Login, PATIENCE, Pair, SYNCER, Syncer, Version, eventually,
+    wait_phase, wait_same_keys_and_values,
 };
 use crate::steady_load::SteadyLoad;
 
 const RENEWALS: usize = 20;
-const SOON: Duration = Duration::from_secs(60);
 
-async fn clusters() -> Result<(Cluster, Cluster)> {
+async fn start_pair(args: &[&str]) -> Result<Pair> {
     let cluster = |version| {
         let cluster = Cluster::builder(version).members(3);
-        cluster.secured(Login::Certificates).start()
+        cluster.secured(Login::Certificates)
     };
-    tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_7))
+    let pair = Pair::builder(cluster(Version::V3_6), cluster(Version::V3_7));
+    Box::pin(pair.args(args).start()).await
 }
 
-fn security(cluster: &Cluster) -> &Security {
-    cluster.security().expect("it is secured")
+/// etcd-syncer's certificates for the primary and the standby.
+struct Renewed {
+    files: Vec<String>,
+    expires: SystemTime,
 }
 
-/// Replaces etcd-syncer's certificates for the primary and the standby with ones that are `valid`
-/// from now. Returns their expiry as a Unix timestamp.
-fn renew(primary: &Cluster, standby: &Cluster, valid: Duration) -> Result<u64> {
-    let wanted = |name| CertificateSpec {
-        from: SystemTime::now() - Duration::from_secs(60),
-        until: SystemTime::now() + valid,
-        ..CertificateSpec::new(name, &["127.0.0.1"])
-    };
-    security(primary).issue_like(&wanted(LEARNER), LEARNER)?;
-    security(standby).issue_like(&wanted(SYNCER), SYNCER)?;
-    let until = wanted(SYNCER)
-        .until
-        .duration_since(SystemTime::UNIX_EPOCH)?;
-    Ok(until.as_secs())
+impl Renewed {
+    fn expires_unix(&self) -> Result<u64> {
+        Ok(self
+            .expires
+            .duration_since(SystemTime::UNIX_EPOCH)?
+            .as_secs())
+    }
+
+    /// Whether a message mentions one of the certificates and its expiry.
+    fn is_mentioned_in(&self, message: &str) -> bool {
+        let expiry = humantime::format_rfc3339_seconds(self.expires).to_string();
+        message.contains(&expiry) && self.files.iter().any(|file| message.contains(file))
+    }
 }
 
-/// Waits until the instance reports that its certificates expire at `until`.
-async fn taken(syncer: &mut Syncer, until: u64) -> Result<()> {
+/// Replaces etcd-syncer's certificates with ones that expire after `lifetime`.
+fn renew(primary: &Cluster, standby: &Cluster, lifetime: Duration) -> Result<Renewed> {
+    let (expires, mut files) = (SystemTime::now() + lifetime, Vec::new());
+    for (cluster, name) in [(primary, LEARNER), (standby, SYNCER)] {
+        let spec = CertificateSpec {
+            from: SystemTime::now() - Duration::from_secs(60),
+            until: expires,
+            ..CertificateSpec::new(name, &["127.0.0.1"])
+        };
+        let security = cluster.security().context("the cluster has no TLS")?;
+        files.push(security.issue_like(&spec, name)?.cert.display().to_string());
+    }
+    Ok(Renewed { files, expires })
+}
+
+/// The values of one field of the certificates in `/status`, without nulls.
+fn certificate_fields<'a>(status: &'a Value, field: &str) -> Vec<&'a Value> {
+    let links = status["certificates"].as_array().into_iter().flatten();
+    let values = links.map(|link| &link[field]);
+    values.filter(|value| !value.is_null()).collect()
+}
+
+/// Waits until the instance reports the expiry of the new certificates, and returns its status.
+async fn wait_reloaded(syncer: &mut Syncer, renewed: &Renewed) -> Result<Value> {
+    let expected = Value::from(renewed.expires_unix()?);
+    let is_reloaded = |status: &Value| certificate_fields(status, "expires") == [&expected; 2];
     let what = "the new certificates are used";
-    let status = syncer.wait_status(what, SOON, |status| {
-        let links = status["certificates"].as_array();
-        let ends = links
-            .into_iter()
-            .flatten()
-            .map(|link| link["expires"].as_u64());
-        ends.flatten().all(|end| end.abs_diff(until) <= 2)
-    });
-    status.await.map(drop)
+    syncer.wait_status(what, PATIENCE, is_reloaded).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_renewed_under_load() -> Result<()> {
-    let (primary, standby) = clusters().await?;
-    let mut syncer = attach(&primary, &standby, &["--history=keep"]).await?;
-    let world = SteadyLoad::new(primary, standby).await?;
-    let round = world.begin(0).await?;
+    let Pair {
+        mut syncer,
+        primary,
+        standby,
+    } = start_pair(&["--history=keep"]).await?;
+    let load = SteadyLoad::start(primary, standby).await?;
+    let round = load.start_round(0).await?;
     let before = syncer.log()?.len();
     for renewal in 1..=RENEWALS {
         let hours = Duration::from_secs(3_600 * u64::try_from(renewal)?);
-        let until = renew(&world.primary, &world.standby, hours)?;
-        taken(&mut syncer, until).await?;
+        let renewed = renew(&load.primary, &load.standby, hours)?;
+        wait_reloaded(&mut syncer, &renewed).await?;
         // Switching to the new certificates must not interrupt replication for long.
-        let in_sync = |status: &serde_json::Value| status["not_in_sync"].is_null();
-        syncer.wait_status("it is in sync", SOON, in_sync).await?;
+        let in_sync = |status: &Value| status["not_in_sync"].is_null();
+        syncer.wait_status("in sync", PATIENCE, in_sync).await?;
     }
-    let took = world.settle(&round).await?;
-    println!("{RENEWALS} renewals: changes took {took} ms at most");
+    let lag = load.settle(&round).await?;
+    println!("{RENEWALS} renewals: maximum lag {lag} ms");
     let log = syncer.log()?.split_off(before);
     ensure!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
-    world.end().await
+    load.stop_and_compare().await
 }
 
 /// Connections outlive their certificates, so without warnings the first symptom would be a failure
 /// to reconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expiry_is_reported_and_renewal_resumes_replication() -> Result<()> {
-    let (primary, standby) = clusters().await?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    let soon = Duration::from_secs(20);
-    let until = renew(&primary, &standby, soon)?;
-    taken(&mut syncer, until).await?;
+    let mut pair = start_pair(&[]).await?;
+    let (primary, standby, syncer) = (&pair.primary, &pair.standby, &mut pair.syncer);
+    let renewed = renew(primary, standby, Duration::from_secs(20))?;
+    let status = wait_reloaded(syncer, &renewed).await?;
     let expiry = "etcd_syncer_certificate_expiry_timestamp_seconds{link=\"peer\"}";
-    ensure!(syncer.metric(expiry).await? <= until as f64);
-    let alarm = |word: &'static str| {
-        move |status: &serde_json::Value| {
-            let links = status["certificates"].as_array();
-            let alarms = links
-                .into_iter()
-                .flatten()
-                .map(|link| link["alarm"].as_str());
-            alarms
-                .flatten()
-                .filter(|alarm| alarm.contains(word))
-                .count()
-                == 2
-        }
+    ensure!(syncer.metric(expiry).await? <= renewed.expires_unix()? as f64);
+    let are_both_reported = |alarms: &[&Value]| {
+        let texts = alarms.iter().filter_map(|alarm| alarm.as_str());
+        texts.filter(|text| renewed.is_mentioned_in(text)).count() == 2
     };
-    syncer
-        .wait_status("a warning", SOON, alarm("expires at"))
-        .await?;
-    syncer
-        .wait_status("an alarm", SOON, alarm("expired at"))
-        .await?;
-    eventually("the log says so", SOON, async || {
+    let warnings = certificate_fields(&status, "alarm");
+    ensure!(are_both_reported(&warnings), "no warnings: {status}");
+    let is_expired = |status: &Value| {
+        let alarms = certificate_fields(status, "alarm");
+        are_both_reported(&alarms) && alarms.iter().all(|alarm| !warnings.contains(alarm))
+    };
+    let what = "alarms replace the warnings";
+    syncer.wait_status(what, PATIENCE, is_expired).await?;
+    eventually("the expiry is logged", PATIENCE, async || {
         let log = syncer.log()?;
-        ensure!(log.contains("WARN") && log.contains("ERROR"), "{log}");
+        for level in ["WARN", "ERROR"] {
+            let is_report = |line: &str| line.contains(level) && renewed.is_mentioned_in(line);
+            ensure!(log.lines().any(is_report), "no {level}: {log}");
+        }
         Ok(())
     })
     .await?;
     syncer.respawn()?;
-    syncer
-        .wait_status("it says what it waits for", SOON, |status| {
-            let why = status["waiting_for"].as_str().unwrap_or_default();
-            why.contains("etcd-syncer's certificate") && why.contains("expired at")
-        })
-        .await?;
+    let is_blocked = |status: &Value| {
+        renewed.is_mentioned_in(status["waiting_for"].as_str().unwrap_or_default())
+    };
+    let what = "the instance reports the expired certificate";
+    syncer.wait_status(what, PATIENCE, is_blocked).await?;
     ensure!(syncer.get("/readyz").await?.status == 503);
-    renew(&primary, &standby, Duration::from_secs(3_600))?;
-    wait_phase(&mut syncer, "streaming").await?;
+    renew(primary, standby, Duration::from_secs(3_600))?;
+    wait_phase(syncer, "streaming").await?;
     primary.client().await?.put("late", "", None).await?;
-    crate::harness::wait_same_keys_and_values(&primary, &standby, SOON).await
+    wait_same_keys_and_values(primary, standby, PATIENCE).await
 }

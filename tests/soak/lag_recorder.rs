@@ -20,13 +20,13 @@ impl EventTimes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, events: &[etcd_client::Event]) {
+    fn record(&self, events: &[etcd_client::Event]) {
         let now = Instant::now();
         let mut all = self.all();
         for event in events {
             if let Some(kv) = event.kv() {
-                let came = event.event_type() == EventType::Put;
-                all.insert((kv.key().to_vec(), came), now);
+                let is_put = event.event_type() == EventType::Put;
+                all.insert((kv.key().to_vec(), is_put), now);
             }
         }
     }
@@ -37,7 +37,7 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
     let seen = EventTimes::default();
     let options = WatchOptions::new().with_prefix();
     let mut stream = client.watch(prefix, Some(options.clone())).await?;
-    let (noted, prefix) = (seen.clone(), prefix.to_owned());
+    let (recorded, prefix) = (seen.clone(), prefix.to_owned());
     tokio::spawn(async move {
         let mut next = 0;
         loop {
@@ -45,7 +45,7 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
                 next = response
                     .header()
                     .map_or(next, |header| header.revision() + 1);
-                noted.note(response.events());
+                recorded.record(response.events());
             }
             // The member is down: resume the watch on another member.
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -59,15 +59,15 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
 }
 
 /// The sorted delays, in milliseconds, from the primary's events to the standby's. Covers puts if
-/// `came` is true, otherwise deletes.
-pub(crate) fn delays(primary: &EventTimes, standby: &EventTimes, came: bool) -> Vec<u128> {
+/// `is_put` is true, otherwise deletes.
+pub(crate) fn delays(primary: &EventTimes, standby: &EventTimes, is_put: bool) -> Vec<u128> {
     let (primary, standby) = (primary.all(), standby.all());
     let mut delays: Vec<u128> = primary
         .iter()
-        .filter(|((_, kind), _)| *kind == came)
-        .filter_map(|(event, there)| {
-            let here = standby.get(event)?;
-            Some(here.saturating_duration_since(*there).as_millis())
+        .filter(|((_, kind), _)| *kind == is_put)
+        .filter_map(|(event, written)| {
+            let arrived = standby.get(event)?;
+            Some(arrived.saturating_duration_since(*written).as_millis())
         })
         .collect();
     delays.sort_unstable();
@@ -76,11 +76,11 @@ pub(crate) fn delays(primary: &EventTimes, standby: &EventTimes, came: bool) -> 
 
 /// Prints the median, the 99th percentile and the maximum of sorted delays.
 pub(crate) fn show(what: &str, delays: &[u128]) {
-    let at = |hundredth: usize| delays.get(delays.len() * hundredth / 100).copied();
-    let (half, most) = (at(50).unwrap_or(0), at(99).unwrap_or(0));
+    let at = |percent: usize| delays.get(delays.len() * percent / 100).copied();
+    let (median, p99) = (at(50).unwrap_or(0), at(99).unwrap_or(0));
     let last = delays.last().copied().unwrap_or(0);
     println!(
-        "{what}: {} events, half within {half} ms, 99 of 100 within {most} ms, all within {last} ms",
+        "{what}: {} events, median {median} ms, p99 {p99} ms, maximum {last} ms",
         delays.len()
     );
 }

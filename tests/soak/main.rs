@@ -41,6 +41,7 @@ mod repairs;
 mod revision_costs;
 mod schedules;
 mod service_registry;
+mod settings;
 mod sizes;
 mod snapshots;
 mod steady_load;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Cluster, Syncer, Version, attach_both, eventually, wait_phase};
+use crate::harness::{Cluster, Syncer, Version, attach_both, clusters, eventually, wait_phase};
 use crate::network_namespaces::{Network, To};
 use crate::steady_load::SteadyLoad;
 
@@ -14,21 +14,20 @@ const SOON: Duration = Duration::from_secs(60);
 /// primary.
 const LONG: Duration = Duration::from_secs(12);
 
-struct Pair {
-    replicas: [Syncer; 2],
+struct Instances {
+    syncers: [Syncer; 2],
     holder: usize,
 }
 
-impl Pair {
+impl Instances {
     /// How many times the lock has been acquired.
-    fn turns(&self) -> Result<usize> {
-        let logs = self.replicas.iter().map(Syncer::log);
-        let logs = logs.collect::<Result<String>>()?;
-        Ok(logs.matches("acquired the lock").count())
+    fn acquisitions(&self) -> Result<usize> {
+        let count = |syncer: &Syncer| Ok(syncer.events("lock-acquired")?.len());
+        self.syncers.iter().map(count).sum()
     }
 
     async fn phases(&self) -> Result<[String; 2]> {
-        let [one, two] = &self.replicas;
+        let [one, two] = &self.syncers;
         let phase = |status: serde_json::Value| status["phase"].as_str().map(str::to_owned);
         let phases = [phase(one.status().await?), phase(two.status().await?)];
         let [Some(one), Some(two)] = phases else {
@@ -38,8 +37,8 @@ impl Pair {
     }
 
     /// Waits until one instance is active and the other is waiting, in either order.
-    async fn wait_for_one(&mut self) -> Result<()> {
-        self.holder = eventually("one writes, one waits", SOON, async || {
+    async fn wait_for_one_active(&mut self) -> Result<()> {
+        self.holder = eventually("one instance is active and one passive", SOON, async || {
             let phases = self.phases().await?;
             let writers = phases.iter().filter(|phase| *phase == "streaming").count();
             let waiting = phases.iter().position(|phase| phase == "waiting");
@@ -55,8 +54,8 @@ impl Pair {
 
 /// Cuts these links of the active instance, checks that the other instance takes over once (or not
 /// at all, if only the link between them is cut), and restores the links.
-async fn lose(pair: &mut Pair, network: &Network, cut: &[To]) -> Result<()> {
-    let (holder, turns) = (pair.holder, pair.turns()?);
+async fn cut_links(instances: &mut Instances, network: &Network, cut: &[To]) -> Result<()> {
+    let (holder, before) = (instances.holder, instances.acquisitions()?);
     let number = u32::try_from(holder)?;
     for to in cut {
         network.set(number, *to, true)?;
@@ -64,18 +63,21 @@ async fn lose(pair: &mut Pair, network: &Network, cut: &[To]) -> Result<()> {
     let started = Instant::now();
     if cut == [To::Other] {
         tokio::time::sleep(LONG).await;
-        ensure!(pair.turns()? == turns, "a takeover without need");
+        ensure!(
+            instances.acquisitions()? == before,
+            "an unnecessary takeover"
+        );
     } else {
-        wait_phase(&mut pair.replicas[1 - holder], "streaming").await?;
+        wait_phase(&mut instances.syncers[1 - holder], "streaming").await?;
         println!(
-            "{cut:?}: the other one writes after {:.1?}",
+            "{cut:?}: the other instance is streaming after {:.1?}",
             started.elapsed()
         );
         tokio::time::sleep(LONG).await;
         ensure!(
-            pair.turns()? == turns + 1,
-            "{} turns",
-            pair.turns()? - turns
+            instances.acquisitions()? == before + 1,
+            "{} takeovers",
+            instances.acquisitions()? - before
         );
     }
     for to in cut {
@@ -87,20 +89,17 @@ async fn lose(pair: &mut Pair, network: &Network, cut: &[To]) -> Result<()> {
 async fn partitions(network: &Network, from: Version, to: Version) -> Result<()> {
     let cluster = |version, address: &str| {
         let cluster = Cluster::builder(version).members(3);
-        cluster.on(address).start()
+        cluster.on(address)
     };
-    let (there, here) = (network.primary(), network.standby());
-    let (primary, standby) = tokio::try_join!(cluster(from, &there), cluster(to, &here))?;
-    let builder = |replica| {
-        let builder = Syncer::builder(&primary, &standby)?.on(network.host(replica));
+    let (primary, standby) = (network.primary(), network.standby());
+    let (primary, standby) = clusters(cluster(from, &primary), cluster(to, &standby)).await?;
+    let builder = |number| {
+        let builder = Syncer::builder(&primary, &standby)?.on(network.host(number));
         anyhow::Ok(builder.args(["--history=keep"]))
     };
-    let replicas = attach_both(&primary, [builder(0)?, builder(1)?]).await?;
-    let mut pair = Pair {
-        replicas,
-        holder: 0,
-    };
-    let mut world = SteadyLoad::new(primary, standby).await?;
+    let syncers = attach_both(&primary, [builder(0)?, builder(1)?]).await?;
+    let mut instances = Instances { syncers, holder: 0 };
+    let mut load = SteadyLoad::start(primary, standby).await?;
     let cuts: [&[To]; 4] = [
         &[To::Standby],
         &[To::Primary],
@@ -108,51 +107,59 @@ async fn partitions(network: &Network, from: Version, to: Version) -> Result<()>
         &[To::Other],
     ];
     for (number, cut) in cuts.into_iter().enumerate() {
-        let round = world.begin(number).await?;
-        let lost = Box::pin(async {
-            lose(&mut pair, network, cut).await?;
-            pair.wait_for_one().await?;
-            world.settle(&round).await
+        let round = load.start_round(number).await?;
+        let cutting = Box::pin(async {
+            cut_links(&mut instances, network, cut).await?;
+            instances.wait_for_one_active().await?;
+            load.settle(&round).await
         });
-        let took = lost
+        let lag = cutting
             .await
-            .with_context(|| format!("{cut:?}\n{}", logs(&pair)))?;
-        println!("{cut:?}: changes took {took} ms at most");
+            .with_context(|| format!("{cut:?}\n{}", logs(&instances)))?;
+        println!("{cut:?}: maximum lag {lag} ms");
     }
-    let round = world.begin(cuts.len()).await?;
-    let shaken = Box::pin(shake(&mut world.standby, &mut pair)).await;
-    shaken.with_context(|| logs(&pair))?;
-    let took = world.settle(&round).await.with_context(|| logs(&pair))?;
-    println!("a standby without a leader, then without a quorum: {took} ms at most");
-    world.end().await
+    let round = load.start_round(cuts.len()).await?;
+    let disrupted = Box::pin(disrupt_standby(&mut load.standby, &mut instances)).await;
+    disrupted.with_context(|| logs(&instances))?;
+    let lag = load
+        .settle(&round)
+        .await
+        .with_context(|| logs(&instances))?;
+    println!("a standby without a leader, then without a quorum: maximum lag {lag} ms");
+    load.stop_and_compare()
+        .await
+        .with_context(|| logs(&instances))
 }
 
 /// Kills the standby's leader, and later pauses enough members to lose the quorum.
-async fn shake(standby: &mut Cluster, pair: &mut Pair) -> Result<()> {
-    let turns = pair.turns()?;
+async fn disrupt_standby(standby: &mut Cluster, instances: &mut Instances) -> Result<()> {
+    let before = instances.acquisitions()?;
     let leader = standby.leader().await?;
     standby.kill(leader)?;
     tokio::time::sleep(LONG).await;
     standby.restart(leader).await?;
-    pair.wait_for_one().await?;
-    ensure!(pair.turns()? <= turns + 1, "taken over twice");
-    let turns = pair.turns()?;
+    instances.wait_for_one_active().await?;
+    ensure!(instances.acquisitions()? <= before + 1, "taken over twice");
+    let before = instances.acquisitions()?;
     for member in 0..2 {
         standby.pause(member)?;
     }
     tokio::time::sleep(LONG).await;
-    ensure!(pair.turns()? == turns, "taken over without a quorum");
+    ensure!(
+        instances.acquisitions()? == before,
+        "taken over without a quorum"
+    );
     for member in 0..2 {
         standby.resume(member)?;
     }
-    pair.wait_for_one().await?;
-    ensure!(pair.turns()? <= turns + 1, "taken over twice");
+    instances.wait_for_one_active().await?;
+    ensure!(instances.acquisitions()? <= before + 1, "taken over twice");
     Ok(())
 }
 
-fn logs(pair: &Pair) -> String {
-    let logs = pair
-        .replicas
+fn logs(instances: &Instances) -> String {
+    let logs = instances
+        .syncers
         .iter()
         .map(|one| one.log().unwrap_or_default());
     logs.collect::<Vec<_>>().join("\n\n")

@@ -3,19 +3,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, META_PREFIX, eventually, read_keys, wait_same_keys_and_values};
+use crate::harness::{Cluster, META_PREFIX, PATIENCE, eventually, key_differences, read_keys};
 use crate::lag_recorder::{EventTimes, delays, observe};
 
 const PUTS_PER_SECOND: u32 = 1_000;
 const WRITERS: u32 = 20;
-/// How long the standby may take to catch up.
-const SOON: Duration = Duration::from_secs(60);
 /// The round number that stops the writers.
 const OVER: usize = usize::MAX;
 
@@ -29,8 +27,8 @@ pub(crate) struct SteadyLoad {
 /// The events seen on both clusters since the round started.
 pub(crate) struct Round {
     prefix: String,
-    there: EventTimes,
-    here: EventTimes,
+    on_primary: EventTimes,
+    on_standby: EventTimes,
 }
 
 /// Puts new keys, prefixed with the current round's number.
@@ -51,7 +49,7 @@ async fn write(client: Client, writer: u32, round: Arc<AtomicUsize>) -> Result<u
 
 impl SteadyLoad {
     /// Starts writing to the primary.
-    pub(crate) async fn new(primary: Cluster, standby: Cluster) -> Result<Self> {
+    pub(crate) async fn start(primary: Cluster, standby: Cluster) -> Result<Self> {
         let round = Arc::<AtomicUsize>::default();
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
@@ -66,46 +64,65 @@ impl SteadyLoad {
     }
 
     /// Starts a round, which has its own key prefix.
-    pub(crate) async fn begin(&self, round: usize) -> Result<Round> {
+    pub(crate) async fn start_round(&self, round: usize) -> Result<Round> {
         let prefix = format!("{round:03}/");
-        let there = observe(self.primary.client().await?, &prefix).await?;
-        let here = observe(self.standby.client().await?, &prefix).await?;
+        let on_primary = observe(self.primary.client().await?, &prefix).await?;
+        let on_standby = observe(self.standby.client().await?, &prefix).await?;
         self.round.store(round, Ordering::Relaxed);
         Ok(Round {
             prefix,
-            there,
-            here,
+            on_primary,
+            on_standby,
         })
     }
 
     /// Waits until the standby has every write so far, and returns the round's maximum lag in
     /// milliseconds.
     pub(crate) async fn settle(&self, round: &Round) -> Result<u128> {
-        let last = format!("{}last", round.prefix);
-        let mut client = self.primary.client().await?;
-        client.put(last.as_str(), "", None).await?;
+        self.wait_caught_up(&format!("{}last", round.prefix))
+            .await?;
+        let delays = delays(&round.on_primary, &round.on_standby, true);
+        delays.last().copied().context("nothing was written")
+    }
+
+    /// Puts a new key into the primary, and waits until the standby has it.
+    async fn wait_caught_up(&self, marker: &str) -> Result<()> {
+        let put = self.primary.client().await?.put(marker, "", None).await?;
+        let due = put.header().map_or(0, |header| header.revision());
         let mut client = self.standby.client().await?;
-        eventually("the standby has all of it", SOON, async || {
-            let found = client.get(last.as_str(), None).await?;
-            ensure!(found.count() == 1, "not yet");
+        eventually("the standby has caught up", PATIENCE, async || {
+            let found = client.get(marker, None).await?;
+            let reached = found.header().map_or(0, |header| header.revision());
+            ensure!(
+                found.count() == 1,
+                "no {marker} of the primary's revision {due}; the standby is at revision {reached}"
+            );
             Ok(())
         })
-        .await?;
-        let delays = delays(&round.there, &round.here, true);
-        delays.last().copied().context("nothing was written")
+        .await
     }
 
     /// Stops writing, and checks that the clusters are equal and that each key was written exactly
     /// once.
-    pub(crate) async fn end(mut self) -> Result<()> {
+    pub(crate) async fn stop_and_compare(mut self) -> Result<()> {
         self.round.store(OVER, Ordering::Relaxed);
         let mut puts = 0;
         while let Some(written) = self.writers.join_next().await {
-            puts += written??;
+            puts += written?.context("a put to the primary failed")?;
         }
-        wait_same_keys_and_values(&self.primary, &self.standby, SOON).await?;
-        let (_, here) = read_keys(&self.standby.client().await?).await?;
-        let twice = here
+        // Only replication has a deadline. Reading hundreds of thousands of keys can take minutes.
+        self.wait_caught_up("last").await?;
+        let started = Instant::now();
+        let (primary, standby) = tokio::try_join!(self.primary.client(), self.standby.client())?;
+        let (_, keys) = read_keys(&primary).await.context("read the primary")?;
+        let (_, copies) = read_keys(&standby).await.context("read the standby")?;
+        let took = started.elapsed();
+        println!("read {} keys from both clusters in {took:.1?}", keys.len());
+        let mut differences = key_differences(&keys, &copies);
+        let count = differences.len();
+        differences.truncate(20);
+        ensure!(count == 0, "{count} keys differ: {differences:#?}");
+        let twice = copies
             .iter()
             .find(|(key, stored)| !key.starts_with(META_PREFIX) && stored.version > 1);
         ensure!(twice.is_none(), "written twice: {twice:?}");

@@ -5,91 +5,110 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Cluster, Login, Syncer, Version, attach_pair, wait_phase};
+use crate::harness::{
+    Cluster, Login, PATIENCE, Syncer, Version, attach_pair, clusters, wait_phase,
+};
 use crate::lag_recorder::show;
+use crate::settings::setting;
 use crate::steady_load::SteadyLoad;
 
-const SOON: Duration = Duration::from_secs(60);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How the active instance loses the lock.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum Fault {
     Killed,
     Stopped,
     Paused,
 }
 
 /// Stops the active instance, and brings it back once the other instance is streaming.
-async fn take_over(how: End, holder: &mut Syncer, other: &mut Syncer) -> Result<()> {
-    match how {
-        End::Killed => holder.kill()?,
-        End::Stopped => holder.terminate()?,
-        End::Paused => holder.pause()?,
+async fn take_over(fault: Fault, active: &mut Syncer, passive: &mut Syncer) -> Result<()> {
+    match fault {
+        Fault::Killed => active.kill()?,
+        Fault::Stopped => active.terminate()?,
+        Fault::Paused => active.pause()?,
     }
-    wait_phase(other, "streaming").await?;
-    match how {
-        End::Killed => {}
-        End::Stopped => {
-            let code = holder.wait_exit(SOON).await?;
-            ensure!(code == Some(0), "{code:?}: {}", holder.log()?);
+    wait_phase(passive, "streaming").await?;
+    match fault {
+        Fault::Killed => {}
+        Fault::Stopped => {
+            let code = active.wait_exit(PATIENCE).await?;
+            ensure!(code == Some(0), "{code:?}: {}", active.log()?);
         }
-        End::Paused => {
+        Fault::Paused => {
             tokio::time::sleep(Duration::from_millis(fastrand::u64(..25_000))).await;
-            holder.resume()?;
+            active.resume()?;
         }
     }
-    if !matches!(how, End::Paused) {
-        holder.respawn()?;
+    if !matches!(fault, Fault::Paused) {
+        active.respawn()?;
     }
-    wait_phase(holder, "waiting").await
+    wait_phase(active, "waiting").await
+}
+
+/// Adds the status and the log of both instances to an error.
+async fn diagnose<T>(result: Result<T>, what: &str, instances: [&Syncer; 2]) -> Result<T> {
+    if result.is_ok() {
+        return result;
+    }
+    let mut report = what.to_owned();
+    for syncer in instances {
+        // A paused instance accepts the connection, but never responds.
+        let status = match tokio::time::timeout(STATUS_TIMEOUT, syncer.status()).await {
+            Ok(Ok(status)) => status.to_string(),
+            Ok(Err(_)) | Err(_) => "no response".to_owned(),
+        };
+        let (pid, log) = (syncer.pid(), syncer.log().unwrap_or_default());
+        report += &format!("\n\nprocess {pid}, status: {status}\n{log}");
+    }
+    result.context(report)
 }
 
 /// Runs takeovers, and prints the maximum replication lag during each.
-async fn takeovers(from: Version, to: Version, how: End, rounds: usize) -> Result<()> {
-    let chosen = std::env::var("ETCD_SYNCER_TEST_TAKEOVERS");
-    let rounds = chosen.ok().map_or(Ok(rounds), |rounds| rounds.parse())?;
+async fn takeovers(from: Version, to: Version, fault: Fault, rounds: usize) -> Result<()> {
+    let rounds = setting("TAKEOVERS", rounds)?;
     let cluster = |version| {
         let cluster = Cluster::builder(version).members(3);
-        cluster.secured(Login::Certificates).start()
+        cluster.secured(Login::Certificates)
     };
-    let (primary, standby) = tokio::try_join!(cluster(from), cluster(to))?;
-    let [mut holder, mut other] = attach_pair(&primary, &standby, &["--history=keep"]).await?;
-    let world = SteadyLoad::new(primary, standby).await?;
-    let mut took = Vec::new();
-    for next in 0..rounds {
-        let round = world.begin(next).await?;
+    let (primary, standby) = clusters(cluster(from), cluster(to)).await?;
+    let [mut active, mut passive] = attach_pair(&primary, &standby, &["--history=keep"]).await?;
+    let load = SteadyLoad::start(primary, standby).await?;
+    let mut lags = Vec::new();
+    for number in 0..rounds {
+        let round = load.start_round(number).await?;
         tokio::time::sleep(Duration::from_millis(fastrand::u64(200..1_000))).await;
         let taking = async {
-            take_over(how, &mut holder, &mut other).await?;
-            let took = world.settle(&round).await?;
+            take_over(fault, &mut active, &mut passive).await?;
+            let lag = load.settle(&round).await?;
             // The primary may have compacted its raft log meanwhile, and sent a snapshot.
-            wait_phase(&mut other, "streaming").await?;
-            anyhow::Ok(took)
+            wait_phase(&mut passive, "streaming").await?;
+            anyhow::Ok(lag)
         };
         let done = Box::pin(taking).await;
-        took.push(done.with_context(|| {
-            let logs = [&holder, &other].map(|one| one.log().unwrap_or_default());
-            format!("{how:?}, round {next}:\n{}", logs.join("\n\n"))
-        })?);
-        std::mem::swap(&mut holder, &mut other);
+        let what = format!("{fault:?}, round {number}");
+        lags.push(diagnose(done, &what, [&active, &passive]).await?);
+        std::mem::swap(&mut active, &mut passive);
     }
-    println!("{took:?}");
-    took.sort_unstable();
-    show(&format!("{from:?} -> {to:?}, {how:?}"), &took);
-    world.end().await
+    println!("{lags:?}");
+    lags.sort_unstable();
+    show(&format!("{from:?} -> {to:?}, {fault:?}"), &lags);
+    let compared = Box::pin(load.stop_and_compare()).await;
+    diagnose(compared, "the final comparison", [&active, &passive]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn takeovers_after_crashes() -> Result<()> {
-    Box::pin(takeovers(Version::V3_6, Version::V3_7, End::Killed, 50)).await
+    Box::pin(takeovers(Version::V3_6, Version::V3_7, Fault::Killed, 50)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn takeovers_after_stops() -> Result<()> {
-    Box::pin(takeovers(Version::V3_6, Version::V3_7, End::Stopped, 50)).await
+    Box::pin(takeovers(Version::V3_6, Version::V3_7, Fault::Stopped, 50)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn takeovers_after_pauses() -> Result<()> {
-    Box::pin(takeovers(Version::V3_6, Version::V3_7, End::Paused, 10)).await
+    Box::pin(takeovers(Version::V3_6, Version::V3_7, Fault::Paused, 10)).await
 }
