@@ -20,7 +20,7 @@ const COPIED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Fills a primary, and lets each tool copy it in turn.
 pub(crate) async fn run(setup: &Setup) -> Result<Vec<Copy>> {
-    let primary = setup.primary(Log::Cut).start().await?;
+    let primary = setup.primary(Log::Compacted).start().await?;
     fill(setup, &primary).await?;
     Ok(vec![
         copy(setup, Kind::Ordered, &primary).await?,

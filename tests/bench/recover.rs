@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::follow::RATE;
-use crate::harness::{Cluster, Syncer, attach_within, report, wait_in_sync};
+use crate::harness::{Cluster, Syncer, as_strs, attach_within, report, wait_in_sync};
 use crate::load::{self, Until};
 use crate::results::Recover;
 use crate::setup::{Log, Setup};
@@ -93,7 +93,7 @@ async fn promotion_after_outage(setup: &Setup) -> Result<(u64, f64)> {
     let mut seconds = 0.0;
     for step in report["steps"].as_array().context("no steps")? {
         seconds += step["seconds"].as_f64().context("no seconds")?;
-        if step["what"] == "opened the standby for writes" {
+        if step["id"] == "standby-opened" {
             return Ok((backlog.keys, seconds));
         }
     }
@@ -109,14 +109,10 @@ async fn small_promotion(setup: &Setup) -> Result<f64> {
 }
 
 async fn promote(standby: &Cluster) -> Result<(Value, Duration)> {
-    let ordered = standby.ordered_args()?;
-    let args: Vec<&str> = ordered
-        .iter()
-        .map(String::as_str)
-        .chain(["--yes"])
-        .collect();
+    let mut args = standby.ordered_args()?;
+    args.push("--yes".to_owned());
     let started = Instant::now();
-    let report = report("promote", standby, &args).await?;
+    let report = report("promote", standby, &as_strs(&args)).await?;
     let took = started.elapsed();
     for step in report["steps"].as_array().context("no steps")? {
         eprintln!(

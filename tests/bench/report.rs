@@ -11,8 +11,8 @@ pub(crate) fn tables(figures: &Figures) -> String {
         parts.push(table(head, figures.copy.iter().map(copy)));
     }
     if !figures.follow.is_empty() {
-        let head = "load | mode | writes/s on the primary | arriving in the standby | lag p50 / p99 \
-                    | merged | CPU per write | peak MiB | p99 and CPU, times `any`";
+        let head = "load | mode | writes/s on the primary | arriving in the standby | \
+                    lag p50 / p99 | merged | CPU per write | peak MiB | p99 and CPU, times `any`";
         let rows = figures.follow.iter();
         parts.push(table(head, rows.map(|row| follow(row, &figures.follow))));
     }
@@ -71,7 +71,8 @@ fn follow(row: &Follow, all: &[Follow]) -> String {
         format!("{lag:.1}, {cpu:.2}")
     });
     format!(
-        "{load} | {} | {:.0} | {:.0} ({:.1} %) | {}{:.0} / {:.0} ms | {} | {:.0} µs | {} | {ratios}",
+        "{load} | {} | {:.0} | {:.0} ({:.1} %) | {}{:.0} / {:.0} ms | {} | {:.0} µs | {} | \
+         {ratios}",
         row.tool.name(),
         row.primary_writes_per_second,
         row.standby_writes_per_second,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::args::Args;
-use crate::harness::{Binaries, Cluster, ClusterBuilder, Login, Version, seed};
+use crate::harness::{Binaries, Cluster, ClusterBuilder, Login, Version, clusters, seed};
 use crate::load::{self, Until, Written};
 use crate::results::Conditions;
 use crate::tool::Kind;
@@ -23,7 +23,7 @@ pub(crate) enum Log {
     /// etcd's default.
     Default,
     /// So little that a learner needs a snapshot.
-    Cut,
+    Compacted,
 }
 
 /// The settings of a run.
@@ -64,12 +64,12 @@ impl Setup {
         log: Log,
         members: usize,
     ) -> Result<(Cluster, Cluster)> {
-        let start = |builder: ClusterBuilder| match kind == Kind::Secured {
-            true => builder.secured(Login::Certificates).start(),
-            false => builder.start(),
+        let secure = |builder: ClusterBuilder| match kind == Kind::Secured {
+            true => builder.secured(Login::Certificates),
+            false => builder,
         };
-        let starting = (self.primary(log), self.standby().members(members));
-        let (primary, mut standby) = tokio::try_join!(start(starting.0), start(starting.1))?;
+        let standby = secure(self.standby().members(members));
+        let (primary, mut standby) = clusters(secure(self.primary(log)), standby).await?;
         if kind != Kind::Mirror {
             primary.client().await?.put("probe/seed", "", None).await?;
             let watch = (kind == Kind::Watch).then_some("--source=watch");
@@ -93,7 +93,7 @@ impl Setup {
         let kept = match log {
             Log::Default => return builder,
             Log::Whole => LOG_ENTRIES,
-            Log::Cut => 1_000,
+            Log::Compacted => 1_000,
         };
         match self.version == Version::V3_4 {
             true => builder.snapshot_count(kept),

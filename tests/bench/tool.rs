@@ -64,7 +64,7 @@ pub(crate) enum Tool {
     Mirror {
         process: Process,
         // Dropped after the process that writes its log here.
-        _folder: tempfile::TempDir,
+        _directory: tempfile::TempDir,
     },
 }
 
@@ -95,11 +95,11 @@ impl Tool {
                 let directory = tempfile::Builder::new()
                     .prefix("etcd-syncer-mirror-")
                     .tempdir()
-                    .context("cannot create a folder for make-mirror's log")?;
+                    .context("cannot create a directory for make-mirror's log")?;
                 let process = mirror(setup, primary, standby, &directory)?;
                 Ok(Self::Mirror {
                     process,
-                    _folder: directory,
+                    _directory: directory,
                 })
             }
         }

@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use crate::clients::{Clients, LEASE_TTL, LOCK, ORDERS};
 use crate::commands::{CONFIG_VARIABLE, Commands};
 use crate::harness::{
-    Cluster, STREAM, Syncer, SyncerBuilder, Version, Workload, eventually, wait_in_sync,
+    Cluster, STREAM, Syncer, SyncerBuilder, Version, Workload, clusters, eventually, wait_in_sync,
 };
 use crate::screen::Screen;
 use crate::{Args, load, switchover};
@@ -29,8 +29,9 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
         "\n1. Start a primary of 3 members and a standby of {members}, and write etcd-syncer's \
          configuration file."
     ));
-    let start = |members| Cluster::builder(version).members(members).start();
-    let (mut primary, mut standby) = tokio::try_join!(start(3), start(members))?;
+    let cluster = |members| Cluster::builder(version).members(members);
+    let (mut primary, mut standby) =
+        clusters(cluster(3).with_reconfig_check(), cluster(members)).await?;
     let builder = Syncer::builder(&primary, &standby)?;
     let config = config(&primary, &standby, &builder);
     screen.quote(&config);

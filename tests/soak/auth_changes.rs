@@ -7,17 +7,17 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, Permission};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Syncer, Version, attach_within};
+use crate::harness::{Cluster, PATIENCE, Pair, Version};
 use crate::lag_recorder::{delays, observe, show};
+use crate::settings::setting;
 
 const PUTS_PER_SECOND: usize = 2_000;
-const SECONDS: usize = 30;
 const WORKERS: usize = 20;
 const PREFIX: &str = "app/";
-const WORD: &str = "Vb7-a-long-word";
+const PASSWORD: &str = "Vb7-long-password";
 
 async fn client(cluster: &Cluster, name: &str) -> Result<Client> {
-    let options = ConnectOptions::new().with_user(name, WORD);
+    let options = ConnectOptions::new().with_user(name, PASSWORD);
     Client::connect(cluster.client_endpoints(), Some(options))
         .await
         .with_context(|| format!("log in as {name}"))
@@ -25,26 +25,26 @@ async fn client(cluster: &Cluster, name: &str) -> Result<Client> {
 
 /// Creates root and the writing user, and enables auth. Password hashes use the default bcrypt
 /// cost.
-async fn enable(primary: &Cluster) -> Result<()> {
+async fn enable_auth(primary: &Cluster) -> Result<()> {
     let mut client = primary.client().await?;
-    client.user_add("root", WORD, None).await?;
+    client.user_add("root", PASSWORD, None).await?;
     client.user_grant_role("root", "root").await?;
     client.role_add("writer").await?;
     let all = Permission::read_write(PREFIX).with_prefix();
     client.role_grant_permission("writer", all).await?;
-    client.user_add("app", WORD, None).await?;
+    client.user_add("app", PASSWORD, None).await?;
     client.user_grant_role("app", "writer").await?;
     client.auth_enable().await?;
     Ok(())
 }
 
 /// Sends one writer's share of the puts, each to a new key.
-async fn write(client: Client, worker: usize) -> Result<usize> {
+async fn write(client: Client, worker: usize, seconds: usize) -> Result<usize> {
     let mut kv = client.kv_client();
     let each = PUTS_PER_SECOND / WORKERS;
     let started = Instant::now();
     let mut done = 0;
-    while done < each * SECONDS {
+    while done < each * seconds {
         let due = Duration::from_secs_f64(done as f64 / each as f64);
         tokio::time::sleep(due.saturating_sub(started.elapsed())).await;
         let key = format!("{PREFIX}{worker:02}/{done:06}");
@@ -61,13 +61,13 @@ async fn write(client: Client, worker: usize) -> Result<usize> {
 
 /// Each second, adds a user, grants it a role and changes its password. Deletes every second user
 /// again.
-async fn change(mut root: Client) -> Result<()> {
-    for second in 0..SECONDS {
+async fn change_users(mut root: Client, seconds: usize) -> Result<()> {
+    for second in 0..seconds {
         let started = Instant::now();
         let name = format!("guest-{second}");
-        root.user_add(&name, "a first word", None).await?;
+        root.user_add(&name, "initial-password", None).await?;
         root.user_grant_role(&name, "writer").await?;
-        root.user_change_password(&name, WORD).await?;
+        root.user_change_password(&name, PASSWORD).await?;
         if second % 2 == 0 {
             root.user_delete(&name).await?;
         }
@@ -77,47 +77,51 @@ async fn change(mut root: Client) -> Result<()> {
 }
 
 async fn under_load(from: Version, to: Version) -> Result<()> {
-    let primary = Cluster::builder(from).start().await?;
-    let standby = Cluster::builder(to).start().await?;
-    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
-    let builder = Syncer::builder(&primary, &standby)?
-        .args([endpoints.as_str(), "--primary-user=root"])
-        .env("ETCD_SYNCER_STANDBY_PASSWORD", "Qw3-our-own-word")
-        .env("ETCD_SYNCER_PRIMARY_PASSWORD", WORD);
-    let (mut syncer, _) = attach_within(&primary, builder, Duration::from_secs(60)).await?;
-    enable(&primary).await?;
+    let seconds = setting("SECONDS", 30)?;
+    let pair = Pair::builder(from, to)
+        .with_primary_endpoints()
+        .args(["--primary-user=root"])
+        .env("ETCD_SYNCER_STANDBY_PASSWORD", "Qw3-standby-password")
+        .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD);
+    let mut pair = Box::pin(pair.start()).await?;
+    let (primary, standby, syncer) = (&pair.primary, &pair.standby, &mut pair.syncer);
+    enable_auth(primary).await?;
     syncer
-        .wait_status("auth is on", Duration::from_secs(60), |status| {
+        .wait_status("auth is enabled", PATIENCE, |status| {
             status["standby_users"]["auth_enabled"] == true
         })
         .await?;
-    let there = observe(client(&primary, "root").await?, PREFIX).await?;
-    let here = observe(client(&standby, "root").await?, PREFIX).await?;
+    let on_primary = observe(client(primary, "root").await?, PREFIX).await?;
+    let on_standby = observe(client(standby, "root").await?, PREFIX).await?;
     let mut writers = JoinSet::new();
     for worker in 0..WORKERS {
-        writers.spawn(write(client(&primary, "app").await?, worker));
+        writers.spawn(write(client(primary, "app").await?, worker, seconds));
     }
     let started = Instant::now();
-    let changing = tokio::spawn(change(client(&primary, "root").await?));
+    let changing = tokio::spawn(change_users(client(primary, "root").await?, seconds));
     let mut written = 0;
     while let Some(done) = writers.join_next().await {
         written += done??;
     }
     let rate = written as f64 / started.elapsed().as_secs_f64();
     changing.await??;
-    println!("{from:?} -> {to:?}: {written} puts, {rate:.0} each second, both with auth");
+    println!("{from:?} -> {to:?}: {written} puts, {rate:.0} per second, both with auth");
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let delays = delays(&there, &here, true);
+    let delays = delays(&on_primary, &on_standby, true);
     show("puts", &delays);
     println!("{}", syncer.status().await?["standby_users"]);
-    ensure!(delays.len() == written, "{} arrived", delays.len());
+    ensure!(
+        delays.len() == written,
+        "only {} puts were replicated",
+        delays.len()
+    );
     let last = delays.last().context("no put")?;
     ensure!(*last < 1_000, "more than a second behind: {last} ms");
     // A user that was not deleted can log in with its latest password.
-    client(&standby, "guest-1").await?;
+    client(standby, "guest-1").await?;
     ensure!(
-        client(&standby, "guest-2").await.is_err(),
-        "guest-2 is there"
+        client(standby, "guest-2").await.is_err(),
+        "the deleted user guest-2 can log in"
     );
     Ok(())
 }

@@ -7,25 +7,24 @@ use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
-use crate::harness::{Cluster, META_PREFIX, Syncer, Version, attach_within, read_keys, seed};
+use crate::harness::{
+    Cluster, META_PREFIX, Syncer, Version, attach_within, clusters, read_keys, seed,
+};
 
 const WITHIN: Duration = Duration::from_secs(300);
 
-async fn holds(syncer: &mut Syncer, revision: i64) -> Result<Value> {
-    let holds = |status: &Value| status["revision"]["primary"] == revision;
-    syncer.wait_status("the last revision", WITHIN, holds).await
+async fn wait_for_revision(syncer: &mut Syncer, revision: i64) -> Result<Value> {
+    let is_reached = |status: &Value| status["revision"]["primary"] == revision;
+    syncer
+        .wait_status("the last revision", WITHIN, is_reached)
+        .await
 }
 
 /// 64 clients put and delete 200 keys for 10 s. Each cluster has three members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revisions_are_preserved_through_a_burst() -> Result<()> {
-    let cluster = || {
-        Cluster::builder(Version::V3_6)
-            .members(3)
-            .with_fsync()
-            .start()
-    };
-    let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
+    let cluster = || Cluster::builder(Version::V3_6).members(3).with_fsync();
+    let (primary, mut standby) = clusters(cluster(), cluster()).await?;
     let client = primary.client().await?;
     client.kv_client().put("first", "", None).await?;
     seed(&primary, &mut standby, &[]).await?;
@@ -45,14 +44,14 @@ async fn revisions_are_preserved_through_a_burst() -> Result<()> {
         anyhow::Ok(())
     };
     try_join_all((0..64).map(work)).await?;
-    let (last, wanted) = read_keys(&client).await?;
-    let status = holds(&mut syncer, last).await?;
+    let (last, expected) = read_keys(&client).await?;
+    let status = wait_for_revision(&mut syncer, last).await?;
     println!(
-        "{last} revisions, all there {:.1?} after the first",
+        "{last} revisions, all replicated {:.1?} after the first write",
         started.elapsed()
     );
     let (_, mut found) = read_keys(&standby.client().await?).await?;
     found.retain(|key, _| !key.starts_with(META_PREFIX));
-    ensure!(found == wanted, "{status}");
+    ensure!(found == expected, "{status}");
     Ok(())
 }

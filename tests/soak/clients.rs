@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::go_client::{ANSWERS_WITHIN, GoClient};
-use crate::harness::{Cluster, Login, PASSWORD, Syncer, Version, attach, cases, report};
+use crate::go_client::{GoClient, RESPONSE_TIMEOUT};
+use crate::harness::{Cluster, Login, PASSWORD, Pair, Version, as_strs, cases, report};
 
 /// Large enough that revisions are merged, and small enough for the standby to catch up quickly.
 const BURST: &str = "burst 3000";
@@ -25,16 +25,16 @@ impl Clients {
         GoClient::start("clients", &args).await.map(Self)
     }
 
-    async fn ask(&mut self, order: &str) -> Result<Value> {
-        self.0.send_command(order).await
+    async fn send(&mut self, command: &str) -> Result<Value> {
+        self.0.send_command(command).await
     }
 
     /// Moves the clients to the standby, lets them release their locks, and returns their
     /// observations.
-    async fn moved_to(&mut self, standby: &Cluster) -> Result<Value> {
+    async fn move_to(&mut self, standby: &Cluster) -> Result<Value> {
         let address = standby.client_address(0)?;
-        self.ask(&format!("move {address}")).await?;
-        let seen = self.ask("end").await?;
+        self.send(&format!("move {address}")).await?;
+        let seen = self.send("end").await?;
         println!("{seen:#}");
         Ok(seen)
     }
@@ -42,19 +42,22 @@ impl Clients {
 
 /// Waits until the standby has caught up and is at the primary's revision. While padding revisions
 /// are outstanding, a lagging watcher could miss deletions.
-async fn wait_for_all(primary: &Cluster, syncer: &mut Syncer) -> Result<()> {
-    let wanted = primary
+async fn wait_caught_up(pair: &mut Pair) -> Result<()> {
+    let expected = pair
+        .primary
         .status(0)
         .await?
         .header()
         .map(|header| header.revision());
-    let has_it = |status: &Value| {
+    let is_replicated = |status: &Value| {
         let revision = &status["revision"];
-        revision["primary"].as_i64() >= wanted
+        revision["primary"].as_i64() >= expected
             && status["lag"]["entries"] == 0
             && revision["standby"] == revision["primary"]
     };
-    let waiting = syncer.wait_status("the burst", ANSWERS_WITHIN, has_it);
+    let waiting = pair
+        .syncer
+        .wait_status("the burst", RESPONSE_TIMEOUT, is_replicated);
     waiting.await.map(drop)
 }
 
@@ -77,7 +80,7 @@ fn check_locks(seen: &Value) -> Result<()> {
     Ok(())
 }
 
-async fn switched(
+async fn run_switchover(
     (from, to): (Version, Version),
     login: Option<Login>,
     history: &str,
@@ -86,39 +89,39 @@ async fn switched(
     let cluster = |version| {
         let builder = Cluster::builder(version);
         match login {
-            Some(login) => builder.secured(login).start(),
-            None => builder.start(),
+            Some(login) => builder.secured(login),
+            None => builder,
         }
     };
-    let (primary, standby) = tokio::try_join!(cluster(from), cluster(to))?;
-    let mut syncer = attach(&primary, &standby, &[history]).await?;
+    let pair = Pair::builder(cluster(from), cluster(to)).args([history]);
+    let mut pair = Box::pin(pair.start()).await?;
     // Start the clients after the first revisions, which are merged and will be compacted.
-    let mut client = primary.client().await?;
+    let mut client = pair.primary.client().await?;
     for number in 0..20 {
         client.put(format!("first/{number}"), "", None).await?;
     }
-    wait_for_all(&primary, &mut syncer).await?;
-    let mut clients = Clients::start(&primary, &standby, 10).await?;
-    clients.ask(BURST).await?;
-    wait_for_all(&primary, &mut syncer).await?;
-    clients.ask("cut").await?;
-    clients.ask(BURST).await?;
+    wait_caught_up(&mut pair).await?;
+    let mut clients = Clients::start(&pair.primary, &pair.standby, 10).await?;
+    clients.send(BURST).await?;
+    wait_caught_up(&mut pair).await?;
+    clients.send("cut").await?;
+    clients.send(BURST).await?;
 
-    let urls = primary.endpoints();
+    let urls = pair.primary.endpoints();
     let mut args = vec!["--yes".to_owned(), format!("--primary-endpoints={urls}")];
-    if let Some(security) = primary.security() {
-        let password = primary.data_dir(0)?.with_file_name("password");
+    if let Some(security) = pair.primary.security() {
+        let password = pair.primary.data_dir(0)?.with_file_name("password");
         std::fs::write(&password, PASSWORD)?;
         args.push(format!("--primary-cacert={}", security.ca_file()));
         args.push(format!("--primary-password-file={}", password.display()));
     }
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let done = report("switch", &standby, &args).await?;
+
+    let done = report("switch", &pair.standby, &as_strs(&args)).await?;
     println!("{:#}", done["steps"]);
     // The standby was not seeded, so its first revisions were merged.
     ensure!(done["clients"] == "merged", "{done}");
 
-    let seen = clients.moved_to(&standby).await?;
+    let seen = clients.move_to(&pair.standby).await?;
     check_locks(&seen)?;
     for lock in ["held", "orphaned", "election"] {
         ensure!(seen[lock]["errors"] == json!({}), "{}", seen[lock]);
@@ -143,7 +146,7 @@ async fn switchover_only_pauses_clients() -> Result<()> {
         (Version::V3_5, Version::V3_7),
     ];
     for pair in cases(&pairs) {
-        let seen = Box::pin(switched(*pair, None, "--history=keep")).await?;
+        let seen = Box::pin(run_switchover(*pair, None, "--history=keep")).await?;
         ensure!(seen["changes"]["skipped"] == 0, "{}", seen["changes"]);
     }
     Ok(())
@@ -152,27 +155,25 @@ async fn switchover_only_pauses_clients() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_only_pauses_clients_with_a_password() -> Result<()> {
     let pair = (Version::V3_6, Version::V3_6);
-    let switched = switched(pair, Some(Login::Passwords), "--history=auto");
-    Box::pin(switched).await.map(drop)
+    let running = run_switchover(pair, Some(Login::Passwords), "--history=auto");
+    Box::pin(running).await.map(drop)
 }
 
 /// The primary is killed, and its last thousand revisions never reach the standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_with_data_loss_cancels_watches() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).start();
-    let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    let mut clients = Clients::start(&primary, &standby, 30).await?;
-    clients.ask(BURST).await?;
-    wait_for_all(&primary, &mut syncer).await?;
-    syncer.kill()?;
-    clients.ask("burst 1000").await?;
-    primary.kill(0)?;
-    let done = report("promote", &standby, &["--yes"]).await?;
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let mut clients = Clients::start(&pair.primary, &pair.standby, 30).await?;
+    clients.send(BURST).await?;
+    wait_caught_up(&mut pair).await?;
+    pair.syncer.kill()?;
+    clients.send("burst 1000").await?;
+    pair.primary.kill(0)?;
+    let done = report("promote", &pair.standby, &["--yes"]).await?;
     println!("{:#}", done["steps"]);
     ensure!(done["clients"] == "beyond", "{done}");
 
-    let seen = clients.moved_to(&standby).await?;
+    let seen = clients.move_to(&pair.standby).await?;
     for watch in ["changes", "quiet"] {
         let error = seen[watch]["error"].as_str().unwrap_or_default();
         ensure!(error.contains(COMPACTED), "{watch}: {error:?}");

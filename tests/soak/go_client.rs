@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-pub(crate) const ANSWERS_WITHIN: Duration = Duration::from_secs(240);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Runs an installation script of this repository, and returns the directory that it prints.
 pub(crate) async fn install(script: &str) -> Result<PathBuf> {
@@ -35,8 +35,8 @@ pub(crate) async fn go(directory: &str, args: &[&str]) -> Result<()> {
 #[derive(Debug)]
 pub(crate) struct GoClient {
     _child: Child,
-    orders: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
+    stdin: ChildStdin,
+    stdout: Lines<BufReader<ChildStdout>>,
 }
 
 impl GoClient {
@@ -52,26 +52,30 @@ impl GoClient {
         command.args(args).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
-        let orders = child.stdin.take().context("stdin")?;
-        let answers = BufReader::new(child.stdout.take().context("stdout")?).lines();
+        let stdin = child.stdin.take().context("stdin")?;
+        let stdout = BufReader::new(child.stdout.take().context("stdout")?).lines();
         let mut program = Self {
             _child: child,
-            orders,
-            answers,
+            stdin,
+            stdout,
         };
-        program.answer().await?;
+        program.read_response().await?;
         Ok(program)
     }
 
-    async fn answer(&mut self) -> Result<Value> {
-        let line = tokio::time::timeout(ANSWERS_WITHIN, self.answers.next_line()).await??;
-        Ok(serde_json::from_str(&line.context("the clients ended")?)?)
+    async fn read_response(&mut self) -> Result<Value> {
+        let line = tokio::time::timeout(RESPONSE_TIMEOUT, self.stdout.next_line()).await??;
+        Ok(serde_json::from_str(
+            &line.context("the Go client exited")?,
+        )?)
     }
 
-    pub(crate) async fn send_command(&mut self, order: &str) -> Result<Value> {
-        self.orders
-            .write_all(format!("{order}\n").as_bytes())
+    pub(crate) async fn send_command(&mut self, command: &str) -> Result<Value> {
+        self.stdin
+            .write_all(format!("{command}\n").as_bytes())
             .await?;
-        self.answer().await.with_context(|| order.to_owned())
+        self.read_response()
+            .await
+            .with_context(|| command.to_owned())
     }
 }

@@ -15,8 +15,8 @@ use serde_json::{Map, Value, json};
 
 use self::api_server::ApiServer;
 use self::forwarder::Forwarder;
-use crate::go_client::{ANSWERS_WITHIN, GoClient};
-use crate::harness::{Cluster, Syncer, Version, attach_seeded, eventually, read_keys, report};
+use crate::go_client::{GoClient, RESPONSE_TIMEOUT};
+use crate::harness::{Pair, Version, attach_seeded, clusters, eventually, read_keys, report};
 
 const BURST: &str = "burst 3000";
 /// Written while the standby is paused, so that these revisions arrive as a backlog.
@@ -26,7 +26,7 @@ const LOST: &str = "burst 1000";
 /// How long the clients run before and after a move.
 const WORK: Duration = Duration::from_secs(5);
 /// Informers need 5 seconds even on an idle machine.
-const RIGHT_WITHIN: Duration = Duration::from_secs(20);
+const CONSISTENT_WITHIN: Duration = Duration::from_secs(20);
 const CONFLICTS_WITHIN_MS: i64 = 1_000;
 /// The leader election lease duration of Kubernetes' own components.
 const LEASE: &str = "15s";
@@ -35,24 +35,21 @@ const LONG_LEASE: &str = "60s";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Server {
-    GoesOn,
-    StartsAnew,
+    KeepsRunning,
+    Restarts,
 }
 
-struct World {
-    primary: Cluster,
-    standby: Cluster,
-    syncer: Syncer,
+struct Fixture {
+    pair: Pair,
     api: ApiServer,
     etcd: Forwarder,
     clients: GoClient,
 }
 
-impl World {
+impl Fixture {
     /// A leader steps down after two thirds of `lease` without a response.
     async fn start(lease: &str) -> Result<Self> {
-        let cluster = || Cluster::builder(Version::V3_6).start();
-        let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
+        let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
         let etcd = Forwarder::to(primary.client_address(0)?).await?;
         let servers = format!("--etcd-servers=http://{}", etcd.address());
         let api = ApiServer::start(vec![servers]).await?;
@@ -61,9 +58,11 @@ impl World {
         let clients = GoClient::start("kubernetes/clients", &args).await?;
         let syncer = attach_seeded(&primary, &mut standby).await?;
         Ok(Self {
-            primary,
-            standby,
-            syncer,
+            pair: Pair {
+                syncer,
+                primary,
+                standby,
+            },
             api,
             etcd,
             clients,
@@ -73,9 +72,9 @@ impl World {
     /// Points the API server at the standby. If the API server is restarted, waits until it is
     /// ready.
     async fn move_to_standby(&mut self, server: Server) -> Result<()> {
-        let to = self.standby.client_address(0)?;
+        let to = self.pair.standby.client_address(0)?;
         self.clients.send_command("moved").await?;
-        if server == Server::StartsAnew {
+        if server == Server::Restarts {
             self.api.kill()?;
             self.etcd.redirect_to(to);
             self.api.restart().await?;
@@ -87,7 +86,7 @@ impl World {
 
     /// The objects that the informers should have, with the revisions and contents stored in etcd.
     async fn stored(&self) -> Result<Value> {
-        let (_, keys) = read_keys(&self.standby.client().await?).await?;
+        let (_, keys) = read_keys(&self.pair.standby.client().await?).await?;
         let mut objects = Map::new();
         for (key, stored) in keys {
             let key = String::from_utf8_lossy(&key);
@@ -98,7 +97,7 @@ impl World {
             if kind == "configmaps" || kind == "secrets" {
                 let value: Value = serde_json::from_slice(&stored.value)?;
                 let number = value["metadata"]["annotations"]["number"].as_str();
-                let number: i64 = number.context("an object of others")?.parse()?;
+                let number: i64 = number.context("an unknown object")?.parse()?;
                 let revision = stored.mod_revision.to_string();
                 let object = json!({"resource_version": revision, "number": number});
                 objects.insert(format!("{kind}/{name}"), object);
@@ -110,17 +109,17 @@ impl World {
     /// Waits until informers and lists match etcd; writes must be paused. Returns the time that
     /// this took after the API server had reconnected to etcd, which it retries with a growing
     /// backoff.
-    async fn informed(&mut self) -> Result<Duration> {
+    async fn wait_consistent(&mut self) -> Result<Duration> {
         let stored = self.stored().await?;
         self.clients.send_command("list").await?;
         let started = Instant::now();
-        eventually("informers and lists are right", RIGHT_WITHIN, async || {
-            for order in ["seen", "list"] {
-                let found = self.clients.send_command(order).await?;
+        eventually("informers match etcd", CONSISTENT_WITHIN, async || {
+            for command in ["seen", "list"] {
+                let found = self.clients.send_command(command).await?;
                 let wrong = differences(&stored, &found);
                 ensure!(
                     wrong.is_empty(),
-                    "{order}: {} wrong: {wrong:?}",
+                    "{command}: {} wrong: {wrong:?}",
                     wrong.len()
                 );
             }
@@ -136,7 +135,7 @@ impl World {
         tokio::time::sleep(WORK).await;
         self.clients.send_command("touch").await?;
         self.clients.send_command("pause").await?;
-        self.informed().await?;
+        self.wait_consistent().await?;
         let seen = self.clients.send_command("report").await?;
         println!("{server:?}: {seen:#}");
         let controller = &seen["controller"];
@@ -172,29 +171,27 @@ fn differences(expected: &Value, found: &Value) -> Vec<String> {
     wrong.collect()
 }
 
-async fn switched(server: Server, is_busy: bool) -> Result<()> {
+async fn run_switchover(server: Server, is_busy: bool) -> Result<()> {
     println!("switch, the API server {server:?}, after a burst: {is_busy}");
     let lease = match server {
-        Server::GoesOn => LEASE,
-        Server::StartsAnew => LONG_LEASE,
+        Server::KeepsRunning => LEASE,
+        Server::Restarts => LONG_LEASE,
     };
-    let mut world = World::start(lease).await?;
+    let mut fixture = Fixture::start(lease).await?;
     if is_busy {
-        world.standby.pause(0)?;
-        world.clients.send_command(BACKLOG).await?;
-        world.standby.resume(0)?;
+        fixture.pair.standby.pause(0)?;
+        fixture.clients.send_command(BACKLOG).await?;
+        fixture.pair.standby.resume(0)?;
     } else {
         tokio::time::sleep(WORK).await;
     }
-    let urls = world.primary.endpoints();
-    let args = ["--yes", "--primary-endpoints", &urls];
-    let done = report("switch", &world.standby, &args).await;
-    let done = done.with_context(|| world.syncer.log().unwrap_or_default())?;
+    let done = fixture.pair.run_move("switch", &[]).await;
+    let done = done.with_context(|| fixture.pair.syncer.log().unwrap_or_default())?;
     println!("{:#}", done["steps"]);
     ensure!(done["clients"] == "same", "{done}");
-    world.move_to_standby(server).await?;
-    let seen = world.check(server).await?;
-    if server == Server::GoesOn {
+    fixture.move_to_standby(server).await?;
+    let seen = fixture.check(server).await?;
+    if server == Server::KeepsRunning {
         ensure!(seen["informer_errors"] == json!({}), "{seen}");
     }
     Ok(())
@@ -202,50 +199,52 @@ async fn switched(server: Server, is_busy: bool) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubernetes_only_pauses_during_a_switchover() -> Result<()> {
-    for server in [Server::GoesOn, Server::StartsAnew] {
+    for server in [Server::KeepsRunning, Server::Restarts] {
         for is_busy in [false, true] {
-            Box::pin(switched(server, is_busy)).await?;
+            Box::pin(run_switchover(server, is_busy)).await?;
         }
     }
     Ok(())
 }
 
 /// A failover that loses the last thousand changes, which the clients have already seen.
-async fn promoted(server: Server) -> Result<()> {
+async fn run_failover(server: Server) -> Result<()> {
     println!("promote, the API server {server:?}");
-    let mut world = World::start(LONG_LEASE).await?;
-    world.clients.send_command(BURST).await?;
-    world.clients.send_command("pause").await?;
-    let revision = world
+    let mut fixture = Fixture::start(LONG_LEASE).await?;
+    fixture.clients.send_command(BURST).await?;
+    fixture.clients.send_command("pause").await?;
+    let revision = fixture
+        .pair
         .primary
         .status(0)
         .await?
         .header()
         .map(|header| header.revision());
-    let has_it = |status: &Value| status["revision"]["primary"].as_i64() >= revision;
-    let waiting = world
+    let is_replicated = |status: &Value| status["revision"]["primary"].as_i64() >= revision;
+    let waiting = fixture
+        .pair
         .syncer
-        .wait_status("the burst", ANSWERS_WITHIN, has_it);
+        .wait_status("the burst", RESPONSE_TIMEOUT, is_replicated);
     waiting.await?;
-    world.syncer.kill()?;
-    world.clients.send_command(LOST).await?;
-    world.primary.kill(0)?;
-    let done = report("promote", &world.standby, &["--yes"]).await?;
+    fixture.pair.syncer.kill()?;
+    fixture.clients.send_command(LOST).await?;
+    fixture.pair.primary.kill(0)?;
+    let done = report("promote", &fixture.pair.standby, &["--yes"]).await?;
     println!("{:#}", done["steps"]);
     ensure!(done["clients"] == "beyond", "{done}");
-    world.move_to_standby(server).await?;
+    fixture.move_to_standby(server).await?;
     let moved = Instant::now();
-    let right = world.informed().await?;
+    let took = fixture.wait_consistent().await?;
     let all = moved.elapsed();
-    println!("informers were right after {right:?}, and {all:?} after the move");
-    world.clients.send_command("go").await?;
-    world.check(server).await.map(drop)
+    println!("informers matched etcd after {took:?}, and {all:?} after the move");
+    fixture.clients.send_command("go").await?;
+    fixture.check(server).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubernetes_recovers_from_a_failover_with_data_loss() -> Result<()> {
-    for server in [Server::GoesOn, Server::StartsAnew] {
-        Box::pin(promoted(server)).await?;
+    for server in [Server::KeepsRunning, Server::Restarts] {
+        Box::pin(run_failover(server)).await?;
     }
     Ok(())
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Cluster, Syncer, Version, attach, http_get};
+use crate::harness::{Cluster, Syncer, Version, attach, clusters, http_get};
+use crate::settings::load_duration;
 
 const VALUE_BYTES: usize = 8 << 10;
 const WRITES_PER_SECOND: u32 = 100;
@@ -25,8 +26,8 @@ enum Case {
     NoLearner,
     /// The learner is a healthy etcd.
     Etcd,
-    Frozen,
-    Gone,
+    Paused,
+    Killed,
     Full,
 }
 
@@ -83,7 +84,7 @@ fn mean(samples: &[Memory]) -> Memory {
     }
 }
 
-async fn costs(version: Version, case: Case, lasting: Duration) -> Result<Figures> {
+async fn costs(version: Version, case: Case, duration: Duration) -> Result<Figures> {
     let flags = [
         "--auto-compaction-mode=revision",
         "--auto-compaction-retention=1000",
@@ -91,15 +92,14 @@ async fn costs(version: Version, case: Case, lasting: Duration) -> Result<Figure
         "--enable-pprof",
     ];
     let primary = Cluster::builder(version).snapshot_count(1_000);
-    let mut primary = primary.extra_args(flags).start().await?;
-    let standby = Cluster::builder(version);
     let small = (case == Case::Full).then_some("--quota-backend-bytes=16777216");
-    let mut standby = standby.extra_args(small).start().await?;
+    let standby = Cluster::builder(version).extra_args(small);
+    let (mut primary, mut standby) = clusters(primary.extra_args(flags), standby).await?;
     let mut _syncer: Option<Syncer> = None;
     match case {
         Case::NoLearner => {}
         Case::Etcd => primary.add_etcd_learner().await?,
-        Case::Frozen | Case::Gone | Case::Full => {
+        Case::Paused | Case::Killed | Case::Full => {
             _syncer = Some(attach(&primary, &standby, &[]).await?);
         }
     }
@@ -109,19 +109,19 @@ async fn costs(version: Version, case: Case, lasting: Duration) -> Result<Figure
     let learner = members.members().iter().find(|member| member.is_learner());
     let learner = learner.map_or("none".to_owned(), |found| format!("{:x}", found.id()));
     match case {
-        Case::Frozen => standby.pause(0)?,
-        Case::Gone => standby.kill(0)?,
+        Case::Paused => standby.pause(0)?,
+        Case::Killed => standby.kill(0)?,
         Case::NoLearner | Case::Etcd | Case::Full => {}
     }
     let (started, mut sampled, mut writes) = (Instant::now(), Instant::now(), 0);
     let (mut samples, mut waited) = (Vec::new(), Duration::ZERO);
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / WRITES_PER_SECOND);
-    while started.elapsed() < lasting {
+    while started.elapsed() < duration {
         ticks.tick().await;
         let key = format!("load/{}", writes % 1_000);
-        let asked = Instant::now();
+        let sent = Instant::now();
         client.put(key, vec![b'v'; VALUE_BYTES], None).await?;
-        waited += asked.elapsed();
+        waited += sent.elapsed();
         writes += 1;
         if sampled.elapsed() >= SAMPLE_PERIOD {
             sampled = Instant::now();
@@ -142,44 +142,50 @@ async fn costs(version: Version, case: Case, lasting: Duration) -> Result<Figure
 }
 
 async fn compare(version: Version) -> Result<()> {
-    let seconds = std::env::var("ETCD_SYNCER_TEST_SECONDS").ok();
-    let seconds = seconds.map_or(Ok(600), |seconds| seconds.parse())?;
-    let lasting = Duration::from_secs(seconds);
-    let (alone, etcd, frozen, gone, full) = tokio::try_join!(
-        Box::pin(costs(version, Case::NoLearner, lasting)),
-        Box::pin(costs(version, Case::Etcd, lasting)),
-        Box::pin(costs(version, Case::Frozen, lasting)),
-        Box::pin(costs(version, Case::Gone, lasting)),
-        Box::pin(costs(version, Case::Full, lasting)),
-    )?;
-    println!(
-        "etcd {version}, {seconds} s of {WRITES_PER_SECOND} writes of {VALUE_BYTES} bytes a second"
+    let duration = load_duration(600)?;
+    ensure!(
+        duration >= SETTLED_AFTER + 4 * SAMPLE_PERIOD,
+        "{duration:?} is too short for three samples"
     );
-    for of in [&alone, &etcd, &frozen, &gone, &full] {
+    let (alone, etcd, paused, killed, full) = tokio::try_join!(
+        Box::pin(costs(version, Case::NoLearner, duration)),
+        Box::pin(costs(version, Case::Etcd, duration)),
+        Box::pin(costs(version, Case::Paused, duration)),
+        Box::pin(costs(version, Case::Killed, duration)),
+        Box::pin(costs(version, Case::Full, duration)),
+    )?;
+    println!("etcd {version}, {duration:?} of {WRITES_PER_SECOND} writes/s of {VALUE_BYTES} bytes");
+    for figures in [&alone, &etcd, &paused, &killed, &full] {
         println!(
-            "{:<10} alive {:>5.1} MB, then {:>5.1}; resident {:>6.1} MB, then {:>6.1}; sent to the \
+            "{:<10} heap {:>5.1} MB, then {:>5.1}; resident {:>6.1} MB, then {:>6.1}; sent to the \
              learner {:>6.1} MB; {} writes, {:.2} ms each",
-            format!("{:?}", of.case),
-            of.first.heap_bytes / 1e6,
-            of.last.heap_bytes / 1e6,
-            of.first.resident_bytes / 1e6,
-            of.last.resident_bytes / 1e6,
-            of.sent_bytes / 1e6,
-            of.writes,
-            of.write_seconds * 1e3,
+            format!("{:?}", figures.case),
+            figures.first.heap_bytes / 1e6,
+            figures.last.heap_bytes / 1e6,
+            figures.first.resident_bytes / 1e6,
+            figures.last.resident_bytes / 1e6,
+            figures.sent_bytes / 1e6,
+            figures.writes,
+            figures.write_seconds * 1e3,
         );
     }
     let written = alone.writes as f64 * VALUE_BYTES as f64;
-    for of in [frozen, gone, full] {
-        let (ours, theirs) = (of.last.heap_bytes, alone.last.heap_bytes);
-        ensure!(ours < theirs * (1.0 + SHARE_MAX), "{of:?}, {alone:?}");
-        ensure!(ours < etcd.last.heap_bytes * 1.02, "{of:?}, {etcd:?}");
-        let grown = (ours - of.first.heap_bytes) - (theirs - alone.first.heap_bytes);
-        ensure!(grown < theirs * 0.02, "it grows: {of:?}, {alone:?}");
-        ensure!(of.sent_bytes < written * SHARE_MAX, "{of:?}");
+    for figures in [paused, killed, full] {
+        let (heap, baseline) = (figures.last.heap_bytes, alone.last.heap_bytes);
         ensure!(
-            of.writes as f64 > alone.writes as f64 * (1.0 - SHARE_MAX),
-            "{of:?}"
+            heap < baseline * (1.0 + SHARE_MAX),
+            "{figures:?}, {alone:?}"
+        );
+        ensure!(heap < etcd.last.heap_bytes * 1.02, "{figures:?}, {etcd:?}");
+        let grown = (heap - figures.first.heap_bytes) - (baseline - alone.first.heap_bytes);
+        ensure!(
+            grown < baseline * 0.02,
+            "the heap grows: {figures:?}, {alone:?}"
+        );
+        ensure!(figures.sent_bytes < written * SHARE_MAX, "{figures:?}");
+        ensure!(
+            figures.writes as f64 > alone.writes as f64 * (1.0 - SHARE_MAX),
+            "{figures:?}"
         );
     }
     Ok(())

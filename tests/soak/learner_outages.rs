@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Version, attach, connect};
+use crate::harness::{Cluster, Version, attach, clusters, connect};
+use crate::settings::outage_duration;
 
 const WRITERS: usize = 16;
 const VALUE_BYTES: usize = 256;
@@ -24,8 +25,8 @@ struct Phase {
     slowest: Duration,
 }
 
-/// Writes at full speed for `lasting`.
-async fn write(primary: &Cluster, name: &'static str, lasting: Duration) -> Result<Phase> {
+/// Writes at full speed for `duration`.
+async fn write(primary: &Cluster, name: &'static str, duration: Duration) -> Result<Phase> {
     let stop = Arc::new(AtomicBool::new(false));
     let failed = Arc::new(AtomicU64::new(0));
     let mut writers = JoinSet::new();
@@ -49,7 +50,7 @@ async fn write(primary: &Cluster, name: &'static str, lasting: Duration) -> Resu
         });
     }
     let started = Instant::now();
-    tokio::time::sleep(lasting).await;
+    tokio::time::sleep(duration).await;
     stop.store(true, Ordering::Relaxed);
     let (mut done, mut slowest) = (0, Duration::ZERO);
     while let Some(writer) = writers.join_next().await {
@@ -74,30 +75,30 @@ async fn write(primary: &Cluster, name: &'static str, lasting: Duration) -> Resu
     Ok(phase)
 }
 
-async fn leader_terms(primary: &Cluster) -> Result<u64> {
+async fn raft_term(primary: &Cluster) -> Result<u64> {
     Ok(primary.status(0).await?.raft_term())
 }
 
 async fn harmless(version: Version) -> Result<()> {
-    println!("primary and standby of {version:?}, three members and one");
-    let mut primary = Cluster::builder(version).members(3).start().await?;
-    let standby = Cluster::builder(version).start().await?;
-    let term = leader_terms(&primary).await?;
+    println!("etcd {version}: a primary of three members, and a standby of one");
+    let (mut primary, standby) = clusters(Cluster::builder(version).members(3), version).await?;
+    let term = raft_term(&primary).await?;
     let ten = Duration::from_secs(10);
+    let remainder = outage_duration(60)?.saturating_sub(ten).max(ten);
     let mut phases = Vec::new();
 
     let mut syncer = attach(&primary, &standby, &[]).await?;
-    phases.push(write(&primary, "learner at work", ten).await?);
+    phases.push(write(&primary, "learner running", ten).await?);
     syncer.pause()?;
-    phases.push(write(&primary, "learner stopped, 0 to 10 s", ten).await?);
-    phases.push(write(&primary, "learner stopped, 10 to 60 s", 5 * ten).await?);
+    phases.push(write(&primary, "learner paused, first 10 s", ten).await?);
+    phases.push(write(&primary, "learner paused, after 10 s", remainder).await?);
     syncer.kill()?;
     phases.push(write(&primary, "learner killed", ten).await?);
     let status = primary.member_list().await?;
     let learner = status
         .iter()
         .find(|member| member.is_learner())
-        .expect("it is listed")
+        .expect("the learner is a member")
         .id();
     primary.remove_member(learner).await?;
     let alone = write(&primary, "no learner", ten).await?;
@@ -130,7 +131,7 @@ async fn harmless(version: Version) -> Result<()> {
         );
     }
     ensure!(
-        leader_terms(&primary).await? == term,
+        raft_term(&primary).await? == term,
         "the primary had an election"
     );
     Ok(())

@@ -7,61 +7,56 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{EventType, WatchOptions};
 use tokio::task::JoinHandle;
 
-use crate::harness::{Cluster, Syncer, Version, attach_within};
+use crate::harness::{Cluster, META_PREFIX, Version, attach, clusters};
+use crate::settings::load_duration;
 use crate::snapshots::{Load, fill};
 
 const KEYS: usize = 100_000;
-const SECONDS: u64 = 90;
-const OURS: &[u8] = b"-etcd-syncer-meta-/";
+const END: &str = "the end";
 
 /// Sums the bytes put into the standby, by category (keys, ledger, checkpoint), until the key `END`
 /// arrives.
-async fn weigh(standby: &Cluster) -> Result<JoinHandle<BTreeMap<&'static str, u64>>> {
+async fn count_bytes(standby: &Cluster) -> Result<JoinHandle<BTreeMap<&'static str, u64>>> {
     let mut client = standby.client().await?;
     let options = WatchOptions::new().with_all_keys();
     let mut stream = client.watch("", Some(options)).await?;
     Ok(tokio::spawn(async move {
-        let mut weights = BTreeMap::new();
+        let mut totals = BTreeMap::new();
         while let Ok(Some(response)) = stream.message().await {
             let puts = response.events().iter();
             let puts = puts.filter(|event| event.event_type() == EventType::Put);
             for kv in puts.filter_map(|event| event.kv()) {
-                let what = match kv.key().strip_prefix(OURS) {
-                    None if kv.key() == END.as_bytes() => return weights,
+                let what = match kv.key().strip_prefix(META_PREFIX) {
+                    None if kv.key() == END.as_bytes() => return totals,
                     None => "keys",
                     Some(name) if name.ends_with(b"/checkpoint") => "checkpoint",
                     Some(_) => "ledger",
                 };
-                *weights.entry(what).or_default() += (kv.key().len() + kv.value().len()) as u64;
+                *totals.entry(what).or_default() += (kv.key().len() + kv.value().len()) as u64;
             }
         }
-        weights
+        totals
     }))
 }
 
-const END: &str = "the end";
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ledger_writes_less_than_half_as_much_as_the_keys() -> Result<()> {
-    let version = Version::V3_6;
-    let primary = Cluster::builder(version).start().await?;
-    let standby = Cluster::builder(version).start().await?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     fill(&primary, KEYS).await?;
-    let builder = Syncer::builder(&primary, &standby)?;
-    let (syncer, _) = attach_within(&primary, builder, Duration::from_secs(60)).await?;
+    let syncer = attach(&primary, &standby, &[]).await?;
     let state = &syncer.status().await?["primary_state"];
     println!("after a snapshot: {state}");
-    let weighing = weigh(&standby).await?;
+    let counting = count_bytes(&standby).await?;
     let load = Load::start(&primary, 2_000, KEYS);
-    tokio::time::sleep(Duration::from_secs(SECONDS)).await;
+    tokio::time::sleep(load_duration(90)?).await;
     let writes = load.stop().await?;
     primary.client().await?.put(END, "", None).await?;
-    let weights = tokio::time::timeout(Duration::from_secs(30), weighing).await??;
+    let totals = tokio::time::timeout(Duration::from_secs(30), counting).await??;
     let state = &syncer.status().await?["primary_state"];
     println!("after {writes} puts: {state}");
-    let of = |what: &str| weights.get(what).copied().unwrap_or(0) as f64;
+    let of = |what: &str| totals.get(what).copied().unwrap_or(0) as f64;
     let keys = of("keys");
-    ensure!(keys > 0.0, "nothing was weighed");
+    ensure!(keys > 0.0, "no keys were replicated");
     let percent = |what: &str| 100.0 * of(what) / keys;
     println!(
         "written: {:.1} MiB of keys; {:.1} % more for the ledger, {:.1} % for the checkpoint",
@@ -74,6 +69,9 @@ async fn ledger_writes_less_than_half_as_much_as_the_keys() -> Result<()> {
         "{:.1} bytes in the ledger for each key",
         bytes as f64 / KEYS as f64
     );
-    ensure!(percent("ledger") < 50.0, "half as much as the keys");
+    ensure!(
+        percent("ledger") < 50.0,
+        "the ledger wrote more than half as much as the keys"
+    );
     Ok(())
 }

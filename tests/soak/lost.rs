@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::harness::{
-    Cluster, Login, PASSWORD, Version, attach_seeded, eventually, read_keys, report,
+    Cluster, Login, PASSWORD, Version, attach_seeded, clusters, eventually, read_keys, report,
     wait_same_keys_and_values,
 };
 
@@ -22,7 +22,7 @@ const MEMBERS: usize = 1;
 const KEYS: usize = 100_000;
 const LEASES: usize = 10_000;
 /// Half of the lease holders stop renewing before the primary is lost.
-const LIVING: usize = LEASES / 2;
+const RENEWED: usize = LEASES / 2;
 const TTL: i64 = 60;
 const PUTS_PER_SECOND: usize = 1_000;
 const WRITERS: usize = 40;
@@ -62,10 +62,14 @@ async fn grant(client: &Client, ids: &[i64]) -> Result<()> {
 
 /// Renews leases on the current cluster until `stop` is set. Returns the number of leases that
 /// expired.
-async fn keep_alive(ids: Vec<i64>, at: watch::Receiver<Client>, stop: Arc<AtomicBool>) -> usize {
+async fn keep_alive(
+    ids: Vec<i64>,
+    current: watch::Receiver<Client>,
+    stop: Arc<AtomicBool>,
+) -> usize {
     let mut lost = BTreeSet::new();
     while !stop.load(Ordering::Relaxed) {
-        let client = at.borrow().clone();
+        let client = current.borrow().clone();
         let renewing = async {
             let mut leases = client.lease_client();
             let (mut keeper, mut responses) = leases.keep_alive(ids[0]).await.ok()?;
@@ -109,12 +113,12 @@ async fn write(client: Client, writer: usize, total: Arc<AtomicUsize>) -> Vec<(S
     acknowledged
 }
 
-async fn lose(from: Version, to: Version) -> Result<()> {
+async fn fail_over(from: Version, to: Version) -> Result<()> {
     let cluster = |version| {
         let builder = Cluster::builder(version).members(MEMBERS);
-        builder.secured(Login::Passwords).start()
+        builder.secured(Login::Passwords)
     };
-    let (mut primary, mut standby) = tokio::try_join!(cluster(from), cluster(to))?;
+    let (mut primary, mut standby) = clusters(cluster(from), cluster(to)).await?;
     let mut client = primary.client().await?;
     client.role_add("app").await?;
     let all = Permission::read_write("new/").with_prefix();
@@ -123,24 +127,24 @@ async fn lose(from: Version, to: Version) -> Result<()> {
     client.user_grant_role("alice", "app").await?;
     fill(&client).await?;
     let syncer = attach_seeded(&primary, &mut standby).await?;
-    let (moved, at) = watch::channel(client.clone());
+    let (moved, current) = watch::channel(client.clone());
     let stop = Arc::new(AtomicBool::new(false));
     let dead = Arc::new(AtomicBool::new(false));
-    let (mut living, mut dying) = (JoinSet::new(), JoinSet::new());
+    let (mut renewed, mut abandoned) = (JoinSet::new(), JoinSet::new());
     let ids: Vec<i64> = (1..).take(LEASES).collect();
     for (number, ids) in ids.chunks(500).enumerate() {
         grant(&client, ids).await?;
-        let is_living = number * 500 < LIVING;
-        let (clients, stop) = match is_living {
-            true => (&mut living, &stop),
-            false => (&mut dying, &dead),
+        let is_renewed = number * 500 < RENEWED;
+        let (clients, stop) = match is_renewed {
+            true => (&mut renewed, &stop),
+            false => (&mut abandoned, &dead),
         };
-        clients.spawn(keep_alive(ids.to_vec(), at.clone(), Arc::clone(stop)));
+        clients.spawn(keep_alive(ids.to_vec(), current.clone(), Arc::clone(stop)));
     }
     wait_same_keys_and_values(&primary, &standby, 3 * SOON).await?;
     dead.store(true, Ordering::Relaxed);
-    let lost: usize = dying.join_all().await.into_iter().sum();
-    ensure!(lost == 0, "{lost} leases ran out before the loss");
+    let lost: usize = abandoned.join_all().await.into_iter().sum();
+    ensure!(lost == 0, "{lost} leases expired before the loss");
 
     let total = Arc::new(AtomicUsize::new(0));
     let mut writers = JoinSet::new();
@@ -157,7 +161,7 @@ async fn lose(from: Version, to: Version) -> Result<()> {
         primary.kill(member)?;
     }
     let urls = primary.endpoints();
-    let ca = primary.security().context("it is secured")?.ca_file();
+    let ca = primary.security().context("no TLS")?.ca_file();
     let args = [
         "--yes",
         "--primary-endpoints",
@@ -166,11 +170,11 @@ async fn lose(from: Version, to: Version) -> Result<()> {
         &ca,
     ];
     let done = report("promote", &standby, &args).await?;
-    let there = standby.client().await?;
-    there.kv_client().put("first", "", None).await?;
+    let promoted = standby.client().await?;
+    promoted.kv_client().put("first", "", None).await?;
     let took = killed.elapsed();
-    moved.send_replace(there.clone());
-    println!("the command had ended {took:.2?} after the kill");
+    moved.send_replace(promoted.clone());
+    println!("the command exited {took:.2?} after the kill");
     let (mut promotion, mut is_open) = (0.0, false);
     for step in done["steps"].as_array().context("steps")? {
         let seconds = step["seconds"].as_f64().context("seconds")?;
@@ -178,35 +182,36 @@ async fn lose(from: Version, to: Version) -> Result<()> {
         if !is_open {
             promotion += seconds;
         }
-        is_open |= step["what"] == "opened the standby for writes";
+        is_open |= step["id"] == "standby-opened";
     }
+    ensure!(is_open, "no step opened the standby: {done}");
     println!("promotion, until the standby accepted writes: {promotion:.2} s");
 
-    check_writes(&there, writers, done["revision"].as_i64()).await?;
-    let access = standby.security().context("it is secured")?.access(true)?;
+    check_writes(&promoted, writers, done["revision"].as_i64()).await?;
+    let access = standby.security().context("no TLS")?.access(true)?;
     let options = ConnectOptions::new().with_tls(access.tls);
     let options = options.with_user("alice", PASSWORD);
     let mut alice = Client::connect(standby.client_endpoints(), Some(options)).await?;
     alice.put("new/alice", "", None).await?;
 
     let held = async || -> Result<usize> {
-        let (_, keys) = read_keys(&there).await?;
+        let (_, keys) = read_keys(&promoted).await?;
         Ok(keys.keys().filter(|key| key.starts_with(b"held/")).count())
     };
-    ensure!(held().await? == LEASES, "keys are gone too soon");
-    eventually("keys of dead clients go", SOON, async || {
+    ensure!(held().await? == LEASES, "leased keys expired too early");
+    eventually("the keys of dead clients expire", SOON, async || {
         let left = held().await?;
-        ensure!(left == LIVING, "{left} are left");
+        ensure!(left == RENEWED, "{left} are left");
         Ok(())
     })
     .await?;
     let gone = killed.elapsed();
     println!("keys of dead clients were gone {gone:.0?} after the kill, with a TTL of {TTL} s");
     tokio::time::sleep(Duration::from_secs(5)).await;
-    ensure!(held().await? == LIVING, "a living client lost its key");
+    ensure!(held().await? == RENEWED, "a running client lost its key");
     stop.store(true, Ordering::Relaxed);
-    let lost: usize = living.join_all().await.into_iter().sum();
-    ensure!(lost == 0, "{lost} living clients lost their leases");
+    let lost: usize = renewed.join_all().await.into_iter().sum();
+    ensure!(lost == 0, "{lost} running clients lost their leases");
     ensure!(promotion < 10.0, "the promotion took {promotion:.1} s");
     Ok(())
 }
@@ -222,12 +227,12 @@ async fn check_writes(
     let acknowledged = writers.join_all().await.concat();
     let mut lost = 0;
     for (key, written) in &acknowledged {
-        let is_there = keys.contains_key(key.as_bytes());
+        let is_present = keys.contains_key(key.as_bytes());
         ensure!(
-            is_there == (*written <= revision),
+            is_present == (*written <= revision),
             "{key} of {written}, up to {revision}"
         );
-        lost += usize::from(!is_there);
+        lost += usize::from(!is_present);
     }
     println!(
         "{lost} of {} acknowledged writes are lost",
@@ -238,5 +243,5 @@ async fn check_writes(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_under_load_from_3_5_to_3_6() -> Result<()> {
-    Box::pin(lose(Version::V3_5, Version::V3_6)).await
+    Box::pin(fail_over(Version::V3_5, Version::V3_6)).await
 }

@@ -53,17 +53,17 @@ impl Network {
         let n = network.n;
         run(&format!("ip addr add {} dev lo", network.primary()))?;
         run(&format!("ip addr add {} dev lo", network.standby()))?;
-        for replica in 0..2 {
-            let namespace = network.namespace(replica);
+        for instance in 0..2 {
+            let namespace = network.namespace(instance);
             run(&format!("ip netns add {namespace}"))?;
             run(&format!("ip -n {namespace} link set dev lo up"))?;
-            for (kind, place, beyond) in [
+            for (kind, octet, destination) in [
                 ('p', 10, Some(network.primary())),
                 ('s', 20, Some(network.standby())),
                 ('m', 30, None),
             ] {
-                let link = format!("{kind}{replica}x{tag}");
-                let subnet = format!("10.{n}.{}", place + replica);
+                let link = format!("{kind}{instance}x{tag}");
+                let subnet = format!("10.{n}.{}", octet + instance);
                 run(&format!(
                     "ip link add {link} type veth peer name {kind} netns {namespace}"
                 ))?;
@@ -73,14 +73,14 @@ impl Network {
                     "ip -n {namespace} addr add {subnet}.2/24 dev {kind}"
                 ))?;
                 run(&format!("ip -n {namespace} link set dev {kind} up"))?;
-                if let Some(beyond) = beyond {
+                if let Some(destination) = destination {
                     run(&format!(
-                        "ip -n {namespace} route add {beyond} via {subnet}.1"
+                        "ip -n {namespace} route add {destination} via {subnet}.1"
                     ))?;
                 }
             }
         }
-        let [one, two] = [0, 1].map(|replica| network.namespace(replica));
+        let [one, two] = [0, 1].map(|instance| network.namespace(instance));
         run(&format!(
             "ip -n {one} link add o type veth peer name o netns {two}"
         ))?;
@@ -89,16 +89,16 @@ impl Network {
                 "ip -n {namespace} addr add 10.{n}.40.{own}/24 dev o"
             ))?;
             run(&format!("ip -n {namespace} link set dev o up"))?;
-            let (there, via) = (network.peer(other), 3 - own);
+            let (address, via) = (network.peer(other), 3 - own);
             run(&format!(
-                "ip -n {namespace} route add {there} via 10.{n}.40.{via}"
+                "ip -n {namespace} route add {address} via 10.{n}.40.{via}"
             ))?;
         }
         Ok(network)
     }
 
-    fn namespace(&self, replica: u32) -> String {
-        format!("syncer{replica}x{}", self.tag)
+    fn namespace(&self, instance: u32) -> String {
+        format!("syncer{instance}x{}", self.tag)
     }
 
     /// The primary's address.
@@ -111,36 +111,36 @@ impl Network {
         format!("10.{}.2.1", self.n)
     }
 
-    fn peer(&self, replica: u32) -> String {
-        format!("10.{}.{}.2", self.n, 10 + replica)
+    fn peer(&self, instance: u32) -> String {
+        format!("10.{}.{}.2", self.n, 10 + instance)
     }
 
     /// The network location of an instance.
-    pub(crate) fn host(&self, replica: u32) -> Host {
+    pub(crate) fn host(&self, instance: u32) -> Host {
         Host {
-            namespace: Some(self.namespace(replica)),
-            peer: self.peer(replica),
-            status: format!("10.{}.{}.2", self.n, 30 + replica),
+            namespace: Some(self.namespace(instance)),
+            peer: self.peer(instance),
+            status: format!("10.{}.{}.2", self.n, 30 + instance),
         }
     }
 
     /// Cuts or restores one of an instance's links.
-    pub(crate) fn set(&self, replica: u32, to: To, is_cut: bool) -> Result<()> {
+    pub(crate) fn set(&self, instance: u32, to: To, is_cut: bool) -> Result<()> {
         let (inside, outside) = match to {
             To::Primary => (
                 'p',
-                format!("tc qdisc VERB dev p{replica}x{} root", self.tag),
+                format!("tc qdisc VERB dev p{instance}x{} root", self.tag),
             ),
             To::Standby => (
                 's',
-                format!("tc qdisc VERB dev s{replica}x{} root", self.tag),
+                format!("tc qdisc VERB dev s{instance}x{} root", self.tag),
             ),
             To::Other => {
-                let other = self.namespace(1 - replica);
+                let other = self.namespace(1 - instance);
                 ('o', format!("tc -n {other} qdisc VERB dev o root"))
             }
         };
-        let namespace = self.namespace(replica);
+        let namespace = self.namespace(instance);
         for end in [
             format!("tc -n {namespace} qdisc VERB dev {inside} root"),
             outside,
@@ -159,7 +159,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        let hosts = [0, 1].map(|replica| format!("ip netns del {}", self.namespace(replica)));
+        let hosts = [0, 1].map(|instance| format!("ip netns del {}", self.namespace(instance)));
         let addresses = [self.primary(), self.standby()];
         let addresses = addresses.map(|address| format!("ip addr del {address}/32 dev lo"));
         for command in hosts.into_iter().chain(addresses) {

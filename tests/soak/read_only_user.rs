@@ -1,15 +1,13 @@
 //! Tests a read-only user on a primary that restricts `Status` to the root role, as etcd 3.6.0 to
 //! 3.6.11 do.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use etcd_client::Permission;
 use serde_json::Value;
 
-use crate::harness::{Binaries, Cluster, PASSWORD, Syncer, Version, attach_within, command};
-
-const SOON: Duration = Duration::from_secs(30);
+use crate::harness::{
+    Binaries, Cluster, PASSWORD, PATIENCE, Syncer, Version, as_strs, attach_within, command,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<()> {
@@ -33,15 +31,15 @@ async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<
         "--primary-user=reader".to_owned(),
     ];
     let builder = Syncer::builder(&primary, &standby)?.args(&args);
-    let (mut syncer, _) = attach_within(&primary, builder, SOON).await?;
+    let (mut syncer, _) = attach_within(&primary, builder, PATIENCE).await?;
     client.auth_enable().await?;
     syncer.respawn()?;
     let in_sync = |status: &Value| status["not_in_sync"].is_null();
-    syncer.wait_status("in sync", SOON, in_sync).await?;
+    syncer.wait_status("in sync", PATIENCE, in_sync).await?;
     syncer.kill()?;
-    let args = [&args.each_ref().map(String::as_str)[..], &["--dry-run"]].concat();
+    let args = [&as_strs(&args)[..], &["--dry-run"]].concat();
     let refused = command("promote", &standby, &args).await?;
-    let printed = String::from_utf8(refused.stderr)?;
-    ensure!(printed.contains("the primary accepts writes"), "{printed}");
+    let stderr = String::from_utf8(refused.stderr)?;
+    ensure!(stderr.contains("the primary accepts writes"), "{stderr}");
     Ok(())
 }

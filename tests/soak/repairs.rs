@@ -10,7 +10,7 @@ use etcd_client::{Client, Permission, PutOptions, TxnOp};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Version, attach, command, damage_standby};
+use crate::harness::{Cluster, Pair, Version, command, damage_standby};
 
 const ROUNDS: usize = 10;
 const PUTS_PER_SECOND: usize = 2_000;
@@ -58,7 +58,7 @@ async fn fill(client: &mut Client) -> Result<()> {
     }
     for number in 0..USERS {
         client
-            .user_add(format!("user-{number}"), "a word", None)
+            .user_add(format!("user-{number}"), "password", None)
             .await?;
     }
     Ok(())
@@ -66,8 +66,8 @@ async fn fill(client: &mut Client) -> Result<()> {
 
 /// Plants differences in the standby.
 async fn plant(standby: &Cluster) -> Result<()> {
-    let mut meddler = standby.client().await?;
-    let lease = meddler.lease_grant(3_600, None).await?.id();
+    let mut client = standby.client().await?;
+    let lease = client.lease_grant(3_600, None).await?.id();
     for number in 0..EACH {
         let key = |kind: usize| format!("still/{:05}", kind * 1_000 + number);
         let leased = PutOptions::new().with_lease(lease);
@@ -77,54 +77,51 @@ async fn plant(standby: &Cluster) -> Result<()> {
             TxnOp::put(format!("{}-more", key(3)), "", None),
             TxnOp::put(key(4), "right", Some(leased)),
         ];
-        damage_standby(&meddler, ops).await?;
+        damage_standby(&client, ops).await?;
     }
     for number in 0..USERS {
         if number % 2 == 0 {
-            meddler.user_delete(format!("user-{number}")).await?;
+            client.user_delete(format!("user-{number}")).await?;
         } else {
-            meddler
+            client
                 .user_grant_role(format!("user-{number}"), "role-0")
                 .await?;
         }
     }
     for number in 0..ROLES {
         let more = Permission::write(format!("x-{number}"));
-        meddler
+        client
             .role_grant_permission(format!("role-{number}"), more)
             .await?;
     }
     Ok(())
 }
 
-async fn check(primary: &Cluster, standby: &Cluster, more: &[&str]) -> Result<(i32, Value)> {
-    let urls = primary.endpoints();
+async fn check(pair: &Pair, more: &[&str]) -> Result<(i32, Value)> {
+    let urls = pair.primary.endpoints();
     let args = [&["--json", "--primary-endpoints", &urls][..], more].concat();
-    let output = command("check", standby, &args).await?;
+    let output = command("check", &pair.standby, &args).await?;
     let code = output.status.code().context("a code")?;
     let report = serde_json::from_slice(&output.stdout);
     Ok((code, report.with_context(|| format!("{output:?}"))?))
 }
 
 /// Simulates disk corruption by editing a value in one member's database file.
-async fn drift(primary: &mut Cluster, member: usize) -> Result<()> {
+async fn corrupt(primary: &mut Cluster, member: usize) -> Result<()> {
     primary.stop(member).await?;
     let path = primary.database(member)?;
     let mut bytes = std::fs::read(&path)?;
-    let place = bytes.windows(5).position(|window| window == b"right");
-    let place = place.context("a value")?;
-    bytes[place..place + 5].copy_from_slice(b"wrong");
+    let offset = bytes.windows(5).position(|window| window == b"right");
+    let offset = offset.context("a value")?;
+    bytes[offset..offset + 5].copy_from_slice(b"wrong");
     std::fs::write(path, bytes)?;
     primary.restart(member).await
 }
 
 async fn compare(from: Version, to: Version) -> Result<()> {
-    let primary = Cluster::builder(from).members(3).start();
-    let standby = Cluster::builder(to).start();
-    let (mut primary, standby) = tokio::try_join!(primary, standby)?;
-    let urls = primary.endpoints();
-    let _syncer = attach(&primary, &standby, &["--primary-endpoints", &urls]).await?;
-    let mut client = primary.client().await?;
+    let pair = Pair::builder(Cluster::builder(from).members(3), to).with_primary_endpoints();
+    let mut pair = Box::pin(pair.start()).await?;
+    let mut client = pair.primary.client().await?;
     fill(&mut client).await?;
     let (total, stop) = (
         Arc::new(AtomicUsize::new(0)),
@@ -137,11 +134,11 @@ async fn compare(from: Version, to: Version) -> Result<()> {
     }
     let start_time = Instant::now();
     for round in 0..ROUNDS {
-        let how: &[&str] = if round % 2 == 0 { &[] } else { &["--quick"] };
-        let (code, report) = check(&primary, &standby, how).await?;
+        let mode: &[&str] = if round % 2 == 0 { &[] } else { &["--quick"] };
+        let (code, report) = check(&pair, mode).await?;
         ensure!(code == 0, "round {round}: {report}");
         println!(
-            "round {round} {how:?}: {} keys in {} s",
+            "round {round} {mode:?}: {} keys in {} s",
             report["keys"], report["seconds"]
         );
     }
@@ -149,8 +146,8 @@ async fn compare(from: Version, to: Version) -> Result<()> {
     let rate = written / start_time.elapsed().as_secs_f64();
     println!("{from} -> {to}: {ROUNDS} comparisons under {rate:.0} writes/s, no difference");
 
-    plant(&standby).await?;
-    let (code, report) = check(&primary, &standby, &["--repair"]).await?;
+    plant(&pair.standby).await?;
+    let (code, report) = check(&pair, &["--repair"]).await?;
     println!("{report:#}");
     ensure!(code == 0, "{report}");
     let found = &report["repaired"];
@@ -163,10 +160,10 @@ async fn compare(from: Version, to: Version) -> Result<()> {
     let users = found["users"].as_array().context("a list")?.len();
     ensure!(users == USERS + ROLES, "{report}");
 
-    let off = (primary.leader().await? + 1) % 3;
-    drift(&mut primary, off).await?;
-    let id = primary.member_id(off)?;
-    let (code, report) = check(&primary, &standby, &["--members"]).await?;
+    let corrupted = (pair.primary.leader().await? + 1) % 3;
+    corrupt(&mut pair.primary, corrupted).await?;
+    let id = pair.primary.member_id(corrupted)?;
+    let (code, report) = check(&pair, &["--members"]).await?;
     ensure!(code == 1, "{report}");
     ensure!(
         report["verdict"] == json!({"off": [format!("{id:x}")]}),
@@ -174,9 +171,9 @@ async fn compare(from: Version, to: Version) -> Result<()> {
     );
     println!("found {} differences", 4 * EACH + users + 1);
     // Replace the member, as the report advises.
-    primary.remove_member(id).await?;
-    primary.add_member().await?;
-    let (code, report) = check(&primary, &standby, &["--members"]).await?;
+    pair.primary.remove_member(id).await?;
+    pair.primary.add_member().await?;
+    let (code, report) = check(&pair, &["--members"]).await?;
     ensure!(code == 0, "{report}");
     stop.store(true, Ordering::Relaxed);
     workers.join_all().await;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Cluster, Version, attach, http_get};
+use crate::harness::{Cluster, Pair, Version, http_get};
+use crate::settings::setting;
 use crate::snapshots::Load;
 
 const PUTS_PER_SECOND: u32 = 500;
@@ -46,25 +47,20 @@ async fn read(standby: &mut Cluster) -> Result<Reading> {
 }
 
 async fn costs(revisions: &str) -> Result<()> {
-    let seconds = std::env::var("ETCD_SYNCER_TEST_SECONDS").ok();
-    let seconds: u64 = seconds.map_or(Ok(60), |seconds| seconds.parse())?;
-    let primary = Cluster::builder(Version::V3_6).start();
-    let (primary, mut standby) = tokio::try_join!(
-        primary,
-        Cluster::builder(Version::V3_6).with_fsync().start()
-    )?;
-    let _syncer = attach(&primary, &standby, &[&format!("--revisions={revisions}")]).await?;
-    let load = Load::start(&primary, PUTS_PER_SECOND, 1_000_000);
+    let seconds: u64 = setting("SECONDS", 60)?;
+    let pair = Pair::builder(Version::V3_6, Cluster::builder(Version::V3_6).with_fsync());
+    let mut pair = Box::pin(pair.args(["--revisions", revisions]).start()).await?;
+    let load = Load::start(&pair.primary, PUTS_PER_SECOND, 1_000_000);
     tokio::time::sleep(SETTLED_AFTER).await;
-    let before = read(&mut standby).await?;
+    let before = read(&mut pair.standby).await?;
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let after = read(&mut standby).await?;
+    let after = read(&mut pair.standby).await?;
     let puts = load.stop().await? as f64;
     let puts = puts * seconds as f64 / (SETTLED_AFTER.as_secs() + seconds) as f64;
     let each = |bytes: fn(&Reading) -> f64| (bytes(&after) - bytes(&before)) / puts;
     println!(
-        "--revisions {revisions}: {:.0} puts/s of 256 bytes, {:.0} revisions/s; for each put {:.0} bytes of \
-         log, {:.0} bytes written to the disk; the database grows by {:.1} GB an hour",
+        "--revisions {revisions}: {:.0} puts/s of 256 bytes, {:.0} revisions/s; per put \
+         {:.0} bytes of log, {:.0} bytes written to disk; the database grows by {:.1} GB/h",
         puts / seconds as f64,
         (after.revision - before.revision) / seconds as f64,
         each(|reading| reading.log_bytes),

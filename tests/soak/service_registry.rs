@@ -10,18 +10,14 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, LeaseGrantOptions, PutOptions};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Version, attach, connect, wait_same};
+use crate::harness::{Cluster, Pair, Version, connect, wait_same};
 use crate::lag_recorder::{delays, observe, show};
+use crate::settings::setting;
 
 const TTL: i64 = 10;
 const CLIENTS: usize = 32;
 const KEEPERS: usize = 4;
 const PREFIX: &str = "svc/";
-
-fn setting(name: &str, default: usize) -> usize {
-    let found = std::env::var(name).ok();
-    found.and_then(|text| text.parse().ok()).unwrap_or(default)
-}
 
 /// The leases to keep alive, each with the number of the keeper task that renews it.
 #[derive(Debug, Default)]
@@ -59,21 +55,21 @@ async fn keep(client: Client, keeper: usize, alive: Arc<Alive>) -> Result<()> {
                 }
                 anyhow::Ok(())
             };
-            let asking = async move {
+            let sending = async move {
                 for id in ids {
                     keeper.id = id;
                     keeper.keep_alive().await?;
                 }
                 anyhow::Ok(keeper)
             };
-            let (_keeper, ()) = tokio::try_join!(asking, reading)?;
+            let (_keeper, ()) = tokio::try_join!(sending, reading)?;
         }
         tokio::time::sleep(Duration::from_secs(3).saturating_sub(started.elapsed())).await;
     }
 }
 
 /// Registers service instances, each with a lease and a key.
-async fn sign_on(endpoints: &[String], ids: Vec<i64>, alive: &Arc<Alive>) -> Result<()> {
+async fn register(endpoints: &[String], ids: Vec<i64>, alive: &Arc<Alive>) -> Result<()> {
     let mut tasks = JoinSet::new();
     for chunk in ids.chunks(ids.len().div_ceil(CLIENTS).max(1)) {
         let (chunk, alive) = (chunk.to_vec(), Arc::clone(alive));
@@ -100,13 +96,13 @@ async fn sign_on(endpoints: &[String], ids: Vec<i64>, alive: &Arc<Alive>) -> Res
 }
 
 async fn registry(from: Version, to: Version) -> Result<()> {
-    let instances = setting("ETCD_SYNCER_TEST_LEASES", 20_000);
-    let seconds = setting("ETCD_SYNCER_TEST_SECONDS", 60);
-    let rate = setting("ETCD_SYNCER_TEST_RATE", 200);
-    println!("{from:?} -> {to:?}: {instances} leases, {rate} come and go each second");
-    let primary = Cluster::builder(from).log_level("error").start().await?;
-    let standby = Cluster::builder(to).log_level("error").start().await?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let instances = setting::<usize>("LEASES", 20_000)?;
+    let seconds = setting::<usize>("SECONDS", 60)?;
+    let rate = setting::<usize>("RATE", 200)?;
+    println!("{from:?} -> {to:?}: {instances} leases, {rate} registrations/s");
+    let cluster = |version| Cluster::builder(version).log_level("error");
+    let mut pair = Pair::start(cluster(from), cluster(to)).await?;
+    let (primary, standby, syncer) = (&pair.primary, &pair.standby, &mut pair.syncer);
     let alive = Arc::new(Alive::default());
     for keeper in 0..KEEPERS {
         tokio::spawn(keep(primary.client().await?, keeper, Arc::clone(&alive)));
@@ -115,15 +111,15 @@ async fn registry(from: Version, to: Version) -> Result<()> {
     let next = i64::try_from(instances)? + 1;
     let all: VecDeque<i64> = (1..next).collect();
     let started = Instant::now();
-    sign_on(&endpoints, all.iter().copied().collect(), &alive).await?;
-    println!("all signed on within {:.1?}", started.elapsed());
+    register(&endpoints, all.iter().copied().collect(), &alive).await?;
+    println!("all registered in {:.1?}", started.elapsed());
     syncer
         .wait_status("all leases", Duration::from_secs(120), |status| {
             status["primary_state"]["leases"].as_u64() == u64::try_from(instances).ok()
         })
         .await?;
-    let there = observe(primary.client().await?, PREFIX).await?;
-    let here = observe(standby.client().await?, PREFIX).await?;
+    let on_primary = observe(primary.client().await?, PREFIX).await?;
+    let on_standby = observe(standby.client().await?, PREFIX).await?;
     let cpu = syncer.cpu_seconds()?;
     let mut churn = Churn {
         endpoints,
@@ -136,17 +132,17 @@ async fn registry(from: Version, to: Version) -> Result<()> {
 
     // Wait for the leases of the vanished service instances to expire.
     tokio::time::sleep(Duration::from_secs(20)).await;
-    let came = delays(&there, &here, true);
-    let went = delays(&there, &here, false);
-    show("came", &came);
-    show("went", &went);
-    println!("{cpu:.2} processors of the syncer while {rate} came and went each second");
+    let puts = delays(&on_primary, &on_standby, true);
+    let deletes = delays(&on_primary, &on_standby, false);
+    show("puts", &puts);
+    show("deletes", &deletes);
+    println!("etcd-syncer used {cpu:.2} cores at {rate} registrations/s");
     println!("{}", syncer.status().await?["batches"]);
-    for last in [came.last(), went.last()] {
-        let last = last.context("nobody came or went")?;
+    for last in [puts.last(), deletes.last()] {
+        let last = last.context("no events were replicated")?;
         ensure!(*last < 1_000, "more than a second behind: {last} ms");
     }
-    wait_same(&primary, &standby, Duration::from_secs(120)).await
+    wait_same(primary, standby, Duration::from_secs(120)).await
 }
 
 /// Registers and removes service instances at a steady rate.
@@ -165,23 +161,23 @@ impl Churn {
         let mut client = connect(&self.endpoints).await?;
         for _ in 0..seconds {
             let started = Instant::now();
-            let mut signing_off = Vec::new();
+            let mut deregistering = Vec::new();
             for number in 0..rate {
                 let Some(id) = self.present.pop_front() else {
                     break;
                 };
                 self.alive.change(|alive| alive.remove(&id));
                 if number % 2 == 0 {
-                    signing_off.push(id);
+                    deregistering.push(id);
                 }
             }
-            for id in signing_off {
+            for id in deregistering {
                 client.lease_revoke(id).await?;
             }
-            let coming: Vec<i64> = (self.next..).take(rate).collect();
+            let new_ids: Vec<i64> = (self.next..).take(rate).collect();
             self.next += i64::try_from(rate)?;
-            self.present.extend(&coming);
-            sign_on(&self.endpoints, coming, &self.alive).await?;
+            self.present.extend(&new_ids);
+            register(&self.endpoints, new_ids, &self.alive).await?;
             let left = Duration::from_secs(1).saturating_sub(started.elapsed());
             tokio::time::sleep(left).await;
         }

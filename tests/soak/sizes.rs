@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::harness::{Cluster, Source, Syncer, Version, attach_within};
+use crate::harness::{Cluster, Source, Syncer, Version, attach_within, clusters};
+use crate::settings::optional_setting;
 use crate::snapshots::fill;
 
 const WITHIN: Duration = Duration::from_secs(120);
@@ -44,7 +45,7 @@ async fn wait_in_sync(syncer: &mut Syncer) -> Result<()> {
 
 async fn sizes(source: Source, keys: usize) -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).log_level("error");
-    let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
+    let (primary, standby) = clusters(cluster(), cluster()).await?;
     fill(&primary, keys).await?;
     let builder = Syncer::builder(&primary, &standby)?.source(source);
     let (mut syncer, _) = attach_within(&primary, builder, WITHIN).await?;
@@ -56,11 +57,11 @@ async fn sizes(source: Source, keys: usize) -> Result<()> {
         "  ledger      {} bytes",
         status["primary_state"]["ledger_bytes"]
     );
-    let (theirs, ours) = (
+    let (primary_bytes, standby_bytes) = (
         database_bytes(&primary).await?,
         database_bytes(&standby).await?,
     );
-    println!("  databases   {theirs} bytes, and {ours} of the standby");
+    println!("  databases   primary {primary_bytes} bytes, standby {standby_bytes}");
 
     syncer.respawn()?;
     wait_in_sync(&mut syncer).await?;
@@ -90,7 +91,8 @@ async fn sizes(source: Source, keys: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sizes_by_number_of_keys() -> Result<()> {
-    for keys in [100_000, 500_000] {
+    let selected = optional_setting("KEYS")?;
+    for keys in selected.map_or_else(|| vec![100_000, 500_000], |keys| vec![keys]) {
         for source in [Source::Raft, Source::Watch] {
             Box::pin(sizes(source, keys)).await?;
         }

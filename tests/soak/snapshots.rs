@@ -11,17 +11,16 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use crate::harness::{
-    Cluster, Syncer, Version, at_one_revision, attach, attach_within, connect, merged,
-    wait_same_keys_and_values,
+    Cluster, Pair, Syncer, Version, at_one_revision, attach, attach_within, clusters, connect,
+    merged, put_last, wait_same_keys_and_values,
 };
+use crate::settings::{outage_duration, setting};
 
 const VALUE_BYTES: usize = 256;
+/// etcd 3.4 retains 5,000 log entries, and `large` makes it compact after every 1,000.
+const ENTRIES_UNTIL_COMPACTED: usize = 6_500;
+const PUTS_PER_TXN: usize = 128;
 const EQUAL_WITHIN: Duration = Duration::from_secs(300);
-
-fn setting(name: &str, default: usize) -> usize {
-    let text = std::env::var(name).ok();
-    text.and_then(|text| text.parse().ok()).unwrap_or(default)
-}
 
 fn value(seed: usize) -> Vec<u8> {
     let mut rng = fastrand::Rng::with_seed(seed as u64);
@@ -38,7 +37,7 @@ pub(crate) async fn fill(primary: &Cluster, keys: usize) -> Result<()> {
             let mut key = worker;
             while key < keys {
                 let mut puts = Vec::new();
-                while key < keys && puts.len() < 128 {
+                while key < keys && puts.len() < PUTS_PER_TXN {
                     puts.push(TxnOp::put(
                         format!("registry/pods/{key:08}"),
                         value(key),
@@ -113,7 +112,7 @@ impl Load {
     }
 }
 
-async fn equal(primary: &Cluster, standby: &Cluster, syncer: &Syncer) -> Result<()> {
+async fn wait_equal(primary: &Cluster, standby: &Cluster, syncer: &Syncer) -> Result<()> {
     let same = wait_same_keys_and_values(primary, standby, EQUAL_WITHIN).await;
     same.with_context(|| syncer.log().unwrap_or_default())
 }
@@ -122,7 +121,7 @@ fn is_streaming(status: &Value) -> bool {
     status["phase"] == "streaming" && status["raft"]["durable"].as_u64() > Some(0)
 }
 
-async fn restarted(syncer: &mut Syncer, what: &str) -> Result<()> {
+async fn measure_restart(syncer: &mut Syncer, what: &str) -> Result<()> {
     syncer.kill()?;
     let started = Instant::now();
     syncer.respawn()?;
@@ -133,7 +132,7 @@ async fn restarted(syncer: &mut Syncer, what: &str) -> Result<()> {
         .await?;
     let took = started.elapsed();
     println!(
-        "{what}: killed, and {:.2} s later it has written",
+        "{what}: first batch {:.2} s after a kill",
         took.as_secs_f64()
     );
     ensure!(
@@ -146,16 +145,16 @@ async fn restarted(syncer: &mut Syncer, what: &str) -> Result<()> {
 
 /// Attaches under load to a large primary whose raft log is compacted.
 async fn large(version: Version) -> Result<()> {
-    let keys = setting("ETCD_SYNCER_TEST_KEYS", 1_000_000);
+    let keys = setting("KEYS", 1_000_000)?;
     println!("{version:?}: {keys} keys of {VALUE_BYTES} bytes");
     let quota = ["--quota-backend-bytes", "8589934592"];
-    let primary = Cluster::builder(version)
-        .snapshot_count(1_000)
-        .extra_args(quota)
-        .start()
-        .await?;
-    let standby = Cluster::builder(version).extra_args(quota).start().await?;
+    let cluster = || Cluster::builder(version).extra_args(quota);
+    let (primary, standby) = clusters(cluster().snapshot_count(1_000), cluster()).await?;
     fill(&primary, keys).await?;
+    let client = primary.client().await?;
+    for _ in keys / PUTS_PER_TXN..ENTRIES_UNTIL_COMPACTED {
+        put_last(&client).await?;
+    }
     let load = Load::start(&primary, 500, keys);
     let (mut syncer, took) = attach_within(
         &primary,
@@ -179,40 +178,37 @@ async fn large(version: Version) -> Result<()> {
         status["lag"], status["snapshot"]
     );
     println!("{version:?}: {}", status["primary_state"]);
-    restarted(&mut syncer, &format!("{version:?}")).await?;
+    measure_restart(&mut syncer, &format!("{version:?}")).await?;
     let writes = load.stop().await?;
-    equal(&primary, &standby, &syncer).await?;
+    wait_equal(&primary, &standby, &syncer).await?;
     let count = syncer.installations()?.len();
     println!("{version:?}: equal after {writes} writes meanwhile, {count} snapshots");
-    ensure!(count == 1, "a second snapshot: {}", syncer.log()?);
+    ensure!(
+        count == 1,
+        "{count} snapshots instead of one: {}",
+        syncer.log()?
+    );
     Ok(())
 }
 
 /// Stops the instance for a minute under 2,000 writes/s, and expects this number of snapshots.
-async fn away(version: Version, expected: usize) -> Result<()> {
-    let (keys, changing) = (200_000, 20_000);
+async fn long_outage(version: Version, expected: usize) -> Result<()> {
+    let (keys, changing) = (setting("KEYS", 200_000)?, 20_000);
     let mut builder = Cluster::builder(version).members(3);
     if expected == 0 {
         // A minute of writes exceeds what etcd 3.5 retains by default.
         builder = builder.snapshot_count(200_000);
     }
-    let primary = builder.start().await?;
-    let standby = Cluster::builder(version).start().await?;
+    let (primary, standby) = clusters(builder, version).await?;
     fill(&primary, keys).await?;
-    let (mut syncer, _) = attach_within(
-        &primary,
-        Syncer::builder(&primary, &standby)?,
-        Duration::from_secs(60),
-    )
-    .await?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
     // A leader postpones log compaction for 30 seconds after it has sent a snapshot.
     tokio::time::sleep(Duration::from_secs(32)).await;
     let before = syncer.installations()?.len();
     let load = Load::start(&primary, 2_000, changing);
     tokio::time::sleep(Duration::from_secs(3)).await;
     syncer.kill()?;
-    let seconds = setting("ETCD_SYNCER_TEST_AWAY_SECONDS", 60);
-    tokio::time::sleep(Duration::from_secs(seconds as u64)).await;
+    tokio::time::sleep(outage_duration(60)?).await;
     let started = Instant::now();
     syncer.respawn()?;
     syncer
@@ -227,7 +223,7 @@ async fn away(version: Version, expected: usize) -> Result<()> {
         started.elapsed().as_secs_f64()
     );
     let writes = load.stop().await?;
-    equal(&primary, &standby, &syncer).await?;
+    wait_equal(&primary, &standby, &syncer).await?;
     let snapshots = syncer.installations()?.split_off(before);
     println!(
         "{version:?}: equal after {writes} writes; {}",
@@ -255,16 +251,16 @@ async fn away(version: Version, expected: usize) -> Result<()> {
 /// Stops the instance until the raft log is compacted, at a write rate that allows exact replay.
 /// Afterwards every field of every key must be as if there had been no outage, except for up to two
 /// keys whose revisions were merged.
-async fn exact_after(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).start();
-    let standby = Cluster::builder(Version::V3_6).start();
-    let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+async fn exact_replay_after_outage(version: Version) -> Result<()> {
+    let Pair {
+        mut syncer,
+        primary,
+        standby,
+    } = Pair::start(version, Version::V3_6).await?;
     let load = Load::start(&primary, 500, 2_000);
     tokio::time::sleep(Duration::from_secs(5)).await;
     syncer.kill()?;
-    let seconds = setting("ETCD_SYNCER_TEST_AWAY_SECONDS", 300);
-    tokio::time::sleep(Duration::from_secs(seconds as u64)).await;
+    tokio::time::sleep(outage_duration(300)?).await;
     let started = Instant::now();
     syncer.respawn()?;
     let is_close = |status: &Value| {
@@ -279,7 +275,7 @@ async fn exact_after(version: Version) -> Result<()> {
     let (revision, keys, copies) = at_one_revision(&one, &other, EQUAL_WITHIN).await?;
     let installations = syncer.installations()?;
     println!("{version:?}: {writes} writes, both at revision {revision}; {installations:?}");
-    ensure!(!installations.is_empty(), "the log was not cut");
+    ensure!(!installations.is_empty(), "the raft log was not compacted");
     // If the last entry before the kill had no revision, writing it used up a standby revision, and
     // two revisions were then merged.
     let merged = merged(&keys, &copies)?;
@@ -288,17 +284,11 @@ async fn exact_after(version: Version) -> Result<()> {
 }
 
 /// Restarts all members one after the other under 1,000 writes/s.
-async fn rolling(version: Version) -> Result<()> {
+async fn rolling_restart(version: Version) -> Result<()> {
     let keys = 20_000;
-    let mut primary = Cluster::builder(version).members(3).start().await?;
-    let standby = Cluster::builder(version).start().await?;
+    let (mut primary, standby) = clusters(Cluster::builder(version).members(3), version).await?;
     fill(&primary, keys).await?;
-    let (syncer, _) = attach_within(
-        &primary,
-        Syncer::builder(&primary, &standby)?,
-        Duration::from_secs(60),
-    )
-    .await?;
+    let syncer = attach(&primary, &standby, &[]).await?;
     let before = syncer.installations()?.len();
     let load = Load::start(&primary, 1_000, keys);
     for member in 0..primary.size() {
@@ -308,7 +298,7 @@ async fn rolling(version: Version) -> Result<()> {
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
     let writes = load.stop().await?;
-    equal(&primary, &standby, &syncer).await?;
+    wait_equal(&primary, &standby, &syncer).await?;
     let snapshots = syncer.installations()?.split_off(before);
     let count = snapshots.len();
     println!("{version:?}: equal after {writes} writes and three restarts, {count} snapshots");
@@ -328,8 +318,17 @@ macro_rules! soak {
 soak!(a_large_primary_is_attached_3_4, large(Version::V3_4));
 soak!(a_large_primary_is_attached_3_6, large(Version::V3_6));
 soak!(a_large_primary_is_attached_3_7, large(Version::V3_7));
-soak!(long_outage_needs_a_snapshot_3_7, away(Version::V3_7, 1));
-soak!(long_outage_needs_no_snapshot_3_5, away(Version::V3_5, 0));
-soak!(revisions_survive_an_outage_3_7, exact_after(Version::V3_7));
-soak!(a_rolling_restart_3_6, rolling(Version::V3_6));
-soak!(a_rolling_restart_3_7, rolling(Version::V3_7));
+soak!(
+    long_outage_needs_a_snapshot_3_7,
+    long_outage(Version::V3_7, 1)
+);
+soak!(
+    long_outage_needs_no_snapshot_3_5,
+    long_outage(Version::V3_5, 0)
+);
+soak!(
+    revisions_survive_an_outage_3_7,
+    exact_replay_after_outage(Version::V3_7)
+);
+soak!(a_rolling_restart_3_6, rolling_restart(Version::V3_6));
+soak!(a_rolling_restart_3_7, rolling_restart(Version::V3_7));

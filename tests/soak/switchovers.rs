@@ -10,8 +10,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::harness::{
-    Cluster, Syncer, Version, attach, report, wait_phase, wait_same_keys_and_values,
+    Cluster, Syncer, Version, attach, clusters, report, wait_phase, wait_same_keys_and_values,
 };
+use crate::settings::setting;
 
 /// The default of `ETCD_SYNCER_TEST_SWITCHES`. Every second switchover is a failback.
 const SWITCHES: usize = 20;
@@ -27,7 +28,7 @@ type Acknowledged = Arc<Mutex<Vec<u64>>>;
 
 /// The time of the last acknowledged write, and the longest gap between two since the last reset.
 #[derive(Debug)]
-struct Pulse {
+struct WriteGaps {
     last: Instant,
     longest: Duration,
 }
@@ -36,18 +37,18 @@ fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Writes increasing numbers at full speed to the cluster in `place`, until that is `None`.
+/// Writes increasing numbers at full speed to the cluster in `target`, until that is `None`.
 async fn write(
     writer: usize,
-    place: watch::Receiver<Option<Client>>,
+    target: watch::Receiver<Option<Client>>,
     acknowledged: Acknowledged,
-    pulse: Arc<Mutex<Pulse>>,
+    gaps: Arc<Mutex<WriteGaps>>,
 ) -> u64 {
     for number in 1.. {
         let slot = usize::try_from(number).unwrap_or(0) % SLOTS;
         let key = format!("{writer:02}/{slot:03}");
         loop {
-            let Some(client) = place.borrow().clone() else {
+            let Some(client) = target.borrow().clone() else {
                 return number;
             };
             let mut kv = client.kv_client();
@@ -58,23 +59,23 @@ async fn write(
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         lock(&acknowledged)[slot] = number;
-        let mut pulse = lock(&pulse);
-        pulse.longest = pulse.longest.max(pulse.last.elapsed());
-        pulse.last = Instant::now();
+        let mut gaps = lock(&gaps);
+        gaps.longest = gaps.longest.max(gaps.last.elapsed());
+        gaps.last = Instant::now();
     }
     0
 }
 
-struct World {
+struct Fixture {
     /// Each cluster with the instance that replicates from it, once it has been the primary.
     clusters: [(Cluster, Option<Syncer>); 2],
-    place: watch::Sender<Option<Client>>,
+    target: watch::Sender<Option<Client>>,
     acknowledged: Vec<Acknowledged>,
-    pulse: Arc<Mutex<Pulse>>,
-    folder: tempfile::TempDir,
+    gaps: Arc<Mutex<WriteGaps>>,
+    directory: tempfile::TempDir,
 }
 
-impl World {
+impl Fixture {
     /// Checks that each key has the number that was acknowledged before the read, or a later one.
     async fn check(&self, cluster: &Cluster) -> Result<()> {
         let mut client = cluster.client().await?;
@@ -112,7 +113,7 @@ impl World {
             let in_sync = |status: &serde_json::Value| status["not_in_sync"].is_null();
             syncer.wait_status("in sync", SOON, in_sync).await?;
         }
-        lock(&self.pulse).longest = Duration::ZERO;
+        lock(&self.gaps).longest = Duration::ZERO;
         let done = report("switch", &self.clusters[to].0, &args).await?;
         for step in done["steps"].as_array().context("steps")? {
             if step["seconds"].as_f64() > Some(0.3) {
@@ -125,18 +126,18 @@ impl World {
             "{done}"
         );
         let client = self.clusters[to].0.client().await?;
-        self.place.send_replace(Some(client));
+        self.target.send_replace(Some(client));
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let longest = lock(&self.pulse).longest;
+        let longest = lock(&self.gaps).longest;
         self.check(&self.clusters[to].0).await?;
 
         let urls = self.clusters[to].0.endpoints();
-        let folder = self.folder.path().display().to_string();
+        let directory = self.directory.path().display().to_string();
         let args = [
             "--back",
             "--yes",
             "--dir",
-            &folder,
+            &directory,
             "--primary-endpoints",
             &urls,
         ];
@@ -147,7 +148,7 @@ impl World {
         );
         ensure!(back["has_other_writers"] == false, "{back}");
         println!(
-            "{longest:?} without a write, of these {} s in the command; then {} revisions and {} keys back",
+            "{longest:?} without writes, {} s in the command; failback: {} revisions, {} keys",
             done["seconds_without_writes"], back["revisions"], back["keys_written"]
         );
         match self.clusters[to].1.take() {
@@ -183,44 +184,42 @@ async fn leases(client: &Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
-    let switches = std::env::var("ETCD_SYNCER_TEST_SWITCHES");
-    let switches = switches.ok().map_or(Ok(SWITCHES), |count| count.parse())?;
-    let cluster = |version| Cluster::builder(version).start();
-    let (one, other) = tokio::try_join!(cluster(Version::V3_5), cluster(Version::V3_6))?;
+    let switches = setting("SWITCHES", SWITCHES)?;
+    let (one, other) = clusters(Version::V3_5, Version::V3_6).await?;
     let first = attach(&one, &other, &[]).await?;
     leases(&one.client().await?).await?;
-    let (place, told) = watch::channel(Some(one.client().await?));
-    let pulse = Arc::new(Mutex::new(Pulse {
+    let (target, current) = watch::channel(Some(one.client().await?));
+    let gaps = Arc::new(Mutex::new(WriteGaps {
         last: Instant::now(),
         longest: Duration::ZERO,
     }));
-    let mut world = World {
+    let mut fixture = Fixture {
         clusters: [(one, Some(first)), (other, None)],
-        place,
+        target,
         acknowledged: (0..WRITERS).map(|_| Acknowledged::default()).collect(),
-        pulse,
-        folder: tempfile::tempdir()?,
+        gaps,
+        directory: tempfile::tempdir()?,
     };
     let mut writers = JoinSet::new();
-    for (writer, acknowledged) in world.acknowledged.iter().enumerate() {
+    for (writer, acknowledged) in fixture.acknowledged.iter().enumerate() {
         *lock(acknowledged) = vec![0; SLOTS];
-        let (acknowledged, pulse) = (Arc::clone(acknowledged), Arc::clone(&world.pulse));
-        writers.spawn(write(writer, told.clone(), acknowledged, pulse));
+        let (acknowledged, gaps) = (Arc::clone(acknowledged), Arc::clone(&fixture.gaps));
+        writers.spawn(write(writer, current.clone(), acknowledged, gaps));
     }
     let mut took = Vec::new();
     for round in 0..switches {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let switched = Box::pin(world.switch(round % 2)).await;
-        took.push(switched.with_context(|| format!("switch-over {round}"))?);
+        let switched = Box::pin(fixture.switch(round % 2)).await;
+        took.push(switched.with_context(|| format!("switchover {round}"))?);
     }
-    world.place.send_replace(None);
+    fixture.target.send_replace(None);
     let written: u64 = writers.join_all().await.into_iter().sum();
-    let [(one, _), (other, _)] = &world.clusters;
+    let [(one, _), (other, _)] = &fixture.clusters;
     wait_same_keys_and_values(one, other, SOON).await?;
     took.sort_unstable();
     let (median, longest) = (took[took.len() / 2], took[took.len() - 1]);
     println!(
-        "{switches} switch-overs, {written} writes, none lost; without writes: median {median} ms, \
+        "{switches} switchovers, {written} writes, none lost; without writes: median {median} ms, \
          longest {longest} ms"
     );
     Ok(())

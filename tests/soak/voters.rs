@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Cluster, Version, attach, eventually};
+use crate::harness::{Cluster, Pair, Version, eventually};
 
 /// Measures sequential puts per second, over two seconds.
 async fn rate(primary: &mut Cluster) -> Result<f64> {
@@ -21,11 +21,14 @@ async fn rate(primary: &mut Cluster) -> Result<f64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_primary_keeps_a_fifth_of_its_rate() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6);
-    let (mut primary, mut standby) =
-        tokio::try_join!(cluster().members(3).start(), cluster().start())?;
+    let primary = Cluster::builder(Version::V3_6).members(3);
     let args = ["--receive-bytes-max=16777216", "--lock-ttl=2s"];
-    let mut syncer = attach(&primary, &standby, &args).await?;
+    let pair = Pair::builder(primary, Version::V3_6).args(args);
+    let Pair {
+        mut syncer,
+        mut primary,
+        mut standby,
+    } = Box::pin(pair.start()).await?;
     let before = rate(&mut primary).await?;
     let members = primary.member_list().await?;
     let learner = members.iter().find(|member| member.is_learner());

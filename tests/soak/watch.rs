@@ -13,9 +13,10 @@ use crate::fault_proxy::{Condition, Direction, Proxies, Route};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
     Binaries, Cluster, META_PREFIX, Source, Stored, Syncer, Version, Workload, assert_aligned,
-    assert_same_keys_and_values, at_one_revision, cases, eventually, merged, put_last, read_keys,
-    report, seed, wait_in_sync, wait_same,
+    assert_same_keys_and_values, at_one_revision, cases, clusters, eventually, merged, put_last,
+    read_keys, report, seed, wait_in_sync, wait_same,
 };
+use crate::settings::outage_duration;
 
 const SOON: Duration = Duration::from_secs(120);
 const ROUTE: Route = Route::ToPrimaryClients;
@@ -25,7 +26,7 @@ async fn revision(client: &Client) -> Result<i64> {
     Ok(response.header().context("a header")?.revision())
 }
 
-async fn watching(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<Syncer> {
+async fn start_watching(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<Syncer> {
     seed(primary, standby, &["--source=watch"]).await?;
     let mut syncer = Syncer::builder(primary, standby)?
         .source(Source::Watch)
@@ -35,9 +36,9 @@ async fn watching(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
     Ok(syncer)
 }
 
-async fn pair(from: Version, members: usize, to: Version) -> Result<(Cluster, Cluster)> {
+async fn start_clusters(from: Version, members: usize, to: Version) -> Result<(Cluster, Cluster)> {
     let builder = |version| Cluster::builder(version).log_level("error");
-    tokio::try_join!(builder(from).members(members).start(), builder(to).start())
+    clusters(builder(from).members(members), builder(to)).await
 }
 
 /// Runs a random workload while each kind of fault occurs twice. The primary is compacted at the
@@ -96,7 +97,7 @@ async fn faults(
 }
 
 async fn differential(from: Version, to: Version) -> Result<()> {
-    let (mut primary, mut standby) = pair(from, 3, to).await?;
+    let (mut primary, mut standby) = start_clusters(from, 3, to).await?;
     Workload::new(1).operations(300).run(&primary).await?;
     let (mut proxies, dump) = (Proxies::default(), tempfile::NamedTempFile::new()?);
     let urls = proxies
@@ -109,7 +110,7 @@ async fn differential(from: Version, to: Version) -> Result<()> {
         "--dump-state",
         dump.path().to_str().context("a path")?,
     ];
-    let mut syncer = watching(&primary, &mut standby, &args).await?;
+    let mut syncer = start_watching(&primary, &mut standby, &args).await?;
     for overtakes in [false, true] {
         let played = Box::pin(faults(
             (&mut primary, &standby),
@@ -119,20 +120,21 @@ async fn differential(from: Version, to: Version) -> Result<()> {
         ))
         .await;
         played.with_context(|| syncer.log().unwrap_or_default())?;
-        let (ours, theirs) = (primary.client().await?, standby.client().await?);
+        let (primary_client, standby_client) = (primary.client().await?, standby.client().await?);
         // A full comparison leaves the standby a few revisions ahead. While the primary catches up,
         // the revision numbers can match although the standby's keys are older, so also wait for
         // "in sync".
         eventually("the primary's revision", SOON, async || {
             for _ in 0..5 {
-                put_last(&ours).await?;
+                put_last(&primary_client).await?;
             }
             wait_in_sync(&mut syncer, &primary).await?;
-            ensure!(revision(&ours).await? == revision(&theirs).await?);
+            ensure!(revision(&primary_client).await? == revision(&standby_client).await?);
             Ok(())
         })
         .await?;
-        let (revision, keys, copies) = at_one_revision(&ours, &theirs, SOON).await?;
+        let (revision, keys, copies) =
+            at_one_revision(&primary_client, &standby_client, SOON).await?;
         let pairs = keys.values().zip(copies.values());
         let fields = |key: &Stored| (key.create_revision, key.mod_revision, key.version);
         let later = pairs
@@ -140,7 +142,8 @@ async fn differential(from: Version, to: Version) -> Result<()> {
             .count();
         let copied = syncer.installations()?.len();
         println!(
-            "{from} -> {to}: revision {revision}, {copied} comparisons, {later} of {} keys with other revisions",
+            "{from} -> {to}: revision {revision}, {copied} comparisons, {later} of {} keys with \
+             different revisions",
             keys.len()
         );
         let is_exact = later == 0 && syncer.status().await?["revision"]["merged"].is_null();
@@ -200,10 +203,10 @@ async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> R
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
     let builder = Cluster::builder(Version::V3_4).extra_args(["--max-request-bytes=10000000"]);
-    let (primary, mut standby) = tokio::try_join!(builder.clone().start(), builder.start())?;
+    let (primary, mut standby) = clusters(builder.clone(), builder).await?;
     let mut proxies = Proxies::default();
     let url = proxies.open(ROUTE, &primary.client_endpoints()[0]).await?;
-    let mut syncer = watching(&primary, &mut standby, &["--primary-endpoints", &url]).await?;
+    let mut syncer = start_watching(&primary, &mut standby, &["--primary-endpoints", &url]).await?;
     let mut client = primary.client().await?;
     for trial in 1..=4 {
         proxies.set(
@@ -222,11 +225,9 @@ async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
         put_last(&client).await?;
         let status = wait_in_sync(&mut syncer, &primary).await?;
         assert_same_keys_and_values(&primary, &standby).await?;
-        if status["source"]["figures"]["gaps"] != 0 {
-            println!(
-                "trial {trial}: {:?}",
-                syncer.log()?.lines().find(|line| line.contains("skipped"))
-            );
+        let gaps = status["source"]["figures"]["gaps"].as_u64();
+        if gaps.context("no count of gaps")? > 0 {
+            println!("trial {trial}: {}", status["source"]["figures"]);
             return Ok(());
         }
     }
@@ -239,8 +240,8 @@ async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_is_closed_while_the_standby_is_stalled() -> Result<()> {
-    let (primary, mut standby) = pair(Version::V3_6, 1, Version::V3_6).await?;
-    let mut syncer = watching(
+    let (primary, mut standby) = start_clusters(Version::V3_6, 1, Version::V3_6).await?;
+    let mut syncer = start_watching(
         &primary,
         &mut standby,
         &["--receive-bytes-max=16MiB", "--exact-replay-max=1h"],
@@ -251,7 +252,7 @@ async fn watch_is_closed_while_the_standby_is_stalled() -> Result<()> {
     let is_closed = |status: &serde_json::Value| {
         status["lag"]["unknown"]
             .to_string()
-            .contains("the watch is closed")
+            .contains("--receive-bytes-max")
     };
     syncer
         .wait_status("a closed watch", SOON, is_closed)
@@ -285,30 +286,33 @@ async fn watch_is_closed_while_the_standby_is_stalled() -> Result<()> {
 /// stall the primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
-    let (primary, mut standby) = pair(Version::V3_6, 1, Version::V3_6).await?;
-    let mut syncer = watching(&primary, &mut standby, &[]).await?;
+    let (primary, mut standby) = start_clusters(Version::V3_6, 1, Version::V3_6).await?;
+    let mut syncer = start_watching(&primary, &mut standby, &[]).await?;
     let (client, started) = (primary.client().await?, Instant::now());
     syncer.kill()?;
-    let alone = load(&client, 256, |_| started.elapsed().as_secs() >= 60).await?;
+    let outage = outage_duration(60)?;
+    let alone = load(&client, 256, |_| started.elapsed() >= outage).await?;
     let behind = revision(&client).await?;
     syncer.respawn()?;
-    let beside = load(&client, 256, |_| started.elapsed().as_secs() >= 90).await?;
-    let (written, rested) = (revision(&client).await? - behind, Instant::now());
+    let end = outage + Duration::from_secs(30);
+    let catching_up = load(&client, 256, |_| started.elapsed() >= end).await?;
+    let (written, load_stopped) = (revision(&client).await? - behind, Instant::now());
     println!(
-        "{behind} revisions behind; longest put alone {alone:?}, and of the {written} in the next 30 s {beside:?}"
+        "{behind} revisions behind; slowest put: {alone:?} during the outage, \
+         {catching_up:?} among the {written} of the next 30 s"
     );
-    ensure!(beside < (3 * alone).max(Duration::from_secs(1)));
+    ensure!(catching_up < (3 * alone).max(Duration::from_secs(1)));
     let status = wait_in_sync(&mut syncer, &primary).await?;
     println!(
         "in sync {:?} after the load: {}",
-        rested.elapsed(),
+        load_stopped.elapsed(),
         status["source"]["figures"]
     );
     assert_same_keys_and_values(&primary, &standby).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the folder of an etcd 3.3 in ETCD_SYNCER_TEST_ETCD_3_3"]
+#[ignore = "needs the directory of etcd 3.3 in ETCD_SYNCER_TEST_ETCD_3_3"]
 async fn etcd_3_3_moves_to_3_7() -> Result<()> {
     let directory = PathBuf::from(std::env::var("ETCD_SYNCER_TEST_ETCD_3_3")?);
     let binaries = Binaries {
@@ -318,13 +322,15 @@ async fn etcd_3_3_moves_to_3_7() -> Result<()> {
         version: "3.3".to_owned(),
     };
     for is_root in [true, false] {
+        // etcd 3.3 has no flag that disables fsync.
         let primary = Cluster::builder(Version::V3_4)
+            .with_fsync()
             .start_from(binaries.clone())
             .await?;
         let mut standby = Cluster::builder(Version::V3_7).start().await?;
         Workload::new(1).run(&primary).await?;
         let mut syncer = if is_root {
-            watching(&primary, &mut standby, &[]).await?
+            start_watching(&primary, &mut standby, &[]).await?
         } else {
             seed_as_reader(&primary, &mut standby).await?;
             Syncer::builder(&primary, &standby)?
@@ -340,7 +346,7 @@ async fn etcd_3_3_moves_to_3_7() -> Result<()> {
         ensure!(done["clients"] == "same", "{done}");
         ensure!(
             put_last(&primary.client().await?).await.is_err(),
-            "it is frozen"
+            "the old primary accepts writes"
         );
     }
     Ok(())
@@ -373,7 +379,7 @@ async fn seed_as_reader(primary: &Cluster, standby: &mut Cluster) -> Result<()> 
             .await?
             .users()
             .is_empty(),
-        "it was a snapshot"
+        "the seed file has users, so it was made from a snapshot"
     );
     primary
         .etcdctl(&["--user=root:word", "auth", "disable"])

@@ -3,33 +3,33 @@
 
 use anyhow::Result;
 
-use super::{EITHER, end, one, work_for};
-use crate::harness::{Scene, Version};
+use super::{EITHER, cluster, finish, run_load_for, start};
+use crate::harness::Version;
 
 /// `--force-new-cluster` removes all other members, including the learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_resumes_after_force_new_cluster() -> Result<()> {
-    let primary = one(Version::V3_5).members(3);
-    let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
-    work_for(3).await;
+    let primary = cluster(Version::V3_5).members(3);
+    let mut scene = start(primary, Version::V3_7).await?;
+    run_load_for(3).await;
     let leader = scene.primary.leader().await?;
     scene.primary.force_new_cluster((leader + 1) % 3).await?;
     scene.start_load().await?;
-    work_for(3).await;
+    run_load_for(3).await;
     scene.readd_learner_and_restart().await?;
-    end("--force-new-cluster", scene, None).await
+    finish("--force-new-cluster", scene, None).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
-    let primary = one(Version::V3_6).members(3);
-    let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
+    let primary = cluster(Version::V3_6).members(3);
+    let mut scene = start(primary, Version::V3_7).await?;
     for old in 0..3 {
         let id = scene.primary.member_id(old)?;
         scene.primary.remove_member(id).await?;
         scene.primary.add_member().await?;
         scene.start_load().await?;
-        work_for(3).await;
+        run_load_for(3).await;
     }
     // No member is left at the originally configured URLs.
     scene.stop_instance().await?;
@@ -41,23 +41,23 @@ async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
     scene
         .syncer
         .add_arg(format!("--primary-endpoints={clients}"));
-    work_for(3).await;
+    run_load_for(3).await;
     scene.syncer.respawn()?;
-    end("all members replaced", scene, None).await
+    finish("all members replaced", scene, None).await
 }
 
 /// The restored member reports its own outdated state, not the cluster's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_continues_when_one_member_is_restored() -> Result<()> {
-    let primary = one(Version::V3_5).members(3);
-    let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
+    let primary = cluster(Version::V3_5).members(3);
+    let mut scene = start(primary, Version::V3_7).await?;
     let directory = tempfile::tempdir()?;
     let copy = directory.path().join("copy");
     let member = (scene.primary.leader().await? + 1) % 3;
     scene.primary.stop(member).await?;
     scene.primary.copy_files(member, &copy)?;
     scene.primary.restart(member).await?;
-    work_for(5).await;
+    run_load_for(5).await;
     scene.primary.stop(member).await?;
     scene.primary.restore_files(member, &copy)?;
     // Restart the leader. If it remembered what the member had acknowledged, its heartbeat would
@@ -66,26 +66,26 @@ async fn replication_continues_when_one_member_is_restored() -> Result<()> {
     scene.primary.stop(leader).await?;
     scene.primary.restart(leader).await?;
     scene.primary.restart(member).await?;
-    work_for(10).await;
-    end("one member put back alone", scene, None).await
+    run_load_for(10).await;
+    finish("one member restored", scene, None).await
 }
 
 /// An operator starts a clone of the primary, for example for testing. The clone has the same ids,
 /// and can reach the learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clone_of_the_primary_does_not_corrupt_the_standby() -> Result<()> {
-    let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
+    let mut scene = start(Version::V3_6, Version::V3_7).await?;
     let directory = tempfile::tempdir()?;
-    work_for(2).await;
+    run_load_for(2).await;
     scene.stop_load();
-    work_for(4).await;
+    run_load_for(4).await;
     scene.primary.stop(0).await?;
     let files = directory.path().join("copy");
     scene.primary.copy_files(0, &files)?;
     scene.primary.restart(0).await?;
     let copy = scene.primary.run_copy(0, &files)?;
     scene.start_load().await?;
-    work_for(15).await;
+    run_load_for(15).await;
     drop(copy);
-    end("a copy of the primary", scene, EITHER).await
+    finish("a clone of the primary", scene, EITHER).await
 }

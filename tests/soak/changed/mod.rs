@@ -14,38 +14,45 @@ use anyhow::{Result, ensure};
 
 use crate::harness::{Cluster, ClusterBuilder, Scene, SceneOutcome, Version};
 
-/// The duration of a long outage.
-const MINUTES: Duration = Duration::from_secs(120);
-
-/// An argument for `end` that accepts both outcomes: no halt, or a halt for any reason.
+/// An argument for `finish` that accepts both outcomes: no halt, or a halt for any reason.
 const EITHER: Option<&str> = Some("");
 
-fn one(version: Version) -> ClusterBuilder {
+fn cluster(version: Version) -> ClusterBuilder {
     Cluster::builder(version)
 }
 
-async fn work_for(seconds: u64) {
+async fn start(
+    primary: impl Into<ClusterBuilder>,
+    standby: impl Into<ClusterBuilder>,
+) -> Result<Scene> {
+    Box::pin(Scene::begin(primary.into(), standby.into(), &[])).await
+}
+
+async fn run_load_for(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }
 
-/// Finishes a scene and prints its outcome. If a halt is expected, `halts` is text that its message
-/// must contain.
-async fn end(name: &str, scene: Scene, halts: Option<&str>) -> Result<()> {
-    let end = Box::pin(scene.end()).await?;
-    let (how, seen) = match &end {
+/// Finishes a scene and prints its outcome. If a halt is expected, `halts` is a command or an id
+/// that its message must contain.
+async fn finish(name: &str, scene: Scene, halts: Option<&str>) -> Result<()> {
+    let outcome = Box::pin(scene.end()).await?;
+    let (result, seen) = match &outcome {
         SceneOutcome::Equal(seen) => ("equal", seen),
         SceneOutcome::Halted(reason, seen) => (reason.as_str(), seen),
     };
     println!(
-        "{name}: {how}\n{}seconds: {} in sync, {} not; {} equal, {} different, {} unknown\n",
+        "{name}: {result}\n{}seconds: {} in sync, {} not; {} equal, {} different, {} unknown\n",
         seen.timeline, seen.in_sync, seen.not_in_sync, seen.equal, seen.different, seen.unknown
     );
     match halts {
         None => ensure!(
-            matches!(end, SceneOutcome::Equal(_)),
-            "{name} halted: {how}"
+            matches!(outcome, SceneOutcome::Equal(_)),
+            "{name} halted: {result}"
         ),
-        Some(words) => ensure!(how.contains(words), "{name}: no {words:?} in {how:?}"),
+        Some(expected) => ensure!(
+            result.contains(expected),
+            "{name}: no {expected:?} in {result:?}"
+        ),
     }
     Ok(())
 }

@@ -24,12 +24,12 @@ type voted struct {
 	Errors   map[string]int `json:"errors"`
 }
 
-func holdElection(ctx context.Context, enter sessions) (*vote, error) {
+func holdElection(ctx context.Context, newSession sessions) (*vote, error) {
 	v := &vote{won: make(chan struct{}), errors: map[string]int{}}
 	var all [3]*concurrency.Session
 	for i := range all {
 		var err error
-		if all[i], err = enter(); err != nil {
+		if all[i], err = newSession(); err != nil {
 			return nil, err
 		}
 	}
@@ -56,9 +56,9 @@ func (v *vote) campaign(ctx context.Context, candidate *concurrency.Election) {
 
 func (v *vote) observe(ctx context.Context, observer *concurrency.Election) {
 	for ctx.Err() == nil {
-		for answer := range observer.Observe(ctx) {
+		for response := range observer.Observe(ctx) {
 			v.mu.Lock()
-			v.observed = append(v.observed, string(answer.Kvs[0].Value))
+			v.observed = append(v.observed, string(response.Kvs[0].Value))
 			v.mu.Unlock()
 		}
 		if ctx.Err() == nil {
@@ -75,7 +75,7 @@ func (v *vote) failed(call string, err error) {
 }
 
 func (v *vote) until(is func() bool) error {
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(10 * time.Millisecond) {
+	for started := time.Now(); time.Since(started) < patience; time.Sleep(10 * time.Millisecond) {
 		v.mu.Lock()
 		now := is()
 		v.mu.Unlock()
@@ -86,7 +86,7 @@ func (v *vote) until(is func() bool) error {
 	return errLate
 }
 
-// end lets the leader speak and resign; then the candidate must lead.
+// end makes the leader proclaim a value and resign; the candidate must then be elected.
 func (v *vote) end(ctx context.Context) voted {
 	seen := func(value string) func() bool {
 		return func() bool { return len(v.observed) > 0 && v.observed[len(v.observed)-1] == value }

@@ -28,18 +28,18 @@ type lock struct {
 type locked struct {
 	IsOwner      bool           `json:"is_owner"`
 	SessionEnded bool           `json:"session_ended"`
-	Early        int            `json:"early"` // Who got it before its holder let go.
-	Got          int            `json:"got"`   // Who got it afterwards.
+	Early        int            `json:"early"` // Waiters that acquired it before its release.
+	Got          int            `json:"got"`   // Waiters that acquired it afterwards.
 	MostOwners   int            `json:"most_owners"`
-	Millis       int64          `json:"ms"` // Until the last one had got it.
+	Millis       int64          `json:"ms"` // Until the last waiter acquired it.
 	Errors       map[string]int `json:"errors"`
 }
 
-// holdLock returns once waiters wait for it; each gets a client of its own.
-func holdLock(ctx context.Context, enter sessions, name string, waiters int) (*lock, error) {
+// holdLock acquires a lock, and returns once the waiters are queued, each with its own client.
+func holdLock(ctx context.Context, newSession sessions, name string, waiters int) (*lock, error) {
 	l := &lock{name: name, errors: map[string]int{}}
 	var err error
-	if l.session, err = enter(); err != nil {
+	if l.session, err = newSession(); err != nil {
 		return nil, err
 	}
 	l.mutex = concurrency.NewMutex(l.session, name)
@@ -48,7 +48,7 @@ func holdLock(ctx context.Context, enter sessions, name string, waiters int) (*l
 	}
 	l.own()
 	for range waiters {
-		session, err := enter()
+		session, err := newSession()
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +59,7 @@ func holdLock(ctx context.Context, enter sessions, name string, waiters int) (*l
 }
 
 func (l *lock) queued(ctx context.Context, client *clientv3.Client, count int) error {
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(10 * time.Millisecond) {
+	for started := time.Now(); time.Since(started) < patience; time.Sleep(10 * time.Millisecond) {
 		found, err := client.Get(ctx, l.name+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
 			return err
@@ -68,7 +68,7 @@ func (l *lock) queued(ctx context.Context, client *clientv3.Client, count int) e
 			return nil
 		}
 	}
-	return errors.New("nobody waits for " + l.name)
+	return errors.New("no waiters for " + l.name)
 }
 
 func (l *lock) own() {
@@ -78,7 +78,7 @@ func (l *lock) own() {
 	}
 }
 
-// wait tries until it gets the lock, and lets go soon.
+// wait retries until it acquires the lock, and releases it shortly afterwards.
 func (l *lock) wait(ctx context.Context, session *concurrency.Session) {
 	defer l.waiting.Done()
 	mutex := concurrency.NewMutex(session, l.name)
@@ -107,14 +107,14 @@ func (l *lock) failed(call string, err error) {
 	l.errors[call+": "+err.Error()]++
 }
 
-// die ends the holder without a word: only its lease lets go of the lock.
+// die simulates a crash of the holder: the lock is released only when its lease expires.
 func (l *lock) die() {
 	l.session.Orphan()
 	l.owners.Add(-1)
 	l.letGo = time.Now()
 }
 
-// end lets go, unless the holder is dead, and waits until all have had it.
+// end releases the lock, unless the holder is dead, and waits until every waiter has acquired it.
 func (l *lock) end(ctx context.Context, client *clientv3.Client) locked {
 	var result locked
 	if l.letGo.IsZero() {

@@ -1,14 +1,14 @@
-// Clients as programs in the field have them, with the official client of etcd: watches, sessions,
-// locks, an election and a writer, all by one address that is moved to another cluster.
+// Clients runs typical applications with the official etcd client: watches, sessions, locks, an
+// election and a writer. All connect through one address, which is moved to another cluster.
 //
 //	clients [-cacert FILE,..] [-user NAME:PASSWORD] [-ttl SECONDS] PRIMARY
 //
-// takes these lines on stdin, and answers each with one of JSON:
+// It reads these commands from stdin, and responds to each with a line of JSON:
 //
-//	burst COUNT   many changes by 16 goroutines, by the primary's own address
-//	cut           watches lose touch, and bursts go on
-//	move STANDBY  the address leads there
-//	end           everybody lets go; what each has seen
+//	burst COUNT   write from 16 goroutines, directly to the primary
+//	cut           disconnect the watches; bursts still work
+//	move STANDBY  redirect the address to the standby
+//	end           release all locks, and report what each client observed
 package main
 
 import (
@@ -32,7 +32,7 @@ import (
 )
 
 const (
-	// How long anything may take that should happen.
+	// The timeout for any expected event.
 	patience = 20 * time.Second
 	// Keys that change before the move, and those that do not.
 	changes = "changes/"
@@ -41,14 +41,14 @@ const (
 
 var (
 	errEnded = errors.New("the channel was closed")
-	errEarly = errors.New("won while another one leads")
+	errEarly = errors.New("elected while another candidate was the leader")
 	errLate  = fmt.Errorf("nothing within %v", patience)
 )
 
-// sessions makes one, with a client of its own.
+// sessions creates a session with its own client.
 type sessions func() (*concurrency.Session, error)
 
-// access is what lets clients in.
+// access has the connection settings and credentials.
 type access struct {
 	scheme   string
 	tls      *tls.Config
@@ -71,7 +71,7 @@ func (a access) connect(address string) (*clientv3.Client, error) {
 func parse() (access, string) {
 	ca := flag.String("cacert", "", "CAs of both clusters, separated by commas")
 	user := flag.String("user", "", "name and password of a user")
-	ttl := flag.Int("ttl", 10, "seconds until the session of a dead client ends")
+	ttl := flag.Int("ttl", 10, "seconds until the session of a dead client expires")
 	flag.Parse()
 	a := access{scheme: "http://", ttl: *ttl}
 	a.user, a.password, _ = strings.Cut(*user, ":")
@@ -94,8 +94,8 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	answer := json.NewEncoder(os.Stdout)
-	answer.Encode("ready")
+	output := json.NewEncoder(os.Stdout)
+	output.Encode("ready")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var result any
 		verb, argument, _ := strings.Cut(lines.Text(), " ")
@@ -111,11 +111,11 @@ func main() {
 		case "end":
 			result, err = world.end()
 		default:
-			err = fmt.Errorf("no such verb: %q", verb)
+			err = fmt.Errorf("unknown command: %q", verb)
 		}
 		if err != nil {
 			log.Fatalf("%s: %v", verb, err)
 		}
-		answer.Encode(result)
+		output.Encode(result)
 	}
 }

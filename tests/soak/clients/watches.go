@@ -10,38 +10,38 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// event is a change as a watch tells it. Values are never written twice.
+// event is a change as a watch delivers it. Values are never written twice.
 type event struct {
 	key, state string // The state is the value, or "deleted".
 	revision   int64
 }
 
-// watch keeps what it was told of all keys below a prefix.
+// watch records the events of all keys under a prefix.
 type watch struct {
 	mu       sync.Mutex
 	events   []event
-	complete int64 // It has been told everything up to this revision.
+	complete int64 // All events up to this revision were received.
 	err      error
 	ended    bool
 }
 
-// start returns once the cluster watches. From revision 0 it begins now.
+// startWatch returns once the watch is created. Revision 0 means the current revision.
 func startWatch(ctx context.Context, client *clientv3.Client, prefix string, from int64) *watch {
 	w := &watch{}
 	created := make(chan struct{})
-	answers := client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(from),
+	responses := client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(from),
 		clientv3.WithCreatedNotify())
 	go func() {
-		for answer := range answers {
-			if answer.Created {
-				// It comes again after each connection.
+		for response := range responses {
+			if response.Created {
+				// Created is repeated after each reconnection.
 				select {
 				case <-created:
 				default:
 					close(created)
 				}
 			}
-			w.add(answer)
+			w.add(response)
 		}
 		w.mu.Lock()
 		w.ended = true
@@ -54,16 +54,16 @@ func startWatch(ctx context.Context, client *clientv3.Client, prefix string, fro
 	return w
 }
 
-func (w *watch) add(answer clientv3.WatchResponse) {
+func (w *watch) add(response clientv3.WatchResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := answer.Err(); err != nil {
+	if err := response.Err(); err != nil {
 		w.err = err
 	}
-	if answer.IsProgressNotify() {
-		w.complete = answer.Header.Revision
+	if response.IsProgressNotify() {
+		w.complete = response.Header.Revision
 	}
-	for _, e := range answer.Events {
+	for _, e := range response.Events {
 		state := string(e.Kv.Value)
 		if e.Type == clientv3.EventTypeDelete {
 			state = "deleted"
@@ -72,9 +72,9 @@ func (w *watch) add(answer clientv3.WatchResponse) {
 	}
 }
 
-// until waits for a change of key, or the end of the watch, and returns what came before.
+// until waits for a change of key, or the end of the watch, and returns the earlier events.
 func (w *watch) until(key string) ([]event, error) {
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(10 * time.Millisecond) {
+	for started := time.Now(); time.Since(started) < patience; time.Sleep(10 * time.Millisecond) {
 		w.mu.Lock()
 		events, err, ended := w.events, w.err, w.ended
 		w.mu.Unlock()
@@ -87,17 +87,17 @@ func (w *watch) until(key string) ([]event, error) {
 			return events, fmt.Errorf("the watch ended: %w", err)
 		}
 	}
-	return w.events, fmt.Errorf("%s did not come within %v", key, patience)
+	return w.events, fmt.Errorf("%s did not arrive within %v", key, patience)
 }
 
-// watched compares what a watch was told with what happened.
+// watched compares the events of a watch with the actual history.
 type watched struct {
 	Error    string   `json:"error,omitempty"`
 	Events   int      `json:"events"`
-	Stale    int      `json:"stale"`    // Keys whose last state was never told.
-	Skipped  int      `json:"skipped"`  // States before the last one that were never told.
-	Repeated int      `json:"repeated"` // States told although they were known.
-	Back     int      `json:"back"`     // Events that came after a later one.
+	Stale    int      `json:"stale"`    // Keys whose last state was never received.
+	Skipped  int      `json:"skipped"`  // States before the last one that were never received.
+	Repeated int      `json:"repeated"` // States that were received twice.
+	Back     int      `json:"back"`     // Events that arrived after a later one.
 	Unknown  int      `json:"unknown"`  // States that the key did not have then.
 	Examples []string `json:"examples,omitempty"`
 }
@@ -109,9 +109,9 @@ func (w *watched) note(count *int, what string, e event) {
 	}
 }
 
-func compare(happened, told []event) watched {
-	result := watched{Events: len(told)}
-	states := map[string][]event{} // Of each key, without what was told already.
+func compare(happened, received []event) watched {
+	result := watched{Events: len(received)}
+	states := map[string][]event{} // The states of each key that were not received yet.
 	for _, e := range happened {
 		all := states[e.key]
 		if len(all) == 0 || all[len(all)-1].state != e.state {
@@ -120,7 +120,7 @@ func compare(happened, told []event) watched {
 	}
 	known := map[string]string{}
 	revision := int64(0)
-	for _, e := range told {
+	for _, e := range received {
 		if e.revision < revision {
 			result.note(&result.Back, "back", e)
 		}

@@ -11,13 +11,13 @@ import (
 	"etcd-syncer/clients/forwarder"
 )
 
-// world is all clients of one address.
+// world has all clients that share one address.
 type world struct {
 	ctx     context.Context
 	access  access
 	address *forwarder.Forwarder
-	watches *forwarder.Forwarder // A second one, for those that fall behind.
-	direct  *clientv3.Client     // To the primary, whatever becomes of the address.
+	watches *forwarder.Forwarder // A second address, for the watches that fall behind.
+	direct  *clientv3.Client     // Always connects to the primary.
 	client  *clientv3.Client
 	bursts  int
 	moved   time.Time
@@ -26,8 +26,8 @@ type world struct {
 	writer         *writer
 	held, orphaned *lock
 	vote           *vote
-	happened       []event // The primary's own account of the changes.
-	last           int64   // Its last revision.
+	happened       []event // The primary's history.
+	last           int64   // The primary's last revision.
 }
 
 type report struct {
@@ -39,7 +39,7 @@ type report struct {
 	Election voted   `json:"election"`
 }
 
-// begin returns once each of them has what it wants.
+// begin returns once every client is established.
 func begin(ctx context.Context, access access, primary string) (*world, error) {
 	w := &world{ctx: ctx, access: access}
 	var err error
@@ -67,22 +67,22 @@ func begin(ctx context.Context, access access, primary string) (*world, error) {
 		return nil, err
 	}
 	w.writer = startWriter(ctx, writing)
-	// The revisions of a standby that has just begun agree after a few writes.
+	// The revisions of a standby that has just started match after a few writes.
 	time.Sleep(time.Second)
-	enter := func() (*concurrency.Session, error) {
+	newSession := func() (*concurrency.Session, error) {
 		client, err := connect()
 		if err != nil {
 			return nil, err
 		}
 		return concurrency.NewSession(client, concurrency.WithTTL(access.ttl))
 	}
-	if w.held, err = holdLock(ctx, enter, "held", 3); err != nil {
+	if w.held, err = holdLock(ctx, newSession, "held", 3); err != nil {
 		return nil, err
 	}
-	if w.orphaned, err = holdLock(ctx, enter, "orphaned", 1); err != nil {
+	if w.orphaned, err = holdLock(ctx, newSession, "orphaned", 1); err != nil {
 		return nil, err
 	}
-	if w.vote, err = holdElection(ctx, enter); err != nil {
+	if w.vote, err = holdElection(ctx, newSession); err != nil {
 		return nil, err
 	}
 	return w, nil
@@ -93,7 +93,7 @@ func (w *world) burst(count int) error {
 	return burst(w.ctx, w.direct, fmt.Sprint("burst ", w.bursts), count)
 }
 
-// cut leaves the watches behind what happens from now on.
+// cut disconnects the watches, so that they fall behind.
 func (w *world) cut() {
 	w.watches.Move("")
 }
@@ -107,7 +107,7 @@ func (w *world) move(standby string) error {
 	return nil
 }
 
-// history is what a cluster itself knows of the changes; nothing if it is dead.
+// history reads the changes from a cluster, or returns nil if the cluster is down.
 func (w *world) history(client *clientv3.Client, from int64) []event {
 	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
 	defer cancel()
@@ -117,7 +117,7 @@ func (w *world) history(client *clientv3.Client, from int64) []event {
 	}
 	all := startWatch(ctx, client, changes, from)
 	for ctx.Err() == nil {
-		// It is answered once the watch has all there is.
+		// etcd responds once the watch has caught up.
 		client.RequestProgress(ctx)
 		time.Sleep(50 * time.Millisecond)
 		all.mu.Lock()
@@ -131,7 +131,7 @@ func (w *world) history(client *clientv3.Client, from int64) []event {
 	return nil
 }
 
-// end waits until sessions without a living client would have ended, and asks everybody.
+// end waits until the sessions of dead clients would have expired, and collects all reports.
 func (w *world) end() (report, error) {
 	time.Sleep(time.Until(w.moved.Add(time.Duration(w.access.ttl+3) * time.Second)))
 	var r report

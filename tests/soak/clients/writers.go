@@ -57,7 +57,7 @@ type written struct {
 	Errors       map[string]int `json:"errors"`
 }
 
-// end stops it, and looks for each write.
+// end stops the writer, and checks that each acknowledged write exists.
 func (w *writer) end(ctx context.Context) (written, error) {
 	close(w.stop)
 	<-w.done
@@ -66,19 +66,19 @@ func (w *writer) end(ctx context.Context) (written, error) {
 	if err != nil {
 		return result, err
 	}
-	there := map[string]bool{}
+	exists := map[string]bool{}
 	for _, kv := range found.Kvs {
-		there[string(kv.Key)] = true
+		exists[string(kv.Key)] = true
 	}
 	for _, key := range w.acknowledged {
-		if !there[key] {
+		if !exists[key] {
 			result.Lost++
 		}
 	}
 	return result, nil
 }
 
-// burst changes 200 keys with 16 goroutines, as fast as the cluster takes it.
+// burst changes 200 keys with 16 goroutines, at full speed.
 func burst(ctx context.Context, client *clientv3.Client, name string, count int) error {
 	const writers = 16
 	errs := make(chan error, writers)

@@ -65,10 +65,13 @@ impl Clients {
         version: Version,
     ) -> Result<Self> {
         let mut args = vec![address.to_owned()];
-        if let Some((ours, theirs)) = primary.security().zip(standby.security()) {
-            let both = format!("{}.both", theirs.ca_file());
-            std::fs::write(&both, format!("{}{}", ours.ca.pem(), theirs.ca.pem()))?;
-            let root = ours.issue_like(&CertificateSpec::new("root", &[]), "judge")?;
+        if let Some((primary_tls, standby_tls)) = primary.security().zip(standby.security()) {
+            let both = format!("{}.both", standby_tls.ca_file());
+            std::fs::write(
+                &both,
+                format!("{}{}", primary_tls.ca.pem(), standby_tls.ca.pem()),
+            )?;
+            let root = primary_tls.issue_like(&CertificateSpec::new("root", &[]), "judge")?;
             standby.add_arg(&format!("--trusted-ca-file={both}"));
             args.push(both);
             args.extend([root.cert, root.key].map(|file| file.display().to_string()));
@@ -87,8 +90,8 @@ impl Clients {
 
     /// Like `begin`, with a custom pause after each request.
     pub(crate) async fn begin_paced(&mut self, pause: Duration) -> Result<()> {
-        let order = format!("begin {}ms", pause.as_millis());
-        self.program.send_command(&order).await.map(drop)
+        let command = format!("begin {}ms", pause.as_millis());
+        self.program.send_command(&command).await.map(drop)
     }
 
     pub(super) async fn burst(&mut self) -> Result<()> {
@@ -110,18 +113,18 @@ impl Clients {
         may_lose: bool,
     ) -> Result<()> {
         let member = standby.current_members()[0];
-        let mut order = format!("move {}", standby.client_address(member)?);
+        let mut command = format!("move {}", standby.client_address(member)?);
         if may_lose {
-            order += &format!(" {}", report["revision"]);
+            command += &format!(" {}", report["revision"]);
         }
-        let says = |word| {
+        let is_reported = |impact| {
             report["clients"]
                 .as_str()
-                .is_some_and(|printed| printed.starts_with(word))
+                .is_some_and(|reported| reported.starts_with(impact))
         };
-        self.has_merged |= says("merged");
-        self.is_compacted |= !says("same");
-        self.program.send_command(&order).await.map(drop)
+        self.has_merged |= is_reported("merged");
+        self.is_compacted |= !is_reported("same");
+        self.program.send_command(&command).await.map(drop)
     }
 
     /// Stops the clients and checks their recorded history. Both clusters must be reachable.
@@ -133,7 +136,7 @@ impl Clients {
         }
         let count = verdict.counts["compacted_watches"];
         if !std::mem::take(&mut self.is_compacted) && count > 0 {
-            let example = "the report says that watches go on".to_owned();
+            let example = "the report promised that watches stay valid".to_owned();
             verdict.violations.insert(
                 "unannounced compaction".to_owned(),
                 Finding { count, example },

@@ -8,19 +8,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::GetOptions;
-
 use serde_json::Value;
 
 pub(crate) use self::clients::Clients;
 use self::clients::{JUDGE, Verdict};
 use crate::go_client::go;
 use crate::harness::{
-    Cluster, Login, Syncer, Version, attach_within, eventually, primary_args, report, seed,
+    Cluster, Login, Pair, Syncer, Version, as_strs, attach_within, clusters, eventually,
+    primary_args, report, seed,
 };
+use crate::settings::{outage_duration, setting};
 
 /// The default of `ETCD_SYNCER_TEST_MOVES`.
 const MOVES: usize = 20;
-const PAUSE: Duration = Duration::from_secs(30);
+/// The default of `ETCD_SYNCER_TEST_AWAY_SECONDS`.
+const PAUSE_SECONDS: u64 = 30;
 const SOON: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Copy, Debug)]
@@ -43,13 +45,12 @@ enum Disturbance {
 const TOUR: [Move; 4] = [Move::Switch, Move::Switch, Move::Promote, Move::Switch];
 const DISTURBANCES: [Disturbance; 2] = [Disturbance::Burst, Disturbance::Pause];
 
-struct Pair {
+/// A pair with recording clients.
+struct Recording {
     clients: Clients,
-    syncer: Syncer,
     /// The stopped instance for the opposite direction, once that direction has been used.
     reverse: Option<Syncer>,
-    primary: Cluster,
-    standby: Cluster,
+    pair: Pair,
 }
 
 fn ordered_args(standby: &Cluster) -> Result<Vec<String>> {
@@ -68,15 +69,14 @@ async fn attach(primary: &Cluster, standby: &Cluster) -> Result<Syncer> {
     )
 }
 
-impl Pair {
+impl Recording {
     /// A seeded pair also uses TLS, auth and ordered writes.
     async fn start(version: Version, is_seeded: bool) -> Result<Self> {
         let cluster = || match is_seeded {
             true => Cluster::builder(version).secured(Login::Certificates),
             false => Cluster::builder(version),
         };
-        let (primary, standby) = (cluster(), cluster());
-        let (primary, mut standby) = tokio::try_join!(primary.start(), standby.start())?;
+        let (primary, mut standby) = clusters(cluster(), cluster()).await?;
         let mut clients = Clients::connect(&primary, &mut standby, version).await?;
         if is_seeded {
             primary.client().await?.put("first", "", None).await?;
@@ -86,71 +86,80 @@ impl Pair {
         clients.begin().await?;
         Ok(Self {
             clients,
-            syncer,
             reverse: None,
-
-            primary,
-            standby,
+            pair: Pair {
+                syncer,
+                primary,
+                standby,
+            },
         })
     }
 
-    async fn run(&self, verb: &str, args: &[&str]) -> Result<Value> {
-        let more = [primary_args(&self.primary)?, ordered_args(&self.standby)?].concat();
-        let more = Vec::from_iter(more.iter().map(String::as_str));
-        report(verb, &self.standby, &[&["--yes"], args, &more].concat()).await
+    async fn run(&self, subcommand: &str, args: &[&str]) -> Result<Value> {
+        let Pair {
+            primary, standby, ..
+        } = &self.pair;
+        let more = [primary_args(primary)?, ordered_args(standby)?].concat();
+        let args = [&["--yes"], args, &as_strs(&more)].concat();
+        report(subcommand, standby, &args).await
     }
 
     /// Makes the old primary the standby, under load.
     async fn reverse_direction(&mut self) -> Result<()> {
-        self.syncer.kill()?;
-        std::mem::swap(&mut self.primary, &mut self.standby);
+        self.pair.syncer.kill()?;
+        std::mem::swap(&mut self.pair.primary, &mut self.pair.standby);
         self.clients.begin().await?;
         let directory = tempfile::tempdir()?;
         let dir = format!("--dir={}", directory.path().display());
         self.run("switch", &["--back", &dir]).await?;
         let next = match self.reverse.take() {
             Some(mut syncer) => syncer.respawn().map(|()| syncer)?,
-            None => Box::pin(attach(&self.primary, &self.standby)).await?,
+            None => Box::pin(attach(&self.pair.primary, &self.pair.standby)).await?,
         };
-        self.reverse = Some(std::mem::replace(&mut self.syncer, next));
+        self.reverse = Some(std::mem::replace(&mut self.pair.syncer, next));
         Ok(())
     }
 
     async fn disturb(&mut self, disturbance: Disturbance) -> Result<()> {
         let in_sync = |status: &Value| status["not_in_sync"].is_null();
-        self.syncer.wait_status("in sync", SOON, in_sync).await?;
+        self.pair
+            .syncer
+            .wait_status("in sync", SOON, in_sync)
+            .await?;
         match disturbance {
             Disturbance::Burst => self.clients.burst().await,
             Disturbance::Pause => {
-                self.standby.pause(0)?;
-                tokio::time::sleep(PAUSE).await;
-                self.standby.resume(0)
+                self.pair.standby.pause(0)?;
+                tokio::time::sleep(outage_duration(PAUSE_SECONDS)?).await;
+                self.pair.standby.resume(0)
             }
         }
     }
 
     /// Runs the switchover or failover. Returns the report and the number of attempts: the command
     /// may fail while the standby lags far behind.
-    async fn open(&mut self, kind: Move) -> Result<(Value, u32)> {
-        let verb = match kind {
+    async fn perform(&mut self, kind: Move) -> Result<(Value, u32)> {
+        let subcommand = match kind {
             Move::Switch => "switch",
-            Move::Promote => self.primary.kill(0).map(|()| "promote")?,
+            Move::Promote => self.pair.primary.kill(0).map(|()| "promote")?,
         };
         let mut attempts = 0;
-        let opened = eventually("the standby is open", SOON, async || {
+        let promoted = eventually("the standby is promoted", SOON, async || {
             attempts += 1;
-            self.run(verb, &[]).await
+            self.run(subcommand, &[]).await
         });
-        Ok((opened.await?, attempts))
+        Ok((promoted.await?, attempts))
     }
 
     /// Moves the clients to the promoted standby, and checks their recorded history.
     async fn judge(&mut self, kind: Move, report: &Value) -> Result<Verdict> {
         let is_lost = matches!(kind, Move::Promote);
-        self.clients.move_to(&self.standby, report, is_lost).await?;
+        self.clients
+            .move_to(&self.pair.standby, report, is_lost)
+            .await?;
         if is_lost {
             // The checker needs to read the old primary's history.
-            self.primary.restart(0).await?;
+            self.pair.primary.restart(0).await?;
         }
         self.clients.verdict().await
     }
@@ -158,26 +167,25 @@ impl Pair {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_see_a_consistent_history_across_moves() -> Result<()> {
-    let moves = std::env::var("ETCD_SYNCER_TEST_MOVES");
-    let moves = moves.ok().map_or(Ok(MOVES), |count| count.parse())?;
+    let moves = setting("MOVES", MOVES)?;
     let mut failed = Vec::new();
     for (tour, first) in (1..=moves).step_by(TOUR.len()).enumerate() {
         // First a seeded pair for each etcd version, then unseeded pairs.
         let version = Version::ALL[(tour + 2) % Version::ALL.len()];
-        let mut pair = Box::pin(Pair::start(version, tour < Version::ALL.len())).await?;
+        let mut recording = Box::pin(Recording::start(version, tour < Version::ALL.len())).await?;
         let disturbances = DISTURBANCES.into_iter().cycle().skip(tour);
         for ((number, kind), disturbance) in (first..=moves).zip(TOUR).zip(disturbances) {
             if number > first {
-                Box::pin(pair.reverse_direction()).await?;
+                Box::pin(recording.reverse_direction()).await?;
             }
-            pair.disturb(disturbance).await?;
+            recording.disturb(disturbance).await?;
             let started = Instant::now();
-            let (report, attempts) = pair.open(kind).await?;
+            let (report, attempts) = recording.perform(kind).await?;
             let took = started.elapsed();
-            let verdict = pair.judge(kind, &report).await?;
+            let verdict = recording.judge(kind, &report).await?;
             println!(
-                "move {number} on {version}: {kind:?} after {disturbance:?} in {took:.1?} (attempt {attempts}), \
-                 clients {}: {verdict:?}",
+                "move {number} on {version}: {kind:?} after {disturbance:?} in {took:.1?} \
+                 (attempt {attempts}), clients {}: {verdict:?}",
                 report["clients"]
             );
             if !verdict.violations.is_empty() {
@@ -208,13 +216,13 @@ async fn drop_last_write(primary: &Cluster, standby: &Cluster) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_write_is_found() -> Result<()> {
     for dropped in [0, 1] {
-        let mut pair = Box::pin(Pair::start(Version::V3_6, true)).await?;
+        let mut recording = Box::pin(Recording::start(Version::V3_6, true)).await?;
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let (report, _) = pair.open(Move::Switch).await?;
+        let (report, _) = recording.perform(Move::Switch).await?;
         if dropped == 1 {
-            drop_last_write(&pair.primary, &pair.standby).await?;
+            drop_last_write(&recording.pair.primary, &recording.pair.standby).await?;
         }
-        let verdict = pair.judge(Move::Switch, &report).await?;
+        let verdict = recording.judge(Move::Switch, &report).await?;
         println!("{dropped} dropped on purpose: {verdict:?}");
         let lost = verdict.violations.get("lost write");
         assert_eq!(lost.map_or(0, |lost| lost.count), dropped);

@@ -34,8 +34,8 @@ pub(super) struct Standby {
 
 /// Statistics of a successful comparison.
 #[derive(Debug, Default)]
-#[allow(dead_code, reason = "it is printed")]
-pub(super) struct Shown {
+#[allow(dead_code, reason = "the fields are printed")]
+pub(super) struct Statistics {
     /// Revisions of the primary that were replicated from log entries.
     pub(super) revisions_by_log: usize,
     /// The events in those revisions.
@@ -54,11 +54,11 @@ pub(super) struct Shown {
     pub(super) bases: usize,
 }
 
-/// Passes every event in a key range, from revision 1 on, to `takes` until it returns false.
-async fn watched(
+/// Passes every event in a key range, from revision 1 on, to `visit` until it returns false.
+async fn read_events(
     client: &Client,
     (key, end): (&[u8], &[u8]),
-    mut takes: impl FnMut(i64, Vec<u8>, State) -> Result<bool>,
+    mut visit: impl FnMut(i64, Vec<u8>, State) -> Result<bool>,
 ) -> Result<()> {
     let mut client = client.watch_client().max_decoding_message_size(1 << 30);
     let options = WatchOptions::new().with_range(end).with_start_revision(1);
@@ -75,7 +75,7 @@ async fn watched(
             let kv = event.kv().context("an event without a key")?;
             let is_put = event.event_type() == EventType::Put;
             let state = is_put.then(|| kv.value().to_vec());
-            if !takes(kv.mod_revision(), kv.key().to_vec(), state)? {
+            if !visit(kv.mod_revision(), kv.key().to_vec(), state)? {
                 return Ok(());
             }
         }
@@ -87,7 +87,7 @@ async fn changes(client: &Client) -> Result<Revisions> {
     let mut end = PREFIX.as_bytes().to_vec();
     end.pop();
     end.push(b'0');
-    watched(client, (PREFIX.as_bytes(), &end), |revision, key, state| {
+    read_events(client, (PREFIX.as_bytes(), &end), |revision, key, state| {
         let is_last = key == LAST.as_bytes();
         let events: &mut BTreeMap<_, _> = revisions.entry(revision).or_default();
         ensure!(
@@ -113,7 +113,7 @@ pub(super) async fn of_standby(client: &Client) -> Result<Standby> {
     let mut checkpoints = BTreeMap::new();
     let key = reserved::checkpoint_key("test");
     let end = [key.as_ref(), &[0]].concat();
-    watched(client, (key.as_ref(), &end), |revision, _, state| {
+    read_events(client, (key.as_ref(), &end), |revision, _, state| {
         let value = state.context("the checkpoint was deleted")?;
         checkpoints.insert(revision, Checkpoint::decode(&value)?);
         Ok(revision < last)
@@ -130,15 +130,15 @@ struct Comparison<'a> {
     primary: &'a Revisions,
     /// The primary's revision and key for each value. Values are unique.
     written: HashMap<&'a [u8], (i64, &'a [u8])>,
-    theirs: BTreeMap<&'a [u8], &'a State>,
-    ours: BTreeMap<&'a [u8], &'a State>,
+    primary_keys: BTreeMap<&'a [u8], &'a State>,
+    standby_keys: BTreeMap<&'a [u8], &'a State>,
     /// For each key, the primary's revision of the latest value in the standby.
     newest: HashMap<&'a [u8], i64>,
     /// The standby's changes since the last checkpoint in the streaming phase.
     since: Vec<(&'a [u8], &'a State)>,
     last: &'a Checkpoint,
     is_installing: bool,
-    shown: Shown,
+    statistics: Statistics,
 }
 
 impl<'a> Comparison<'a> {
@@ -155,18 +155,18 @@ impl<'a> Comparison<'a> {
         Ok(Self {
             primary,
             written,
-            theirs: BTreeMap::new(),
-            ours: BTreeMap::new(),
+            primary_keys: BTreeMap::new(),
+            standby_keys: BTreeMap::new(),
             newest: HashMap::new(),
             since: Vec::new(),
             last,
             is_installing: false,
-            shown: Shown::default(),
+            statistics: Statistics::default(),
         })
     }
 
     /// Records one transaction's events, and checks that no key goes back to an older value.
-    fn take(&mut self, events: &'a BTreeMap<Vec<u8>, State>) -> Result<()> {
+    fn record(&mut self, events: &'a BTreeMap<Vec<u8>, State>) -> Result<()> {
         for (key, state) in events {
             if let Some(value) = state {
                 let found = self.written.get(value.as_slice());
@@ -179,50 +179,50 @@ impl<'a> Comparison<'a> {
                     key.escape_ascii()
                 );
             }
-            self.ours.insert(key, state);
+            self.standby_keys.insert(key, state);
             self.since.push((key, state));
         }
         Ok(())
     }
 
     /// Checks a checkpoint's claim that the standby contains everything up to its revision.
-    fn reach(&mut self, now: &'a Checkpoint) -> Result<()> {
-        let brought = self.last.revision.0 + 1..now.revision.0 + 1;
-        let mut brought_events = Vec::new();
-        for (_, events) in self.primary.range(brought.clone()) {
+    fn check_checkpoint(&mut self, now: &'a Checkpoint) -> Result<()> {
+        let covered = self.last.revision.0 + 1..now.revision.0 + 1;
+        let mut covered_events = Vec::new();
+        for (_, events) in self.primary.range(covered.clone()) {
             for (key, state) in events {
-                self.theirs.insert(key, state);
-                brought_events.push((key.as_slice(), state));
+                self.primary_keys.insert(key, state);
+                covered_events.push((key.as_slice(), state));
             }
         }
-        let revisions = self.primary.range(brought).count();
+        let revisions = self.primary.range(covered).count();
         if self.is_installing {
-            let touched = self.since.iter().chain(&brought_events);
+            let touched = self.since.iter().chain(&covered_events);
             let touched: BTreeSet<&[u8]> = touched.map(|(key, _)| *key).collect();
             for key in touched {
-                let gone = &None;
-                let theirs = self.theirs.get(key).unwrap_or(&gone);
-                let ours = self.ours.get(key).unwrap_or(&gone);
+                let deleted = &None;
+                let expected = self.primary_keys.get(key).unwrap_or(&deleted);
+                let found = self.standby_keys.get(key).unwrap_or(&deleted);
                 ensure!(
-                    ours == theirs,
-                    "{}: {ours:?} for {theirs:?}",
+                    found == expected,
+                    "{}: primary {expected:?}, standby {found:?}",
                     key.escape_ascii()
                 );
             }
-            self.shown.revisions_by_snapshot += revisions;
-            self.shown.events_by_snapshot += self.since.len();
-            self.shown.installations += usize::from(now.phase == Phase::Streaming);
+            self.statistics.revisions_by_snapshot += revisions;
+            self.statistics.events_by_snapshot += self.since.len();
+            self.statistics.installations += usize::from(now.phase == Phase::Streaming);
         } else {
             self.since.sort_unstable();
-            brought_events.sort_unstable();
+            covered_events.sort_unstable();
             ensure!(
-                self.since == brought_events,
-                "not the events of these revisions once: {:?} for {brought_events:?}",
+                self.since == covered_events,
+                "events differ: primary {covered_events:?}, standby {:?}",
                 self.since
             );
-            self.shown.revisions_by_log += revisions;
-            self.shown.events_by_log += brought_events.len();
-            self.shown.transactions += usize::from(revisions > 0);
+            self.statistics.revisions_by_log += revisions;
+            self.statistics.events_by_log += covered_events.len();
+            self.statistics.transactions += usize::from(revisions > 0);
         }
         self.is_installing = false;
         self.since.clear();
@@ -235,39 +235,45 @@ impl<'a> Comparison<'a> {
         now: Option<&'a Checkpoint>,
     ) -> Result<()> {
         let now = now.context("changes without a checkpoint")?;
-        let place = |checkpoint: &Checkpoint| (checkpoint.index, checkpoint.revision);
-        ensure!(place(now) >= place(self.last) && now.revision >= self.last.revision);
+        let position = |checkpoint: &Checkpoint| (checkpoint.index, checkpoint.revision);
+        ensure!(position(now) >= position(self.last) && now.revision >= self.last.revision);
         if let Some(events) = events {
-            self.take(events)?;
+            self.record(events)?;
         }
         match now.phase {
             Phase::Installing {
                 basis: Basis::Revisions,
                 ..
             } => {
-                ensure!(now.index == self.last.index, "the index moved meanwhile");
+                ensure!(
+                    now.index == self.last.index,
+                    "the index changed during an installation"
+                );
                 self.is_installing = true;
-                self.reach(now)?;
+                self.check_checkpoint(now)?;
                 self.is_installing = true;
             }
             Phase::Installing { .. } => {
-                ensure!(place(now) == place(self.last), "it moved meanwhile");
+                ensure!(
+                    position(now) == position(self.last),
+                    "the position changed during an installation"
+                );
                 self.is_installing = true;
             }
-            Phase::Streaming => self.reach(now)?,
+            Phase::Streaming => self.check_checkpoint(now)?,
         }
-        self.shown.processes += usize::from(now.writer != self.last.writer);
-        self.shown.bases += usize::from(now.ledger.generation != self.last.ledger.generation);
+        self.statistics.processes += usize::from(now.writer != self.last.writer);
+        self.statistics.bases += usize::from(now.ledger.generation != self.last.ledger.generation);
         self.last = now;
         Ok(())
     }
 }
 
 /// Checks the properties in the module description.
-pub(super) fn compare(primary: &Revisions, standby: &Standby) -> Result<Shown> {
+pub(super) fn compare(primary: &Revisions, standby: &Standby) -> Result<Statistics> {
     let first = standby.checkpoints.first_key_value();
     let (_, first) = first.context("no checkpoint")?;
-    ensure!(first.index.0 == 0, "it did not begin at the beginning");
+    ensure!(first.index.0 == 0, "the first checkpoint is not at index 0");
     let mut comparison = Comparison::of(primary, first)?;
     let revisions = standby.changes.keys().chain(standby.checkpoints.keys());
     let revisions: BTreeSet<i64> = revisions.copied().collect();
@@ -278,14 +284,14 @@ pub(super) fn compare(primary: &Revisions, standby: &Standby) -> Result<Shown> {
             continue;
         };
         let last = comparison.last;
-        bail!("the standby's revision {revision}, behind {last:?}, at {now:?}: {error:#}");
+        bail!("the standby's revision {revision}, after {last:?}, at {now:?}: {error:#}");
     }
     let last = primary.last_key_value().map(|(revision, _)| *revision);
-    let shown = comparison.shown;
-    ensure!(Some(comparison.last.revision.0) == last, "{shown:?}");
-    let all = shown.revisions_by_log + shown.revisions_by_snapshot;
+    let statistics = comparison.statistics;
+    ensure!(Some(comparison.last.revision.0) == last, "{statistics:?}");
+    let all = statistics.revisions_by_log + statistics.revisions_by_snapshot;
     ensure!(all == primary.len(), "{all} of {} revisions", primary.len());
-    Ok(shown)
+    Ok(statistics)
 }
 
 /// Checks that the comparison detects each kind of violation.
@@ -331,7 +337,7 @@ mod tests {
 
     /// Compares a fixed primary with standby transactions, each a list of events and the
     /// checkpoint's revision. A negative revision marks an installation in progress.
-    fn shown(transactions: &[(&str, i64)]) -> Result<Shown> {
+    fn compare_with(transactions: &[(&str, i64)]) -> Result<Statistics> {
         let primary = ["a1 b1", "a2", "b", "a3", "b4"];
         let primary: Revisions = (2..).zip(primary.map(events)).collect();
         let mut standby = Standby {
@@ -351,9 +357,9 @@ mod tests {
     #[test]
     fn comparison_accepts_only_exactly_once_histories() -> Result<()> {
         let good = [("a1 b1", 2), ("", 2), ("a2 b", 4), ("a3 b4", 6)];
-        ensure!(shown(&good)?.revisions_by_log == 5);
+        ensure!(compare_with(&good)?.revisions_by_log == 5);
         let skips = [("a1 b1", 2), ("a2", -2), ("a3", -2), ("b4", -2), ("", 6)];
-        ensure!(shown(&skips)?.revisions_by_snapshot == 4);
+        ensure!(compare_with(&skips)?.revisions_by_snapshot == 4);
         for bad in [
             // A revision is split, skipped, repeated, reordered, or written ahead of its
             // checkpoint.
@@ -369,7 +375,7 @@ mod tests {
             &[("a1 b1", 2), ("a3", -2), ("a2", -2), ("a3 b4", 6)],
             &[("a1 b1", 2), ("a3", -2), ("", 6)],
         ] {
-            ensure!(shown(bad).is_err(), "{bad:?} was taken");
+            ensure!(compare_with(bad).is_err(), "{bad:?} was accepted");
         }
         Ok(())
     }

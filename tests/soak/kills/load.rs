@@ -31,19 +31,19 @@ const USERS: usize = 5;
 const ROLES: usize = 3;
 
 /// The recent passwords of each user, including replaced ones.
-pub(super) type Words = BTreeMap<String, Vec<String>>;
+pub(super) type Passwords = BTreeMap<String, Vec<String>>;
 
 /// State shared by all workers.
 #[derive(Debug, Default)]
-struct Orders {
+struct Shared {
     stop: AtomicBool,
     /// Whether to write long keys at full speed.
-    hurry: AtomicBool,
+    full_speed: AtomicBool,
     /// The counter that makes values and lease ids unique.
     next: AtomicU64,
 }
 
-impl Orders {
+impl Shared {
     fn value(&self) -> String {
         format!("value {}", self.next.fetch_add(1, Ordering::Relaxed))
     }
@@ -52,18 +52,18 @@ impl Orders {
         1_000 + i64::try_from(self.next.fetch_add(1, Ordering::Relaxed)).unwrap_or_default()
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }
 }
 
 /// Retries a request until it succeeds. Leader changes cause failures, and etcd rejects requests
 /// that are in flight during a role change.
-async fn insist<T>(mut ask: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> Result<()> {
+async fn retry<T>(mut send: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> Result<()> {
     eventually(
-        "the primary takes a request",
+        "the primary accepts the request",
         Duration::from_secs(20),
-        async || match ask().await {
+        async || match send().await {
             Ok(_) => Ok(()),
             Err(error) if error.to_string().contains("lease already exists") => Ok(()),
             Err(error) if error.to_string().contains("lease not found") => Ok(()),
@@ -75,27 +75,27 @@ async fn insist<T>(mut ask: impl AsyncFnMut() -> Result<T, etcd_client::Error>) 
 
 /// The running workers.
 pub(super) struct Load {
-    orders: Arc<Orders>,
+    shared: Arc<Shared>,
     client: Client,
-    workers: JoinSet<(&'static str, usize, Words)>,
+    workers: JoinSet<(&'static str, usize, Passwords)>,
 }
 
 /// A client that sends one kind of request in a loop.
 struct Worker {
     client: Client,
-    orders: Arc<Orders>,
+    shared: Arc<Shared>,
     rng: fastrand::Rng,
     done: usize,
 }
 
 impl Load {
     pub(super) async fn start(primary: &Cluster, seed: u64) -> Result<Self> {
-        let orders = Arc::new(Orders::default());
+        let shared = Arc::new(Shared::default());
         let mut workers = JoinSet::new();
         for number in 0..6 {
             let worker = Worker {
                 client: root(&primary.client_endpoints()).await?,
-                orders: Arc::clone(&orders),
+                shared: Arc::clone(&shared),
                 rng: fastrand::Rng::with_seed(seed + number),
                 done: 0,
             };
@@ -107,57 +107,60 @@ impl Load {
             }
         }
         Ok(Self {
-            orders,
+            shared,
             client: root(&primary.client_endpoints()).await?,
             workers,
         })
     }
 
     /// Sets whether long keys are written at full speed.
-    pub(super) fn hurry(&self, hurry: bool) {
-        self.orders.hurry.store(hurry, Ordering::Relaxed);
+    pub(super) fn set_full_speed(&self, full_speed: bool) {
+        self.shared.full_speed.store(full_speed, Ordering::Relaxed);
     }
 
     /// Writes about `entries` log entries as fast as possible.
     pub(super) async fn burst(&self, entries: u64) -> Result<()> {
         let mut putting = JoinSet::new();
         for number in 0..16 {
-            let (mut client, orders) = (self.client.clone(), Arc::clone(&self.orders));
+            let (mut client, shared) = (self.client.clone(), Arc::clone(&self.shared));
             putting.spawn(async move {
-                let mut taken = 0;
+                let mut succeeded = 0;
                 for round in 0..entries.div_ceil(16) {
                     let key = format!("{PREFIX}burst/{}", (number * 7 + round) % 100);
-                    taken += u64::from(client.put(key, orders.value(), None).await.is_ok());
+                    succeeded += u64::from(client.put(key, shared.value(), None).await.is_ok());
                 }
-                taken
+                succeeded
             });
         }
-        let mut taken = 0;
+        let mut succeeded = 0;
         while let Some(done) = putting.join_next().await {
-            taken += done?;
+            succeeded += done?;
         }
-        ensure!(taken > entries / 2, "{taken} of {entries} puts were taken");
+        ensure!(
+            succeeded > entries / 2,
+            "{succeeded} of {entries} puts succeeded"
+        );
         Ok(())
     }
 
     /// Creates one lease with many keys and many leases with one key each, then revokes them all at
     /// once.
-    pub(super) async fn leases_that_end(&self) -> Result<()> {
+    pub(super) async fn create_and_revoke_leases(&self) -> Result<()> {
         let mut client = self.client.clone();
-        let ids: Vec<i64> = (0..30).map(|_| self.orders.lease()).collect();
+        let ids: Vec<i64> = (0..30).map(|_| self.shared.lease()).collect();
         for id in &ids {
             let granting = LeaseGrantOptions::new().with_id(*id);
-            insist(async || client.lease_grant(600, Some(granting.clone())).await).await?;
+            retry(async || client.lease_grant(600, Some(granting.clone())).await).await?;
             let options = PutOptions::new().with_lease(*id);
             let key = format!("{PREFIX}many/{id}");
-            let _refused = client.put(key, self.orders.value(), Some(options)).await;
+            let _refused = client.put(key, self.shared.value(), Some(options)).await;
         }
         for some in 0..LARGE_LEASE_KEYS / 100 {
-            insist(async || {
+            retry(async || {
                 let puts = (0..100).map(|key| {
                     let options = PutOptions::new().with_lease(ids[0]);
                     let key = format!("{PREFIX}large/{:04}", some * 100 + key);
-                    TxnOp::put(key, self.orders.value(), Some(options))
+                    TxnOp::put(key, self.shared.value(), Some(options))
                 });
                 let puts: Vec<TxnOp> = puts.collect();
                 client.txn(Txn::new().and_then(puts)).await
@@ -166,7 +169,7 @@ impl Load {
         }
         let revoking = ids.into_iter().map(|id| {
             let mut client = client.clone();
-            async move { insist(async || client.lease_revoke(id).await).await }
+            async move { retry(async || client.lease_revoke(id).await).await }
         });
         futures_util::future::try_join_all(revoking).await?;
         Ok(())
@@ -178,7 +181,7 @@ impl Load {
         for number in 0..4 {
             // Ignore errors, because a worker changes users concurrently.
             let name = format!("once-{round}-{number}");
-            let _added = auth.user_add(name.as_str(), "a word", None).await;
+            let _added = auth.user_add(name.as_str(), "password", None).await;
             let _granted = auth.user_grant_role(name.as_str(), "root").await;
         }
         for number in 0..4 {
@@ -188,18 +191,18 @@ impl Load {
     }
 
     /// Stops the workers and writes the final key.
-    pub(super) async fn stop(mut self) -> Result<(Counts, Words)> {
-        self.orders.stop.store(true, Ordering::Relaxed);
-        let (mut counts, mut all) = (Counts::new(), Words::new());
+    pub(super) async fn stop(mut self) -> Result<(Counts, Passwords)> {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        let (mut counts, mut all) = (Counts::new(), Passwords::new());
         while let Some(ended) = self.workers.join_next().await {
-            let (what, done, words) = ended?;
+            let (what, done, passwords) = ended?;
             *counts.entry(what).or_default() += done;
-            all.extend(words);
+            all.extend(passwords);
         }
         // Let the short leases expire first.
         tokio::time::sleep(Duration::from_secs(5)).await;
         let mut client = self.client.clone();
-        insist(async || client.put(LAST, "last", None).await).await?;
+        retry(async || client.put(LAST, "last", None).await).await?;
         Ok((counts, all))
     }
 }
@@ -207,15 +210,15 @@ impl Load {
 impl Worker {
     /// Sends a request, counts it if it succeeds, and sleeps for `millis`. Many requests fail
     /// because of leader and role changes.
-    async fn rest<T>(
+    async fn send<T>(
         &mut self,
         millis: u64,
-        asked: impl Future<Output = Result<T, etcd_client::Error>>,
+        request: impl Future<Output = Result<T, etcd_client::Error>>,
     ) {
-        match asked.await {
+        match request.await {
             Ok(_) => self.done += 1,
             Err(error) if error.to_string().contains("token") => {
-                let _again = self.client.refresh_token().await;
+                let _refreshed = self.client.refresh_token().await;
             }
             Err(_) => {}
         }
@@ -227,21 +230,21 @@ impl Worker {
     }
 
     /// Sends puts, deletes of keys and ranges, and nested transactions.
-    async fn keys(mut self) -> (&'static str, usize, Words) {
-        while self.orders.goes_on() {
+    async fn keys(mut self) -> (&'static str, usize, Passwords) {
+        while self.shared.is_running() {
             let mut client = self.client.clone();
             let (one, two) = (self.key(), self.key());
-            let value = self.orders.value();
+            let value = self.shared.value();
             match self.rng.u32(..10) {
-                0 => self.rest(30, client.delete(one, None)).await,
+                0 => self.send(30, client.delete(one, None)).await,
                 1 => {
                     let end = format!("{one}~");
                     let from = &one[..one.len() - 1];
                     let range = DeleteOptions::new().with_range(end);
-                    self.rest(30, client.delete(from, Some(range))).await;
+                    self.send(30, client.delete(from, Some(range))).await;
                 }
                 2..=4 if one != two => {
-                    let other = self.orders.value();
+                    let other = self.shared.value();
                     let puts = [
                         TxnOp::put(one.as_str(), value, None),
                         TxnOp::txn(Txn::new().and_then([TxnOp::put(two.as_str(), other, None)])),
@@ -250,17 +253,17 @@ impl Worker {
                         .when([Compare::version(one.as_str(), CompareOp::Greater, 0)])
                         .and_then(puts)
                         .or_else([TxnOp::delete(two, None)]);
-                    self.rest(30, client.txn(txn)).await;
+                    self.send(30, client.txn(txn)).await;
                 }
-                _ => self.rest(30, client.put(one, value, None)).await,
+                _ => self.send(30, client.put(one, value, None)).await,
             }
         }
-        ("keys", self.done, Words::new())
+        ("keys", self.done, Passwords::new())
     }
 
     /// Sends transactions on long keys.
-    async fn long_keys(mut self, seed: u64) -> (&'static str, usize, Words) {
-        while self.orders.goes_on() {
+    async fn long_keys(mut self, seed: u64) -> (&'static str, usize, Passwords) {
+        while self.shared.is_running() {
             let mut client = self.client.clone();
             let first = self.rng.usize(..LONG_KEYS);
             let ops = (0..LONG_AT_ONCE).map(|offset| {
@@ -271,85 +274,86 @@ impl Worker {
                 if self.rng.u8(..8) == 0 {
                     TxnOp::delete(key, None)
                 } else {
-                    TxnOp::put(key, self.orders.value(), None)
+                    TxnOp::put(key, self.shared.value(), None)
                 }
             });
             let ops: Vec<TxnOp> = ops.collect();
-            let pause = if self.orders.hurry.load(Ordering::Relaxed) {
+            let pause = if self.shared.full_speed.load(Ordering::Relaxed) {
                 2
             } else {
                 100
             };
-            self.rest(pause, client.txn(Txn::new().and_then(ops))).await;
+            self.send(pause, client.txn(Txn::new().and_then(ops))).await;
         }
-        ("transactions of long keys", self.done, Words::new())
+        ("transactions of long keys", self.done, Passwords::new())
     }
 
     /// Grants, uses and revokes leases, and lets some expire.
-    async fn leases(mut self) -> (&'static str, usize, Words) {
+    async fn leases(mut self) -> (&'static str, usize, Passwords) {
         let mut held = Vec::new();
-        while self.orders.goes_on() {
+        while self.shared.is_running() {
             let mut client = self.client.clone();
             match self.rng.u32(..6) {
                 0 => {
-                    let id = self.orders.lease();
+                    let id = self.shared.lease();
                     let ttl = if self.rng.bool() { 2 } else { 600 };
                     let options = LeaseGrantOptions::new().with_id(id);
-                    self.rest(40, client.lease_grant(ttl, Some(options))).await;
+                    self.send(40, client.lease_grant(ttl, Some(options))).await;
                     held.push(id);
                 }
                 1 if held.len() > 5 => {
                     let id = held.swap_remove(self.rng.usize(..held.len()));
-                    self.rest(40, client.lease_revoke(id)).await;
+                    self.send(40, client.lease_revoke(id)).await;
                 }
                 _ => {
                     // The lease may have expired, in which case etcd rejects the put.
                     let key = format!("{PREFIX}leased/{:02}", self.rng.u8(..60));
                     let id = self.rng.choice(&held).copied().unwrap_or_default();
                     let options = PutOptions::new().with_lease(id);
-                    let value = self.orders.value();
-                    self.rest(40, client.put(key, value, Some(options))).await;
+                    let value = self.shared.value();
+                    self.send(40, client.put(key, value, Some(options))).await;
                 }
             }
         }
-        ("leases", self.done, Words::new())
+        ("leases", self.done, Passwords::new())
     }
 
     /// Adds, changes and deletes users and roles.
-    async fn users(mut self) -> (&'static str, usize, Words) {
-        let mut words = Words::new();
-        while self.orders.goes_on() {
+    async fn users(mut self) -> (&'static str, usize, Passwords) {
+        let mut passwords = Passwords::new();
+        while self.shared.is_running() {
             let mut auth = self.client.auth_client();
             let name = format!("user-{}", self.rng.usize(..USERS));
             let role = format!("role-{}", self.rng.usize(..ROLES));
-            let word = self.orders.value();
-            let known = words.entry(name.clone()).or_default();
+            let password = self.shared.value();
+            let known = passwords.entry(name.clone()).or_default();
             match self.rng.u32(..9) {
-                0 => self.rest(200, auth.user_delete(name)).await,
+                0 => self.send(200, auth.user_delete(name)).await,
                 1 | 2 => {
-                    known.push(word.clone());
-                    self.rest(200, auth.user_add(name, word, None)).await;
+                    known.push(password.clone());
+                    self.send(200, auth.user_add(name, password, None)).await;
                 }
                 3 | 4 => {
-                    known.push(word.clone());
-                    self.rest(200, auth.user_change_password(name, word)).await;
+                    known.push(password.clone());
+                    self.send(200, auth.user_change_password(name, password))
+                        .await;
                 }
-                5 => self.rest(200, auth.user_grant_role(name, role)).await,
-                6 => self.rest(200, auth.user_revoke_role(name, role)).await,
-                7 if self.rng.bool() => self.rest(200, auth.role_delete(role)).await,
-                7 => self.rest(200, auth.role_add(role)).await,
+                5 => self.send(200, auth.user_grant_role(name, role)).await,
+                6 => self.send(200, auth.user_revoke_role(name, role)).await,
+                7 if self.rng.bool() => self.send(200, auth.role_delete(role)).await,
+                7 => self.send(200, auth.role_add(role)).await,
                 _ => {
-                    let _there = auth.role_add(role.as_str()).await;
+                    let _added = auth.role_add(role.as_str()).await;
                     let of = format!("{PREFIX}{:02}", self.rng.u8(..100));
                     let permission = Permission::read_write(of).with_prefix();
                     let granting = auth.role_grant_permission(role, permission);
-                    self.rest(200, granting).await;
+                    self.send(200, granting).await;
                 }
             }
         }
-        for known in words.values_mut() {
+        for known in passwords.values_mut() {
             known.drain(..known.len().saturating_sub(4));
         }
-        ("users and roles", self.done, words)
+        ("users and roles", self.done, passwords)
     }
 }

@@ -18,14 +18,14 @@ use crate::harness::Syncer;
 
 const STREAM: &str = "test";
 /// etcd-syncer's own user in the standby.
-const OURS: &str = "etcd-syncer";
+const SYNCER_USER: &str = "etcd-syncer";
 /// How long to wait for a targeted activity, which may never occur.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TARGET_TIMEOUT: Duration = Duration::from_secs(15);
 const ENTRIES_BEHIND: u64 = 50;
 
 /// The activity that a kill targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Aim {
+pub(super) enum Target {
     /// A random time.
     Any,
     /// Before the instance's first write.
@@ -42,7 +42,7 @@ pub(super) enum Aim {
     Users,
 }
 
-impl Aim {
+impl Target {
     /// The target of kill `number`. Two consecutive kills target the same installation.
     pub(super) fn of(number: usize) -> Self {
         match number % 12 {
@@ -130,12 +130,12 @@ impl Observer {
         let waiting = latest.wait_for(|latest| accepts(latest));
         // After a timeout the instance is killed anyway; the counts show which activities were
         // missed.
-        let _come = tokio::time::timeout(PATIENCE, waiting).await;
+        let _reached = tokio::time::timeout(TARGET_TIMEOUT, waiting).await;
     }
 
     /// Returns the activities that the kill interrupted. `writer` is the checkpoint's writer from
     /// before the killed instance started.
-    pub(super) async fn look(
+    pub(super) async fn interrupted(
         &self,
         primary: &Client,
         standby: &Client,
@@ -148,15 +148,15 @@ impl Observer {
         let bases = reserved::stream_prefix(STREAM) + "ledger/base/";
         let chunks = standby.kv_client().get(bases, Some(options)).await?;
         let mut chunks = chunks.kvs().iter().filter_map(|kv| generation(kv.key()));
-        let in_force = checkpoint.ledger.generation;
-        let of_old = chunks.clone().any(|chunk| chunk < in_force);
-        let of_new = chunks.any(|chunk| chunk > in_force);
+        let current = checkpoint.ledger.generation;
+        let has_old_chunks = chunks.clone().any(|chunk| chunk < current);
+        let has_new_chunks = chunks.any(|chunk| chunk > current);
         let (phase, lag) = status.map_or((None, None), |status| {
             (status["phase"].as_str(), status["lag"]["entries"].as_u64())
         });
         let is_streaming = checkpoint.phase == Phase::Streaming;
         let is_receiving = status.is_some_and(|s| s["snapshot"]["stage"] == "receiving");
-        let (theirs, ours) = users(primary, standby).await?;
+        let (primary_users, standby_users) = users(primary, standby).await?;
         let hits = [
             ("starting", checkpoint.writer == writer),
             (
@@ -169,9 +169,12 @@ impl Observer {
             ),
             ("receiving a snapshot", is_receiving),
             ("installing", !is_streaming && checkpoint.writer != writer),
-            ("a base half written", of_new),
-            ("an old base half deleted", of_old),
-            ("users pending", is_streaming && theirs != ours),
+            ("a base half written", has_new_chunks),
+            ("an old base half deleted", has_old_chunks),
+            (
+                "users pending",
+                is_streaming && primary_users != standby_users,
+            ),
         ];
         found.extend(
             hits.into_iter()
@@ -191,11 +194,11 @@ async fn stored(standby: &Client) -> Result<Checkpoint> {
 }
 
 /// A cluster's auth state: the roles of each user, and the permissions of each role.
-type Store = (BTreeMap<String, Vec<String>>, BTreeMap<String, Vec<String>>);
+type AuthState = (BTreeMap<String, Vec<String>>, BTreeMap<String, Vec<String>>);
 
-async fn store(client: &Client) -> Result<Store> {
+async fn store(client: &Client) -> Result<AuthState> {
     let mut auth = client.auth_client();
-    let mut store = Store::default();
+    let mut store = AuthState::default();
     for user in auth.user_list().await?.users() {
         // The user may have been deleted since the listing.
         if let Ok(found) = auth.user_get(user.as_str()).await {
@@ -216,10 +219,10 @@ async fn store(client: &Client) -> Result<Store> {
 }
 
 /// The users and roles of both clusters, without etcd-syncer's own user.
-pub(super) async fn users(primary: &Client, standby: &Client) -> Result<(Store, Store)> {
-    let (theirs, mut ours) = (store(primary).await?, store(standby).await?);
-    ours.0.remove(OURS);
-    Ok((theirs, ours))
+pub(super) async fn users(primary: &Client, standby: &Client) -> Result<(AuthState, AuthState)> {
+    let (primary_users, mut standby_users) = (store(primary).await?, store(standby).await?);
+    standby_users.0.remove(SYNCER_USER);
+    Ok((primary_users, standby_users))
 }
 
 async fn wait_status(syncer: &Syncer, accepts: impl Fn(&Value) -> bool) {
@@ -228,7 +231,7 @@ async fn wait_status(syncer: &Syncer, accepts: impl Fn(&Value) -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    let _come = tokio::time::timeout(PATIENCE, waiting).await;
+    let _reached = tokio::time::timeout(TARGET_TIMEOUT, waiting).await;
 }
 
 async fn wait_streaming(syncer: &Syncer) {
@@ -240,24 +243,24 @@ async fn wait_streaming(syncer: &Syncer) {
     wait_status(syncer, is_close).await;
 }
 
-/// Returns when it is time to kill: after `delay` for a random kill, or about `soon` after the
+/// Returns when it is time to kill: after `delay` for a random kill, or about `jitter` after the
 /// targeted activity starts.
-pub(super) async fn come(
-    aim: Aim,
-    (delay, soon): (Duration, Duration),
+pub(super) async fn wait_for_target(
+    target: Target,
+    (delay, jitter): (Duration, Duration),
     syncer: &Syncer,
     observer: &Observer,
     load: &Load,
 ) -> Result<()> {
-    match aim {
-        Aim::Any => tokio::time::sleep(delay).await,
-        Aim::Starting => {
+    match target {
+        Target::Any => tokio::time::sleep(delay).await,
+        Target::Starting => {
             let is_starting =
                 |status: &Value| status["phase"] == "contacting" || status["phase"] == "joining";
             wait_status(syncer, is_starting).await;
-            tokio::time::sleep(soon).await;
+            tokio::time::sleep(jitter).await;
         }
-        Aim::CatchingUp => {
+        Target::CatchingUp => {
             let is_behind = |status: &Value| {
                 status["phase"] == "streaming"
                     && status["batches"]["written"].as_u64() > Some(0)
@@ -265,23 +268,23 @@ pub(super) async fn come(
             };
             wait_status(syncer, is_behind).await;
         }
-        Aim::Installing => {
+        Target::Installing => {
             let writer = observer.writer();
             observer.wait(|latest| latest.installs(writer)).await;
-            tokio::time::sleep(soon).await;
+            tokio::time::sleep(jitter).await;
         }
-        Aim::Base => {
-            load.hurry(true);
+        Target::Base => {
+            load.set_full_speed(true);
             observer.wait(Latest::writes_base).await;
-            load.hurry(false);
-            tokio::time::sleep(soon / 3).await;
+            load.set_full_speed(false);
+            tokio::time::sleep(jitter / 3).await;
         }
-        Aim::Leases => {
+        Target::Leases => {
             wait_streaming(syncer).await;
-            load.leases_that_end().await?;
-            tokio::time::sleep(soon).await;
+            load.create_and_revoke_leases().await?;
+            tokio::time::sleep(jitter).await;
         }
-        Aim::Users => {
+        Target::Users => {
             wait_streaming(syncer).await;
             let round = u64::try_from(delay.as_nanos())?;
             tokio::select! {
@@ -301,7 +304,7 @@ pub(super) struct Hits {
 }
 
 impl Hits {
-    pub(super) fn note(&mut self, found: &BTreeSet<&'static str>) {
+    pub(super) fn record(&mut self, found: &BTreeSet<&'static str>) {
         for what in found {
             *self.counts.entry(what).or_default() += 1;
         }

@@ -15,7 +15,7 @@ const TOKEN: &str = "of-an-administrator";
 pub(crate) struct ApiServer {
     // Field order is drop order: the process must exit before its directory is deleted.
     process: Process,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     binaries: PathBuf,
     port: u16,
     etcd: Vec<String>,
@@ -24,8 +24,8 @@ pub(crate) struct ApiServer {
 /// The directory with the Kubernetes binaries. Unless `ETCD_SYNCER_TEST_KUBERNETES` is set, the
 /// first call builds them.
 pub(super) async fn binaries() -> Result<PathBuf> {
-    if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_KUBERNETES") {
-        return Ok(folder.into());
+    if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_KUBERNETES") {
+        return Ok(directory.into());
     }
     install("tests/kubernetes/install.sh").await
 }
@@ -38,17 +38,17 @@ impl ApiServer {
 
     /// Like `start`, with the binaries in this directory.
     pub(crate) async fn start_from(binaries: PathBuf, etcd: Vec<String>) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let authority = Authority::new("CA of Kubernetes")?;
-        authority.write(&folder.path().join("ca.crt"))?;
-        let wanted = CertificateSpec::new("kube-apiserver", &["127.0.0.1"]);
-        authority.issue(&wanted, folder.path(), "api")?;
+        authority.write(&directory.path().join("ca.crt"))?;
+        let spec = CertificateSpec::new("kube-apiserver", &["127.0.0.1"]);
+        authority.issue(&spec, directory.path(), "api")?;
         let user = format!("{TOKEN},admin,admin,system:masters\n");
-        std::fs::write(folder.path().join("tokens"), user)?;
+        std::fs::write(directory.path().join("tokens"), user)?;
         let port = free_port()?;
         let mut server = Self {
-            process: run(&binaries, folder.path(), port, &etcd)?,
-            folder,
+            process: run(&binaries, directory.path(), port, &etcd)?,
+            directory,
             binaries,
             port,
             etcd,
@@ -63,19 +63,21 @@ impl ApiServer {
 
     /// Restarts the killed API server at the same address.
     pub(super) async fn restart(&mut self) -> Result<()> {
-        self.process = run(&self.binaries, self.folder.path(), self.port, &self.etcd)?;
+        self.process = run(&self.binaries, self.directory.path(), self.port, &self.etcd)?;
         self.wait_ready().await
     }
 
     async fn wait_ready(&mut self) -> Result<()> {
         let ready = eventually("the API server is ready", READY_WITHIN, async || {
             if let Some(status) = self.process.exit_status()? {
-                return Err(Fatal::because(&anyhow::anyhow!("it ended with {status}")));
+                return Err(Fatal::because(&anyhow::anyhow!(
+                    "the API server exited with {status}"
+                )));
             }
             self.kubectl(&["get", "--raw=/readyz"]).await.map(drop)
         });
         let ready = ready.await;
-        ready.with_context(|| format!("its log:\n{}", self.process.log_excerpt()))
+        ready.with_context(|| format!("the API server's log:\n{}", self.process.log_excerpt()))
     }
 
     /// The flags with which a client connects and authenticates.
@@ -83,29 +85,33 @@ impl ApiServer {
         vec![
             format!("--server=https://127.0.0.1:{}", self.port),
             format!("--token={TOKEN}"),
-            format!("{ca_flag}={}", self.folder.path().join("ca.crt").display()),
+            format!(
+                "{ca_flag}={}",
+                self.directory.path().join("ca.crt").display()
+            ),
         ]
     }
 
     /// Writes the same credentials as `access` to a kubeconfig file.
     pub(crate) fn kubeconfig(&self) -> Result<PathBuf> {
         let server = format!("https://127.0.0.1:{}", self.port);
+        let cluster = serde_json::json!({"server": server, "certificate-authority": "ca.crt"});
         let config = serde_json::json!({
             "apiVersion": "v1",
             "kind": "Config",
-            "clusters": [{"name": "c", "cluster": {"server": server, "certificate-authority": "ca.crt"}}],
+            "clusters": [{"name": "c", "cluster": cluster}],
             "users": [{"name": "u", "user": {"token": TOKEN}}],
             "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
             "current-context": "x",
         });
-        let file = self.folder.path().join("kubeconfig");
+        let file = self.directory.path().join("kubeconfig");
         std::fs::write(&file, config.to_string())?;
         Ok(file)
     }
 
     /// The curl arguments that POST this object. curl uses much less CPU than kubectl.
     pub(crate) fn curl_args(&self, path: &str, object: &str) -> Vec<String> {
-        let ca = self.folder.path().join("ca.crt").display().to_string();
+        let ca = self.directory.path().join("ca.crt").display().to_string();
         let token = format!("Authorization: Bearer {TOKEN}");
         let url = format!("https://127.0.0.1:{}{path}", self.port);
         let args = [
@@ -123,19 +129,19 @@ impl ApiServer {
         } = tokio::process::Command::new(self.binaries.join("kubectl"))
             .args(self.access("--certificate-authority"))
             .args(args)
-            .env("HOME", self.folder.path())
+            .env("HOME", self.directory.path())
             .env_remove("KUBECONFIG")
             .kill_on_drop(true)
             .output()
             .await?;
-        let printed = String::from_utf8_lossy(&stderr);
-        ensure!(status.success(), "kubectl {args:?}: {status}: {printed}");
+        let stderr = String::from_utf8_lossy(&stderr);
+        ensure!(status.success(), "kubectl {args:?}: {status}: {stderr}");
         Ok(String::from_utf8(stdout)?)
     }
 }
 
-fn run(binaries: &Path, folder: &Path, port: u16, etcd: &[String]) -> Result<Process> {
-    let file = |name: &str| folder.join(name).display().to_string();
+fn run(binaries: &Path, directory: &Path, port: u16, etcd: &[String]) -> Result<Process> {
+    let file = |name: &str| directory.join(name).display().to_string();
     let key = file("api.key");
     let mut command = std::process::Command::new(binaries.join("kube-apiserver"));
     command.args(etcd).args([
@@ -155,5 +161,5 @@ fn run(binaries: &Path, folder: &Path, port: u16, etcd: &[String]) -> Result<Pro
         // Store JSON, so that tests can parse the values in etcd.
         "--storage-media-type=application/json".to_owned(),
     ]);
-    Process::spawn("kube-apiserver", command, &folder.join("log"))
+    Process::spawn("kube-apiserver", command, &directory.join("log"))
 }

@@ -15,11 +15,11 @@ impl Forwarder {
     pub(super) async fn to(target: String) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
-        let (target, mut leads_to) = watch::channel(target);
+        let (target, mut current) = watch::channel(target);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                let target = leads_to.borrow_and_update().clone();
-                let mut moved = leads_to.clone();
+                let target = current.borrow_and_update().clone();
+                let mut moved = current.clone();
                 tokio::spawn(async move {
                     tokio::select! {
                         _ = moved.changed() => {}

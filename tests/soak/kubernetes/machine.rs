@@ -12,7 +12,7 @@ pub(super) struct Machine {
     // Field order is drop order: the processes must exit before their namespace is deleted.
     pods: Vec<Process>,
     network: Network,
-    folder: PathBuf,
+    directory: PathBuf,
     /// The working directory of commands. Its `bin` subdirectory is on their `PATH`.
     work: PathBuf,
 }
@@ -61,14 +61,14 @@ pub(super) fn pair(work: &Path, addresses: [&[&str]; 2]) -> Result<[Machine; 2]>
 
 impl Machine {
     fn new(network: Network, work: &Path) -> Result<Self> {
-        let folder = work.join(&network.0);
+        let directory = work.join(&network.0);
         for part in ["etc/kubernetes", "lib"] {
-            std::fs::create_dir_all(folder.join(part))?;
+            std::fs::create_dir_all(directory.join(part))?;
         }
         Ok(Self {
             pods: Vec::new(),
             network,
-            folder,
+            directory,
             work: work.to_owned(),
         })
     }
@@ -81,8 +81,8 @@ impl Machine {
 
     /// Writes a file below `/etc`.
     pub(super) fn write(&self, name: &str, text: &str) -> Result<()> {
-        let file = self.folder.join("etc").join(name);
-        std::fs::create_dir_all(file.parent().context("a folder")?)?;
+        let file = self.directory.join("etc").join(name);
+        std::fs::create_dir_all(file.parent().context("no parent directory")?)?;
         Ok(std::fs::write(file, text)?)
     }
 
@@ -95,11 +95,11 @@ impl Machine {
         command
             .args(["netns", "exec", &self.network.0])
             .args(["unshare", "--mount", "sh", "-c", &enter])
-            .arg(&self.folder)
+            .arg(&self.directory)
             .arg(program)
             .current_dir(&self.work)
             .env("PATH", path)
-            .env("HOME", &self.folder)
+            .env("HOME", &self.directory)
             .env("KUBECONFIG", "/etc/kubernetes/admin.conf")
             .stdin(Stdio::null());
         command
@@ -108,10 +108,10 @@ impl Machine {
     /// Runs shell lines, each of which must succeed, and returns their stdout.
     pub(super) fn shell(&self, lines: &str) -> Result<String> {
         let output = self.command("sh").args(["-e", "-c", lines]).output()?;
-        let printed = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.success(),
-            "{lines}\n{}\n{printed}",
+            "{lines}\n{}\n{stderr}",
             output.status
         );
         Ok(String::from_utf8(output.stdout)?)
@@ -119,14 +119,14 @@ impl Machine {
 
     /// Runs a command in the background until the machine is killed or dropped.
     pub(super) fn run(&mut self, name: &str, command: Command) -> Result<()> {
-        let log = self.folder.join(format!("{name}.log"));
+        let log = self.directory.join(format!("{name}.log"));
         self.pods.push(Process::spawn(name, command, &log)?);
         Ok(())
     }
 
     /// Runs the command in a static pod's manifest, as a kubelet would.
     pub(super) fn run_static_pod(&mut self, name: &str) -> Result<()> {
-        let manifests = self.folder.join("etc/kubernetes/manifests");
+        let manifests = self.directory.join("etc/kubernetes/manifests");
         let file = manifests.join(format!("{name}.yaml"));
         let manifest =
             std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;

@@ -19,14 +19,14 @@ const DEFINITIONS: &str = concat!(
 
 /// Checks that an object with a pod selector selects etcd-syncer's pods.
 fn check_selector(object: &Value) -> Result<()> {
-    let ours = json!({"app.kubernetes.io/name": "etcd-syncer"});
+    let own_labels = json!({"app.kubernetes.io/name": "etcd-syncer"});
     let spec = &object["spec"];
     let selector = match object["kind"].as_str() {
         Some("Service") => &spec["selector"],
         Some("NetworkPolicy") => &spec["podSelector"]["matchLabels"],
         Some("StatefulSet") => {
             let labels = &spec["template"]["metadata"]["labels"];
-            let mut expected = ours.clone();
+            let mut expected = own_labels.clone();
             expected["etcd-syncer/stream"] = json!("default");
             ensure!(*labels == expected, "{labels}");
             &spec["selector"]["matchLabels"]
@@ -34,7 +34,7 @@ fn check_selector(object: &Value) -> Result<()> {
         Some("PodDisruptionBudget" | "ServiceMonitor") => &spec["selector"]["matchLabels"],
         _ => return Ok(()),
     };
-    ensure!(*selector == ours, "{object:#}");
+    ensure!(*selector == own_labels, "{object:#}");
     Ok(())
 }
 
@@ -43,21 +43,21 @@ fn check_selector(object: &Value) -> Result<()> {
 async fn applied(api: &ApiServer, copy: &Path, overlay: &str) -> Result<Vec<Value>> {
     let overlay = copy.join("overlays").join(overlay);
     let file = overlay.join("kustomization.yaml");
-    let made = std::fs::read_to_string(&file)?;
+    let original = std::fs::read_to_string(&file)?;
     let monitoring = "components:\n  - ../../components/monitoring\n";
-    let monitored = if made.contains("\ncomponents:\n") {
-        made.replace("components:\n", monitoring)
+    let monitored = if original.contains("\ncomponents:\n") {
+        original.replace("components:\n", monitoring)
     } else {
-        made + monitoring
+        original + monitoring
     };
     std::fs::write(file, monitored)?;
     let overlay = overlay.display().to_string();
-    let strictly = [
+    let strict = [
         "--dry-run=server",
         "--validate=strict",
         "--warnings-as-errors",
     ];
-    let apply = [&["apply", "-o", "json", "-k", &overlay], &strictly[..]].concat();
+    let apply = [&["apply", "-o", "json", "-k", &overlay], &strict[..]].concat();
     let list: Value = serde_json::from_str(&api.kubectl(&apply).await?)?;
     list["items"].as_array().cloned().context("a list")
 }

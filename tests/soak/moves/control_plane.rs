@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Move, SOON, TOUR, Writer, perform};
+use super::{Move, SOON, TOUR, Writer, perform, tour_length};
 use crate::go_client::install;
 use crate::harness::{CertificateSpec, Process, Sites, Version, eventually};
 use crate::kubernetes::api_server::ApiServer;
@@ -122,7 +122,7 @@ async fn tour(sites: &mut Sites, api: &ApiServer, exits: &AtomicUsize) -> Result
     ));
     let writer = Writer::start(curl);
     writer.wait_for_a_write().await?;
-    for (step, kind) in TOUR.into_iter().enumerate() {
+    for (step, kind) in TOUR.into_iter().enumerate().take(tour_length()?) {
         let started = Box::pin(perform(sites, step)).await?;
         sleep(OBSERVED).await;
         let gap = writer.longest_gap(started).await?;
@@ -138,7 +138,7 @@ async fn tour(sites: &mut Sites, api: &ApiServer, exits: &AtomicUsize) -> Result
 async fn there_is_one_leader_across_moves() -> Result<()> {
     let binaries = install("tests/kubernetes/control-plane.sh").await?;
     let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
-    let security = sites.primary.security().context("it is secured")?;
+    let security = sites.primary.security().context("the cluster has no TLS")?;
     let files = security.issue_like(&CertificateSpec::new("root", &[]), "kube-apiserver")?;
     let etcd = vec![
         format!("--etcd-servers={}", sites.haproxy.url()),

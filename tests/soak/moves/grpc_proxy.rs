@@ -11,7 +11,7 @@ use etcd_client::{Client, WatchOptions};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
-use super::{SOON, TOUR, perform};
+use super::{SOON, perform, tour_length};
 use crate::harness::{CertificateSpec, Process, Sites, Version, connect, eventually, free_port};
 
 const WATCHERS: usize = 100;
@@ -70,7 +70,9 @@ async fn put_during(
 
 async fn wait_for_all(watchers: &[Arc<Watcher>], revision: i64) -> Result<()> {
     eventually("all watchers have the last put", SOON, async || {
-        let seen = watchers.iter().map(|it| it.revision.load(Relaxed));
+        let seen = watchers
+            .iter()
+            .map(|watcher| watcher.revision.load(Relaxed));
         let count = seen.filter(|seen| *seen == revision).count();
         ensure!(count == WATCHERS, "{count} have revision {revision}");
         Ok(())
@@ -83,7 +85,7 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
     let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
     // The proxy rejects a certificate with a common name, and these watchers do not log in.
     sites.primary.client().await?.auth_disable().await?;
-    let security = sites.primary.security().context("it is secured")?;
+    let security = sites.primary.security().context("the cluster has no TLS")?;
     let files = security.issue_like(&CertificateSpec::new("", &[]), "proxy")?;
     let (directory, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
     let mut command = Command::new(&sites.primary.binaries()?.etcd);
@@ -108,20 +110,25 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
             }
         });
     }
-    let watches = || -> usize { watchers.iter().map(|it| it.watches.swap(0, Relaxed)).sum() };
+    let watches = || -> usize {
+        watchers
+            .iter()
+            .map(|watcher| watcher.watches.swap(0, Relaxed))
+            .sum()
+    };
     let mut client = connect(&[&address]).await?;
     let started = put_during(&mut client, async { Ok(()) }).await;
     let (revision, _) = started.with_context(|| proxy.log_excerpt())?;
     wait_for_all(&watchers, revision).await?;
     ensure!(watches() == WATCHERS, "watches ended before any move");
-    for step in 0..TOUR.len() {
+    for step in 0..tour_length()? {
         let moving = async { Box::pin(perform(&mut sites, step)).await.map(drop) };
         let (revision, gap) = put_during(&mut client, moving).await?;
         let reached = wait_for_all(&watchers, revision).await;
         reached.with_context(|| proxy.log_excerpt())?;
         println!(
             "  grpc-proxy: {gap:.1?} without writes; {WATCHERS} watchers reached revision \
-             {revision}; {} watches were started again",
+             {revision}; {} watches were restarted",
             watches()
         );
     }

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::harness::{Sites, eventually};
+use crate::settings::setting;
 
 const SOON: Duration = Duration::from_secs(120);
 
@@ -34,6 +35,11 @@ const TOUR: [Move; 4] = [
     Move::Failover,
     Move::Switchover,
 ];
+
+/// The number of steps of [`TOUR`] to perform: all, unless `ETCD_SYNCER_TEST_MOVES` is smaller.
+fn tour_length() -> Result<usize> {
+    Ok(setting("MOVES", TOUR.len())?.min(TOUR.len()))
+}
 
 /// Performs one step of [`TOUR`], and returns the time at which the move started.
 async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
@@ -114,7 +120,7 @@ impl Writer {
         .await
     }
 
-    /// Waits for one more write, and returns the longest time between two writes after `began`.
+    /// Waits for one more write, and returns the longest time between two writes after `started`.
     async fn longest_gap(&self, started: Instant) -> Result<Duration> {
         self.wait_for_a_write().await?;
         let successes = self.successes.lock().unwrap();

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{SOON, TOUR, Writer, perform};
+use super::{SOON, Writer, perform, tour_length};
 use crate::go_client::install;
 use crate::harness::{CertificateSpec, PASSWORD, Process, Sites, Version, eventually, free_port};
 
@@ -29,7 +29,7 @@ fn postgres_binaries() -> Result<PathBuf> {
 /// One Patroni and its PostgreSQL.
 struct Node {
     process: Process,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     patroni: PathBuf,
     port: u16,
 }
@@ -37,7 +37,7 @@ struct Node {
 impl Node {
     async fn start(name: &str, etcd: Value) -> Result<Self> {
         let patroni = install("tests/patroni/install.sh").await?.join("patroni");
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let port = free_port()?;
         let (api, address) = (
             format!("127.0.0.1:{}", free_port()?),
@@ -53,20 +53,20 @@ impl Node {
                 "listen": address,
                 "connect_address": address,
                 "bin_dir": postgres_binaries()?,
-                "data_dir": folder.path().join("data"),
-                "pgpass": folder.path().join("pgpass"),
+                "data_dir": directory.path().join("data"),
+                "pgpass": directory.path().join("pgpass"),
                 "authentication": {
                     "superuser": {"username": "postgres"},
                     "replication": {"username": "replicator"},
                 },
-                "parameters": {"fsync": "off", "unix_socket_directories": folder.path()},
+                "parameters": {"fsync": "off", "unix_socket_directories": directory.path()},
                 "basebackup": {"checkpoint": "fast"},
             },
         });
-        std::fs::write(folder.path().join("patroni.yml"), config.to_string())?;
+        std::fs::write(directory.path().join("patroni.yml"), config.to_string())?;
         Ok(Self {
-            process: spawn(&patroni, folder.path())?,
-            folder,
+            process: spawn(&patroni, directory.path())?,
+            directory,
             patroni,
             port,
         })
@@ -74,7 +74,7 @@ impl Node {
 
     async fn restart(&mut self) -> Result<()> {
         self.process.terminate(SOON).await?;
-        self.process = spawn(&self.patroni, self.folder.path())?;
+        self.process = spawn(&self.patroni, self.directory.path())?;
         self.wait_for("select 1").await
     }
 
@@ -100,7 +100,7 @@ impl Drop for Node {
     /// PostgreSQL outlives a Patroni that is killed.
     fn drop(&mut self) {
         let _killed = self.process.kill();
-        let file = self.folder.path().join("data/postmaster.pid");
+        let file = self.directory.path().join("data/postmaster.pid");
         let text = std::fs::read_to_string(file).unwrap_or_default();
         let pid = text.lines().next().and_then(|line| line.parse().ok());
         if let Some(pid) = pid.and_then(Pid::from_raw) {
@@ -109,7 +109,7 @@ impl Drop for Node {
     }
 }
 
-fn spawn(patroni: &Path, folder: &Path) -> Result<Process> {
+fn spawn(patroni: &Path, directory: &Path) -> Result<Process> {
     let mut command = Command::new(patroni);
     if geteuid().is_root() {
         // PostgreSQL does not run as root.
@@ -117,8 +117,8 @@ fn spawn(patroni: &Path, folder: &Path) -> Result<Process> {
         command.args(["--map-user=1000", "--map-group=1000"]);
         command.arg(patroni);
     }
-    command.arg(folder.join("patroni.yml"));
-    Process::spawn("patroni", command, &folder.join("log"))
+    command.arg(directory.join("patroni.yml"));
+    Process::spawn("patroni", command, &directory.join("log"))
 }
 
 /// How a Patroni reaches etcd.
@@ -144,7 +144,7 @@ impl Database {
         client.role_grant_permission("patroni", keys).await?;
         client.user_add("patroni", PASSWORD, None).await?;
         client.user_grant_role("patroni", "patroni").await?;
-        let security = sites.primary.security().context("it is secured")?;
+        let security = sites.primary.security().context("the cluster has no TLS")?;
         // etcd's JSON gateway, which Patroni uses, rejects a certificate with a common name.
         let files = security.issue_like(&CertificateSpec::new("", &[]), "patroni")?;
         let etcd = |route| {
@@ -209,7 +209,7 @@ async fn start_sites() -> Result<Sites> {
 async fn the_leader_stays_across_moves() -> Result<()> {
     let mut sites = start_sites().await?;
     let mut database = Database::start(&sites, Route::Haproxy, Route::Haproxy).await?;
-    for step in 0..TOUR.len() {
+    for step in 0..tour_length()? {
         let started = Box::pin(perform(&mut sites, step)).await?;
         database.check(&sites, started).await?;
     }

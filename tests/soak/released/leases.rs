@@ -9,7 +9,7 @@ use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp}
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
-use super::{SOON, Writers, catch_up, clusters, old_syncer, stored_key};
+use super::{SOON, Writers, catch_up, old_syncer, start_clusters, stored_key};
 use crate::harness::{
     Cluster, assert_same_keys_and_values, assert_same_leases, attach_within, eventually,
     lease_differences, put_last, read_leases, read_standby_leases, report,
@@ -121,9 +121,9 @@ async fn upgrade_under_load(primary: &Cluster, standby: &Cluster) -> Result<()> 
     );
     while upgraded.elapsed() < DAY {
         sleep(DAY / 6).await;
-        let asked = Instant::now();
+        let started = Instant::now();
         catch_up(primary, standby).await?;
-        let (lag, left) = (asked.elapsed(), old_leases(standby).await?);
+        let (lag, left) = (started.elapsed(), old_leases(standby).await?);
         println!(
             "after {:.0?}: lag {lag:.0?}, {left} old leases",
             upgraded.elapsed()
@@ -154,7 +154,7 @@ async fn upgrade_under_load(primary: &Cluster, standby: &Cluster) -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
 async fn a_large_standby_loses_no_key() -> Result<()> {
-    let (primary, standby) = Box::pin(clusters()).await?;
+    let (primary, standby) = Box::pin(start_clusters()).await?;
     let client = primary.client().await?;
     put_keys(&client, KEYS - LEASES).await?;
     grant_leases(&client, LEASES).await?;
@@ -169,7 +169,7 @@ async fn a_large_standby_loses_no_key() -> Result<()> {
 #[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
 async fn promotion_stops_the_old_instance_and_replaces_its_leases() -> Result<()> {
     const FEW: u32 = 2_000;
-    let (mut primary, standby) = Box::pin(clusters()).await?;
+    let (mut primary, standby) = Box::pin(start_clusters()).await?;
     let (mut old, _) = attach_within(&primary, old_syncer(&primary, &standby)?, SOON).await?;
     let client = primary.client().await?;
     grant_leases(&client, FEW).await?;

@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{SOON, Writers, catch_up, clusters, old_syncer};
+use super::{SOON, Writers, catch_up, old_syncer, start_clusters};
 use crate::harness::{
     Syncer, assert_same_keys_and_values, eventually, read_keys, report, wait_phase,
 };
@@ -28,7 +28,7 @@ async fn role(syncer: &mut Syncer) -> Result<Role> {
 }
 
 async fn side_by_side(old_first: bool) -> Result<()> {
-    let (primary, standby) = Box::pin(clusters()).await?;
+    let (primary, standby) = Box::pin(start_clusters()).await?;
     let mut both = [
         old_syncer(&primary, &standby)?,
         Syncer::builder(&primary, &standby)?,
@@ -69,7 +69,7 @@ async fn side_by_side(old_first: bool) -> Result<()> {
     old.respawn()?;
     let restarted = eventually("the old process exits or waits", SOON, async || {
         let role = role(&mut old).await?;
-        ensure!(role != Role::Writes, "it writes");
+        ensure!(role != Role::Writes, "the old instance is streaming");
         Ok(role)
     });
     let restarted = restarted.await?;

@@ -17,16 +17,15 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, eventually};
+use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, clusters, eventually};
 
 const SOON: Duration = Duration::from_secs(300);
 const WRITERS: u32 = 10;
 const WRITES_PER_SECOND: u32 = 500;
 
 /// Starts a primary and a standby. The standby uses fsync, which is most of the cost of a revoke.
-async fn clusters() -> Result<(Cluster, Cluster)> {
-    let builder = || Cluster::builder(Version::V3_6);
-    tokio::try_join!(builder().start(), builder().with_fsync().start())
+async fn start_clusters() -> Result<(Cluster, Cluster)> {
+    clusters(Version::V3_6, Cluster::builder(Version::V3_6).with_fsync()).await
 }
 
 fn old_syncer(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {

@@ -152,7 +152,7 @@ impl Stage {
 /// Kills the instance. Fails if it has already exited, because the restart would hide that.
 pub(super) fn kill(syncer: &mut Syncer) -> Result<()> {
     let ended = syncer.exit_status()?;
-    ensure!(ended.is_none(), "a syncer ended with {ended:?}");
+    ensure!(ended.is_none(), "an instance exited with {ended:?}");
     disk_and_clock::kill(syncer)
 }
 

@@ -10,17 +10,17 @@ use super::history::History;
 use super::plan::{Ending, Side};
 use super::stage::{PATIENCE, Stage};
 use super::sync_monitor::keys_at;
-use crate::harness::{Stored, eventually, report_via};
+use crate::harness::{Stored, as_strs, eventually, report_via};
 
 impl Stage {
-    pub(super) async fn end(&mut self, ending: Ending) -> Result<()> {
-        let (verb, lost) = match ending {
+    pub(super) async fn finish(&mut self, ending: Ending) -> Result<()> {
+        let (subcommand, lost) = match ending {
             Ending::Switch => ("switch", Vec::new()),
             Ending::Promote => ("promote", self.primary.current_members()),
         };
         lost.iter()
             .try_for_each(|member| self.primary.kill(*member))?;
-        let report = self.open(verb).await?;
+        let report = self.open(subcommand).await?;
         self.recorders
             .move_to(&self.standby, &report, !lost.is_empty())
             .await?;
@@ -44,19 +44,20 @@ impl Stage {
     }
 
     /// Retries the command, which may fail while the standby is still recovering.
-    async fn open(&self, verb: &str) -> Result<Value> {
+    async fn open(&self, subcommand: &str) -> Result<Value> {
         // Commands do not follow the member list, so pass the current URLs.
         let mut args = self.primary_args(&self.endpoints(Side::Primary))?;
         let urls = self.endpoints(Side::Standby);
         if self.setup.is_ordered {
             args.extend(self.standby.ordered_args()?);
         }
-        let args = Vec::from_iter(args.iter().map(String::as_str).chain(["--yes"]));
-        eventually("the standby is open", PATIENCE, async || {
-            let opened = report_via(&urls, verb, &self.standby, &args).await;
+        args.push("--yes".to_owned());
+        let args = as_strs(&args);
+        eventually("the standby is promoted", PATIENCE, async || {
+            let opened = report_via(&urls, subcommand, &self.standby, &args).await;
             opened.inspect_err(|error| {
-                println!("  {verb} refused: {error:#}");
-                self.tally.add(format!("refusals of {verb}"), 1);
+                println!("  {subcommand} refused: {error:#}");
+                self.tally.add(format!("refusals of {subcommand}"), 1);
             })
         })
         .await
@@ -71,20 +72,20 @@ impl Stage {
         ensure!(revision >= due, "revisions up to {due} are lost");
         let opened = report["standby_revision"].as_i64().context("no revision")?;
         let client = self.standby.client().await?;
-        let reading = eventually("the standby answers", PATIENCE, async || {
+        let reading = eventually("the standby responds", PATIENCE, async || {
             keys_at(&client, opened).await
         });
-        let (wanted, (found, _)) = (self.primary_history.keys_at(revision), reading.await?);
+        let (expected, (found, _)) = (self.primary_history.keys_at(revision), reading.await?);
         let is_same = report["clients"] == "same";
         let seen = |kv: &Stored| {
             let mod_revision = (is_same && kv.lease == 0).then_some(kv.mod_revision);
             (kv.value.clone(), kv.lease, mod_revision)
         };
-        for key in wanted.keys().chain(found.keys()) {
-            let (wanted, found, key) = (wanted.get(key), found.get(key), key.escape_ascii());
+        for key in expected.keys().chain(found.keys()) {
+            let (expected, found, key) = (expected.get(key), found.get(key), key.escape_ascii());
             ensure!(
-                wanted.map(seen) == found.map(seen),
-                "{key}: primary {wanted:?}, standby {found:?}"
+                expected.map(seen) == found.map(seen),
+                "{key}: primary {expected:?}, standby {found:?}"
             );
         }
         self.compare_users_once_open(revision, ending == Ending::Promote)

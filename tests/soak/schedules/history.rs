@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::stage::PATIENCE;
 use crate::harness::{Cluster, Keys, META_PREFIX, Stored, eventually};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The final state of each key that a revision changed, or `None` if the key was deleted.
 type Changes = BTreeMap<Bytes, Option<Stored>>;
@@ -67,7 +67,7 @@ impl History {
         let mut watcher = client.watch_client().max_decoding_message_size(usize::MAX);
         let mut watch = watcher.watch("", Some(options)).await?;
         while self.last < end {
-            let response = timeout(ANSWER_WITHIN, watch.message()).await??;
+            let response = timeout(RESPONSE_TIMEOUT, watch.message()).await??;
             let response = response.context("the watch has ended")?;
             if response.compact_revision() > 0 {
                 self.last = response.compact_revision();
@@ -116,12 +116,13 @@ impl History {
                 .revisions
                 .get(&revision)
                 .zip(standby.revisions.get(&revision));
-            let Some((wanted, found)) = both else {
+            let Some((expected, found)) = both else {
                 continue;
             };
-            for key in wanted.keys().chain(found.keys()) {
-                let (wanted, found, twice) = (wanted.get(key), found.get(key), self.twice.get(key));
-                let is_same = match (wanted, found) {
+            for key in expected.keys().chain(found.keys()) {
+                let (expected, found, twice) =
+                    (expected.get(key), found.get(key), self.twice.get(key));
+                let is_same = match (expected, found) {
                     (Some(Some(a)), Some(Some(b))) => {
                         let counts = |kv: &Stored| (kv.create_revision, kv.version);
                         a.value == b.value
@@ -129,11 +130,11 @@ impl History {
                     }
                     // Created and deleted by one transaction.
                     (Some(None), None) => twice.is_some_and(|all| all.contains(&revision)),
-                    _ => wanted == found,
+                    _ => expected == found,
                 };
                 ensure!(
                     is_same,
-                    "{key:?} in revision {revision}: primary {wanted:?}, standby {found:?}"
+                    "{key:?} in revision {revision}: primary {expected:?}, standby {found:?}"
                 );
             }
             compared += 1;

@@ -30,7 +30,7 @@ pub(super) struct Front {
     pub(super) url: String,
     // Dropped before the directory.
     process: Option<Process>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Front {
@@ -42,7 +42,7 @@ impl Front {
             url: format!("{scheme}://{address}"),
             address,
             process: None,
-            folder: TempDir::with_prefix("etcd-syncer-front-")?,
+            directory: TempDir::with_prefix("etcd-syncer-front-")?,
         };
         front.restart(cluster)?;
         Ok(front)
@@ -58,9 +58,9 @@ impl Front {
         self.kill();
         let command = match self.proxy {
             Proxy::Balancer => self.haproxy(cluster)?,
-            Proxy::GrpcProxy => GrpcProxy::command(cluster, &self.address, self.folder.path())?,
+            Proxy::GrpcProxy => GrpcProxy::command(cluster, &self.address, self.directory.path())?,
         };
-        let log = self.folder.path().join("log");
+        let log = self.directory.path().join("log");
         let process = Process::spawn(&format!("{:?}", self.proxy), command, &log);
         self.process = Some(process.context("tests/setup.sh installs HAProxy")?);
         Ok(())
@@ -73,7 +73,7 @@ impl Front {
             && let Some(status) = process.exit_status()?
         {
             bail!(
-                "{:?} ended with {status}: {}",
+                "{:?} exited with {status}: {}",
                 self.proxy,
                 process.log_excerpt()
             );
@@ -87,7 +87,7 @@ impl Front {
             let address = cluster.client_address(member)?;
             config += &format!("    server m{member} {address}\n");
         }
-        let file = self.folder.path().join("haproxy.cfg");
+        let file = self.directory.path().join("haproxy.cfg");
         std::fs::write(&file, config)?;
         let path = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
         let mut command = Command::new("haproxy");
@@ -97,6 +97,6 @@ impl Front {
 
     /// The proxy's output, across restarts.
     pub(super) fn log(&self) -> Result<Vec<u8>> {
-        Ok(std::fs::read(self.folder.path().join("log"))?)
+        Ok(std::fs::read(self.directory.path().join("log"))?)
     }
 }

@@ -92,7 +92,7 @@ impl Stage {
     }
 
     pub(super) fn outdated_warnings(&self) -> Result<usize> {
-        let count = |log: String| log.matches("--primary-endpoints is outdated").count();
-        self.syncers.iter().map(|one| one.log().map(count)).sum()
+        let count = |syncer: &Syncer| Ok(syncer.events("primary-endpoints-outdated")?.len());
+        self.syncers.iter().map(count).sum()
     }
 }

@@ -32,6 +32,7 @@ use self::deployment::Deployment;
 use self::plan::{Ending, Fault, Round, Schedule, Setup, Side};
 use self::stage::Stage;
 use crate::harness::{Source, Version, on};
+use crate::settings::{optional_setting, setting};
 
 /// The default of `ETCD_SYNCER_TEST_MINUTES`.
 const MINUTES: u64 = 3;
@@ -87,7 +88,7 @@ async fn play_rounds(stage: &mut Stage, schedule: &Schedule) -> Result<()> {
                 .add("proposals since the last start", usize::try_from(proposed)?);
         }
     }
-    Box::pin(stage.end(schedule.ending)).await
+    Box::pin(stage.finish(schedule.ending)).await
 }
 
 async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()> {
@@ -101,10 +102,10 @@ async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()
     tally.add("warnings of outdated endpoints", stage.outdated_warnings()?);
     for syncer in &mut stage.syncers {
         disk_and_clock::kill(syncer)?;
-        let fallbacks = syncer.log()?.matches("falling back").count();
+        let fallbacks = syncer.events("ordered-writes-fallback")?.len();
         tally.add("fallbacks to the client API", fallbacks);
         tally.add("snapshots installed", syncer.installations()?.len());
-        let merges = syncer.log()?.matches("merging revisions").count();
+        let merges = syncer.events("merging-revisions")?.len();
         tally.add("merges", merges);
     }
     if played.is_err() {
@@ -113,15 +114,9 @@ async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()
     played
 }
 
-fn setting(name: &str) -> Result<Option<u64>> {
-    let text = std::env::var(name).ok();
-    let number = text.map(|text| text.parse()).transpose();
-    number.with_context(|| format!("{name} is not a number"))
-}
-
 async fn play_seeds(version: Version, draw: fn(u64) -> Schedule) -> Result<()> {
-    let replayed = setting("ETCD_SYNCER_TEST_SEED")?;
-    let minutes = setting("ETCD_SYNCER_TEST_MINUTES")?.unwrap_or(MINUTES);
+    let replayed = optional_setting::<u64>("SEED")?;
+    let minutes = setting("MINUTES", MINUTES)?;
     disk_and_clock::faketime_library()?;
     let (started, tally, mut failed) = (Instant::now(), Tally::default(), Vec::new());
     loop {
@@ -207,8 +202,8 @@ async fn the_learner_stays_while_voters_join() -> Result<()> {
             primary_members: 1,
             standby_members: 1,
             syncers: 1,
-            cuts_log: true,
-            has_proof: true,
+            compacts_log: true,
+            has_primary_endpoints: true,
             is_aligned: true,
             exact_replay_max: "30s",
             is_ordered: false,

@@ -138,9 +138,9 @@ pub(super) struct Setup {
     pub(super) standby_members: usize,
     pub(super) syncers: usize,
     /// Whether the primary retains so few log entries that an outage requires a snapshot.
-    pub(super) cuts_log: bool,
+    pub(super) compacts_log: bool,
     /// Whether the instances get `--primary-endpoints`, with which they verify the revision.
-    pub(super) has_proof: bool,
+    pub(super) has_primary_endpoints: bool,
     pub(super) is_aligned: bool,
     pub(super) exact_replay_max: &'static str,
     /// Ordered writes, TLS and auth, and enough load that chains are always in flight.
@@ -189,8 +189,8 @@ impl Schedule {
             primary_members: pick(rng, [1, 1, 3]),
             standby_members: pick(rng, [1, 1, 1, 1, 3]),
             syncers: pick(rng, [1, 1, 2]),
-            cuts_log: rng.bool(),
-            has_proof: rng.u8(..4) > 0,
+            compacts_log: rng.bool(),
+            has_primary_endpoints: rng.u8(..4) > 0,
             is_aligned: rng.u8(..8) > 0,
             exact_replay_max: pick(rng, ["0s", "auto", "30s", "30s"]),
             is_ordered: false,
@@ -225,7 +225,7 @@ impl Schedule {
         let setup = Setup {
             primary_members: pick(rng, [1, 3]),
             standby_members: deployment.standby_proxy.map_or(1, |_| pick(rng, [1, 1, 3])),
-            has_proof: plain.has_proof || needs_endpoints,
+            has_primary_endpoints: plain.has_primary_endpoints || needs_endpoints,
             deployment,
             slowdown: 4,
             ..plain
@@ -352,7 +352,7 @@ impl Setup {
     fn link_fault(self, rng: &mut Rng, syncer: usize) -> Fault {
         let route = match rng.u8(..10) {
             0 if self.primary_members > 1 => Route::BetweenVoters,
-            1 if self.has_proof => Route::ToPrimaryClients,
+            1 if self.has_primary_endpoints => Route::ToPrimaryClients,
             2 | 3 => Route::ToSyncer(syncer),
             4..7 => Route::ToPrimaryPeers,
             _ => Route::ToStandby(syncer),

@@ -19,8 +19,8 @@ use super::sync_monitor::{Monitor, checkpoint};
 use super::users::Users;
 use crate::fault_proxy::{Proxies, Route};
 use crate::harness::{
-    Cluster, Counters, Fatal, Source, Syncer, Version, Workload, connect, eventually, http_get,
-    seed,
+    Cluster, Counters, Fatal, Source, Syncer, Version, Workload, clusters, connect, eventually,
+    http_get, seed,
 };
 use crate::judge::Clients;
 
@@ -74,13 +74,13 @@ async fn start_clusters(version: Version, setup: Setup) -> Result<(Cluster, Clus
         }
         cluster
     });
-    if setup.cuts_log {
+    if setup.compacts_log {
         primary = primary.snapshot_count(100);
         if version != Version::V3_4 {
             primary = primary.catch_up_entries(50);
         }
     }
-    tokio::try_join!(primary.start(), standby.start())
+    clusters(primary, standby).await
 }
 
 impl Stage {
@@ -143,7 +143,8 @@ impl Stage {
         let is_watch = setup.deployment.source == Source::Watch;
         let source = Vec::from_iter(is_watch.then_some("--source=watch"));
         seed(&stage.primary, &mut stage.standby, &source).await?;
-        if setup.cuts_log && !is_watch && version == Version::V3_4 && setup.primary_members == 1 {
+        if setup.compacts_log && !is_watch && version == Version::V3_4 && setup.primary_members == 1
+        {
             // No round is long enough to require a snapshot on etcd 3.4, so make the stream start
             // with one.
             let backlog = workload(!setup.seed).operations(KEPT_BY_3_4 * 6 / 5);
@@ -190,7 +191,7 @@ impl Stage {
                 status_address: syncer.status_address(),
                 primary: connect(&self.lasting_urls(Side::Primary)).await?,
                 standby: connect(&self.lasting_urls(Side::Standby)).await?,
-                has_proof: self.setup.has_proof,
+                has_primary_endpoints: self.setup.has_primary_endpoints,
                 equal_at: Arc::clone(&self.equal_at),
                 tally: self.tally.clone(),
             };
@@ -209,7 +210,7 @@ impl Stage {
         } else {
             "--revisions=any".to_owned()
         }];
-        if self.setup.has_proof {
+        if self.setup.has_primary_endpoints {
             args.extend(self.primary_args(primary_urls)?);
         }
         Ok(args)
@@ -287,7 +288,7 @@ impl Stage {
 
     pub(super) async fn wait_for_clusters(&mut self) -> Result<()> {
         for cluster in [&mut self.primary, &mut self.standby] {
-            eventually("all members answer", PATIENCE, async || {
+            eventually("all members respond", PATIENCE, async || {
                 cluster.wait_ready().await
             })
             .await?;
@@ -299,7 +300,7 @@ impl Stage {
     /// sync".
     pub(super) async fn wait_in_sync(&mut self) -> Result<()> {
         let (primary, standby) = (self.primary.client().await?, self.standby.client().await?);
-        let due = eventually("the primary answers", PATIENCE, async || {
+        let due = eventually("the primary responds", PATIENCE, async || {
             revision(&primary).await
         })
         .await?;
@@ -309,10 +310,10 @@ impl Stage {
             let mut responses = Vec::new();
             for syncer in &mut self.syncers {
                 if let Some(status) = syncer.exit_status()? {
-                    return Err(Fatal::because(&anyhow!("a syncer ended with {status}")));
+                    return Err(Fatal::because(&anyhow!("an instance exited with {status}")));
                 }
                 let response = http_get(&syncer.status_address(), "/insync").await?;
-                if response.body.contains("halted") {
+                if response.status != 200 && syncer.status().await?["phase"] == "halted" {
                     return Err(Fatal::because(&anyhow!(response.body)));
                 }
                 responses.push(response);

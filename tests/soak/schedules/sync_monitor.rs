@@ -25,7 +25,7 @@ pub(super) struct Monitor {
     pub(super) status_address: String,
     pub(super) primary: Client,
     pub(super) standby: Client,
-    pub(super) has_proof: bool,
+    pub(super) has_primary_endpoints: bool,
     /// The highest revision at which both clusters were equal.
     pub(super) equal_at: Arc<AtomicI64>,
     pub(super) tally: Tally,
@@ -69,10 +69,10 @@ impl Monitor {
         let mut seen = Vec::<(Instant, i64)>::new();
         loop {
             ticks.tick().await;
-            let asked = Instant::now();
+            let polled = Instant::now();
             let response = http_get(&self.status_address, "/insync").await;
             if !response.is_ok_and(|response| response.status == 200) {
-                self.tally.add("/insync: no, or no answer", 1);
+                self.tally.add("/insync: no, or no response", 1);
                 continue;
             }
             let Some(sample) = self.try_sample().await? else {
@@ -85,8 +85,8 @@ impl Monitor {
                 differences.is_empty(),
                 "in sync at revision {revision}: {differences:?}"
             );
-            let old = seen.iter().rfind(|(time, _)| *time + STALE_MAX < asked);
-            if let Some((_, due)) = old.filter(|_| self.has_proof) {
+            let old = seen.iter().rfind(|(time, _)| *time + STALE_MAX < polled);
+            if let Some((_, due)) = old.filter(|_| self.has_primary_endpoints) {
                 ensure!(
                     revision >= *due,
                     "in sync at {revision}, {STALE_MAX:?} after {due}"
@@ -104,7 +104,7 @@ impl Monitor {
         match timeout(READ_WITHIN, self.sample()).await {
             Ok(Ok(sample)) if sample.checkpoint.phase == Phase::Streaming => Ok(Some(sample)),
             Ok(Err(error)) if error.to_string().contains("future revision") => {
-                Err(error.context("the standby holds a revision that the primary lacks"))
+                Err(error.context("the standby has a revision that the primary has not reached"))
             }
             _ => Ok(None),
         }
@@ -112,13 +112,13 @@ impl Monitor {
 
     async fn sample(&self) -> Result<Sample> {
         let (checkpoint, read_at) = checkpoint(&self.standby).await?;
-        let ((wanted, primary_revision), (found, _)) = tokio::try_join!(
+        let ((expected, primary_revision), (found, _)) = tokio::try_join!(
             keys_at(&self.primary, checkpoint.revision.0),
             keys_at(&self.standby, read_at)
         )?;
         Ok(Sample {
             checkpoint,
-            differences: key_differences(&wanted, &found),
+            differences: key_differences(&expected, &found),
             primary_revision,
         })
     }

@@ -164,14 +164,17 @@ impl Stage {
         for (user, password) in passwords.iter().filter(|_| self.version > Version::V3_4) {
             let options = ConnectOptions::new().with_tls(security.as_user(user)?);
             let options = Some(options.with_user(user, password));
-            let login = eventually("a login is answered", PATIENCE, async || {
+            let login = eventually("the standby responds to a login", PATIENCE, async || {
                 let urls = self.standby.client_endpoints();
                 match Box::pin(Client::connect(urls, options.clone())).await {
                     Err(error) if error.to_string().contains("authentication failed") => Ok(false),
                     connected => Ok(connected.map(|_| true)?),
                 }
             });
-            ensure!(login.await?, "{user} has another password in the standby");
+            ensure!(
+                login.await?,
+                "{user} has a different password in the standby"
+            );
             self.tally.add("users: logins to the standby", 1);
         }
         self.tally.add("users: both sides equal", 1);

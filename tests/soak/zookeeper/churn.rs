@@ -109,11 +109,11 @@ impl Churn {
             let mut requests = Vec::new();
             while due <= Instant::now() {
                 due += PAIR_EVERY;
-                let (place, mut record) = (
+                let (position, mut record) = (
                     fastrand::usize(STEADY..self.live.len()),
                     record.borrow_mut(),
                 );
-                let leaver = std::mem::replace(&mut self.live[place], self.next);
+                let leaver = std::mem::replace(&mut self.live[position], self.next);
                 requests.extend([registration(self.next), delete(&provider(leaver, SERVICES))]);
                 record.registered.insert(self.next, Instant::now());
                 record.left.insert(leaver);
@@ -167,7 +167,7 @@ async fn consume(etcd: Client, record: &RefCell<Record>) -> Result<()> {
                     "the consumer has missed events"
                 );
                 for event in response.events() {
-                    next = record.borrow_mut().note(event)? + 1;
+                    next = record.borrow_mut().add(event)? + 1;
                 }
             }
         }
@@ -177,7 +177,7 @@ async fn consume(etcd: Client, record: &RefCell<Record>) -> Result<()> {
 
 impl Record {
     /// Returns the revision of the event.
-    fn note(&mut self, event: &Event) -> Result<i64> {
+    fn add(&mut self, event: &Event) -> Result<i64> {
         let kv = event.kv().context("an event without a key")?;
         match (event.event_type(), number_of(kv.key_str()?)) {
             (EventType::Put, None) => {}

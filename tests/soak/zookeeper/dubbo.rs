@@ -36,7 +36,7 @@ fn start(directory: &Path, name: &str, args: &[&str]) -> Result<Process> {
     Process::spawn(name, program, &directory.join(format!("{name}.log")))
 }
 
-async fn hears(consumer: &Process, line: &str) -> Result<()> {
+async fn wait_for_line(consumer: &Process, line: &str) -> Result<()> {
     eventually(line, PATIENCE, async || {
         ensure!(
             consumer.log()?.lines().last() == Some(line),
@@ -73,13 +73,13 @@ async fn a_consumer_on_etcd_calls_providers_from_zookeeper() -> Result<()> {
         "consumer",
         &[&format!("etcd3://{}", etcd.client_address(0)?)],
     )?;
-    hears(&consumer, "no provider").await?;
+    wait_for_line(&consumer, "no provider").await?;
     for port in [free_port()?, free_port()?].map(|port| port.to_string()) {
         let mut provider = start(directory, &port, &[&registry, &port])?;
-        let heard = hears(&consumer, &format!("hello from {port}")).await;
-        heard.map_err(|error| error.context(provider.log_excerpt()))?;
+        let printed = wait_for_line(&consumer, &format!("hello from {port}")).await;
+        printed.map_err(|error| error.context(provider.log_excerpt()))?;
         provider.terminate(PATIENCE).await?;
-        hears(&consumer, "no provider").await?;
+        wait_for_line(&consumer, "no provider").await?;
     }
     println!("{}", wait_in_sync(&mut syncer).await?["source"]["rows"]);
     Ok(())

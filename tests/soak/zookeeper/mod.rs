@@ -13,12 +13,12 @@ use crate::harness::zookeeper::{
     Kind, Relay, ZooKeeper, create, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
 use crate::harness::{Cluster, Version};
+use crate::settings::{load_duration, setting};
 use churn::Churn;
 
-fn setting(name: &str, default: u64) -> Result<u64> {
-    let given = std::env::var(format!("ETCD_SYNCER_TEST_{name}"));
-    Ok(given.map_or(Ok(default), |text| text.parse())?)
-}
+/// The length of the fault script. A tick is a second, unless `ETCD_SYNCER_TEST_SECONDS` is set.
+const TICKS: usize = 600;
+const CUT_EVERY: Duration = Duration::from_secs(5);
 
 /// Uses fsync, because the test kills this cluster.
 async fn durable_etcd() -> Result<Cluster> {
@@ -31,7 +31,10 @@ async fn durable_etcd() -> Result<Cluster> {
 
 #[tokio::test]
 async fn three_writers_share_a_prefix() -> Result<()> {
-    let (minutes, seed) = (setting("MINUTES", 3)?, setting("SEED", fastrand::u64(..))?);
+    let (minutes, seed) = (
+        setting::<u64>("MINUTES", 3)?,
+        setting("SEED", fastrand::u64(..))?,
+    );
     let tally = Box::pin(three_writers(
         Version::V3_6,
         seed,
@@ -55,23 +58,25 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
     let mut syncer = stream(&servers.join(","), &etcd)?.spawn()?;
     wait_in_sync(&mut syncer).await?;
     let (client, mut cuts) = (etcd.client().await?, 0);
+    let period = load_duration(600)? / u32::try_from(TICKS)?;
+    let ticks_per_cut = usize::try_from(CUT_EVERY.as_micros() / period.as_micros())?.max(1);
     let faults = async {
-        let mut clock = tokio::time::interval(Duration::from_secs(1));
-        for second in 0..600 {
+        let mut clock = tokio::time::interval(period);
+        for tick in 0..TICKS {
             clock.tick().await;
-            match second {
+            match tick {
                 // Kill each server in turn, so that one of them is the leader.
-                40 | 80 | 120 => drop(zookeeper.servers[second / 40 - 1].kill()?),
-                55 | 95 | 135 => zookeeper.respawn(second / 40 - 1)?,
+                40 | 80 | 120 => drop(zookeeper.servers[tick / 40 - 1].kill()?),
+                55 | 95 | 135 => zookeeper.respawn(tick / 40 - 1)?,
                 200 => zookeeper
                     .servers
                     .iter_mut()
-                    .try_for_each(|it| it.kill().map(drop))?,
+                    .try_for_each(|server| server.kill().map(drop))?,
                 260 => (0..3).try_for_each(|id| zookeeper.respawn(id))?,
                 360 => etcd.kill(0)?,
                 420 => etcd.spawn(0)?,
                 170 | 330 | 500 | 550 => syncer.respawn()?,
-                _ if second % 5 == 3 => {
+                _ if (tick + 2) % ticks_per_cut == 0 => {
                     relays.iter().for_each(Relay::cut);
                     cuts += 1;
                 }
@@ -83,9 +88,8 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
     Box::pin(churn.run(client, faults)).await?;
     let status = wait_in_sync(&mut syncer).await?;
     wait_keys(&etcd, &zookeeper.client().await?.tree("/dubbo").await?).await?;
-    let log = syncer.log()?;
-    let [comparisons, holds] =
-        ["compared the ZooKeeper tree", "holding back"].map(|line| log.matches(line).count());
+    let comparisons = syncer.events("zookeeper-compared")?.len();
+    let holds = syncer.events("deletions-held")?.len();
     println!(
         "equal after {cuts} cuts, {comparisons} comparisons, {holds} holds; {}",
         status["primary_state"]
@@ -101,12 +105,12 @@ async fn delay_from_node_to_key() -> Result<()> {
     wait_in_sync(&mut syncer).await?;
     let cpu = syncer.cpu_seconds()?;
     Box::pin(churn.run(etcd.client().await?, async {
-        sleep(Duration::from_secs(60)).await;
+        sleep(load_duration(60)?).await;
         Ok(())
     }))
     .await?;
     println!(
-        "the stream took {:.1} CPU s and {} MiB",
+        "etcd-syncer used {:.1} CPU s and {} MiB",
         syncer.cpu_seconds()? - cpu,
         syncer.peak_rss_bytes()? >> 20
     );

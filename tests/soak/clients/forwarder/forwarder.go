@@ -29,7 +29,7 @@ func New(target string) (*Forwarder, error) {
 // Address is the host and port for clients.
 func (f *Forwarder) Address() string { return f.listener.Addr().String() }
 
-// Move closes all connections; new ones lead to target.
+// Move closes all connections; new ones go to target.
 func (f *Forwarder) Move(target string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -47,7 +47,7 @@ func (v *verdict) add(kind violation, format string, args ...any) {
 	v.Violations[kind] = found
 }
 
-// check extends the history by one move, and holds the record of that move to it.
+// check extends the history by one move, and checks the record of that move against it.
 func check(h *history, r *record) verdict {
 	v := verdict{CompactedReads: r.compactedReads, Violations: map[violation]finding{}}
 	initial := h.at("", h.revision)
@@ -67,7 +67,7 @@ func check(h *history, r *record) verdict {
 	return v
 }
 
-// checkOpened finds writes that the standby lacked when it was opened.
+// checkOpened finds writes that were missing from the standby when it was opened.
 func (v *verdict) checkOpened(h *history, r *record) {
 	if r.opened.revision < h.revision {
 		v.add(lowerRevision, "opened at %d, the primary was at %d", r.opened.revision, h.revision)

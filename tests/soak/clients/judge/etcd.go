@@ -64,7 +64,7 @@ func get(ctx context.Context, client *clientv3.Client, prefix string, revision i
 	return r, nil
 }
 
-// follow watches until endKey gets the value end, or the watch is closed. After "compacted" it goes on
+// follow watches until endKey gets the value end, or the watch is closed. After "compacted" it resumes
 // from the oldest revision that the cluster offers, where a wrong history is most likely.
 func follow(ctx context.Context, client *clientv3.Client, from int64, end string) []watch {
 	ctx, cancel := context.WithCancel(ctx)

@@ -3,13 +3,13 @@
 //
 //	judge PRIMARY [CA CERT KEY]
 //
-// takes these lines on stdin, in this order for each move, and answers each with one line of JSON:
+// It reads these commands from stdin, in this order for each move, and responds with a line of JSON:
 //
-//	begin [PAUSE]           start 16 clients that rest so long after each request (200ms)
+//	begin [PAUSE]           start 16 clients that pause this long after each request (200ms)
 //	burst DURATION          run them at full speed for so long (optional)
 //	archive                 read the primary's history so far, before a compaction (optional)
 //	move STANDBY [REVISION] move them; a promotion has reported the writes after REVISION as lost
-//	verdict                 stop them and check the record; both clusters must answer
+//	verdict                 stop them and check the record; both clusters must be reachable
 //
 // A cluster is trusted for the revisions that it made while it served the clients.
 package main

@@ -12,11 +12,11 @@ type write struct {
 	revision int64 // Zero if the request failed; it may have been applied all the same.
 }
 
-// read is an answered range request.
+// read is a successful range request.
 type read struct {
 	span
 	prefix   string
-	old      bool // The client named the revision.
+	old      bool // The client specified the revision.
 	revision int64
 	found    state
 }

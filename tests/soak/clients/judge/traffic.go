@@ -51,7 +51,7 @@ func (t *traffic) burst(duration time.Duration) {
 	t.bursting.Store(false)
 }
 
-// stopAfter stops the workers once so many more requests were answered.
+// stopAfter stops the workers once this many more requests have completed.
 func (t *traffic) stopAfter(ctx context.Context, requests int64) error {
 	for goal := t.answered.Load() + requests; t.answered.Load() < goal && ctx.Err() == nil; {
 		time.Sleep(calmPause)

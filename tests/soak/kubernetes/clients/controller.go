@@ -21,10 +21,10 @@ type controller struct {
 	done      chan struct{}
 
 	mu           sync.Mutex
-	acknowledged map[string]int // The number of each object, as the API server last answered.
+	acknowledged map[string]int // The number of each object, from the API server's last response.
 	result       controlled
 	isMoved      bool
-	reached      time.Time // When the first write was answered after the move.
+	reached      time.Time // When the first write succeeded after the move.
 	last         time.Time // Of the last write that was acknowledged.
 }
 
@@ -32,7 +32,7 @@ type controlled struct {
 	Written     int            `json:"written"`
 	Lost        int            `json:"lost"`         // Objects whose last acknowledged change is not there.
 	PauseMillis int64          `json:"pause_ms"`     // The longest time between two writes.
-	Conflicts   []int64        `json:"conflicts_ms"` // When, counted from the first answer after the move.
+	Conflicts   []int64        `json:"conflicts_ms"` // When, counted from the first response after the move.
 	Errors      map[string]int `json:"errors"`
 }
 
@@ -53,7 +53,7 @@ func (c *controller) start(ctx context.Context) {
 				return
 			case <-time.After(5 * time.Millisecond):
 			}
-			// Not ended by a pause: nobody would know whether it was done.
+			// A pause does not cancel the request, because its outcome would be unknown.
 			c.change(busy, fmt.Sprintf("object-%03d", at))
 		}
 	}()
@@ -128,7 +128,7 @@ func (c *controller) touch(ctx context.Context) error {
 	return nil
 }
 
-// report expects the informers to be right.
+// report expects the informers to match etcd.
 func (c *controller) report() controlled {
 	seen := c.informers.seen()
 	c.mu.Lock()

@@ -47,7 +47,7 @@ func elect(ctx context.Context, config *rest.Config, lease time.Duration) (*elec
 	return e, nil
 }
 
-// stand returns when the candidate has led and does not any more.
+// stand returns when the candidate has lost the leadership.
 func (e *election) stand(ctx context.Context, name string) {
 	leads := false
 	leaderelection.RunOrDie(ctx, leaderelection.LeaderElectionConfig{

@@ -91,7 +91,7 @@ func (i *informers) seen() map[string]object {
 	return seen
 }
 
-// list asks the API server, which must not answer with less than etcd has, and waits until it can.
+// list retries a consistent list request until the API server can serve it.
 func (i *informers) list(ctx context.Context) (map[string]object, error) {
 	listed := map[string]object{}
 	for resource := range kinds {

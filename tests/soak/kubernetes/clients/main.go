@@ -1,14 +1,14 @@
 // Command clients does what controllers do: it watches objects through informers, changes what it
-// sees, and elects a leader. It obeys lines on stdin, and answers each with one of JSON.
+// sees, and elects a leader. It responds to each command on stdin with a line of JSON.
 //
-//	burst N   change, create and delete N objects as fast as the API server takes it
+//	burst N   change, create and delete N objects at full speed
 //	pause     stop the controller
-//	go        let it go on with what the informers know
-//	moved     the API server gets another etcd
-//	touch     change the objects that nobody has changed so far
-//	seen      what the informers have
-//	list      what the API server says they should have
-//	report    what went wrong, and for how long nobody could write
+//	go        resume the controller from the informers' state
+//	moved     the API server now uses another etcd
+//	touch     change the objects that were not changed so far
+//	seen      the informers' objects
+//	list      the API server's objects
+//	report    the errors, and the longest write downtime
 package main
 
 import (
@@ -29,7 +29,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// How long anything may take that should happen.
+// The timeout for any expected event.
 const patience = 60 * time.Second
 
 type world struct {
@@ -108,14 +108,14 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	answer := json.NewEncoder(os.Stdout)
-	answer.Encode("ready")
+	output := json.NewEncoder(os.Stdout)
+	output.Encode("ready")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		verb, argument, _ := strings.Cut(lines.Text(), " ")
 		result, err := world.obey(ctx, verb, argument)
 		if err != nil {
 			log.Fatalf("%s: %v", lines.Text(), err)
 		}
-		answer.Encode(result)
+		output.Encode(result)
 	}
 }
