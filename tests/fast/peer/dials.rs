@@ -6,16 +6,20 @@ use std::time::{Duration, Instant};
 use etcd_syncer::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer::peer::codec::encode_message;
 use etcd_syncer::peer::member_lookup::{Enrollment, JoinError, Lookup, find_self};
+use etcd_syncer::peer::member_queries::FetchError;
 use etcd_syncer::peer::message_kind::MessageKind;
 use etcd_syncer::peer::stats::Channel;
 use etcd_syncer::peer::{Inbound, Refused, TransportConfig};
+use etcd_syncer::tls::http_client::HttpError;
 use prost::Message as _;
+use tokio::time::timeout;
 
 use crate::fast::peer::fake_member::{FakeMember, Reply};
 use crate::fast::peer::harness::{
-    CLUSTER, IDENTITY, Learner, VERSIONS, append, config, entry, eventually, outgoing,
+    CLUSTER, IDENTITY, Learner, NEVER, VERSIONS, append, config, entry, eventually, outgoing, skip,
+    without_timers,
 };
-use crate::fast::peer::raw_client::SOON;
+use crate::harness::PATIENCE;
 
 fn refusal(status: u16, cluster: Option<ClusterId>, body: &str) -> Reply {
     let header = cluster.map(|id| format!("X-Etcd-Cluster-Id: {id}\r\n"));
@@ -67,7 +71,7 @@ async fn dial_is_retried_until_the_member_knows_the_learner() {
     member.set_reply("/raft/stream/", not_yet);
     let started = Instant::now();
     let learner = Learner::joined(&[&member]).await;
-    eventually(|| dials(&member) == 4).await;
+    eventually(|| dials(&member) >= 4).await;
     // Dials happen at 0, 100, 300 and 700 ms, plus jitter.
     assert!(
         started.elapsed() >= Duration::from_millis(700),
@@ -149,15 +153,23 @@ async fn next_peer_url_is_tried_after_a_failure() {
 #[tokio::test]
 async fn idle_and_closed_streams_are_redialled() {
     let member = FakeMember::start(7).await;
+    let idle_timeout = Duration::from_secs(30);
     let config = TransportConfig {
-        stream_idle_timeout: Duration::from_millis(1500),
+        stream_idle_timeout: idle_timeout,
         ..config()
     };
-    let _learner = Learner::joined_with(config, &[&member]).await;
+    let started = tokio::time::Instant::now();
+    let learner = Learner::joined_with(config, &[&member]).await;
+    let received = || learner.transport.stats().bytes_received(Channel::Message);
+    // Only the message stream gets link heartbeats.
     while member.streams_begun("msgapp") < 2 {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        let before = received();
         member.write("message", b"\0\0\0\0\0\0\0\x02\x08\x08").await;
+        eventually(|| received() > before).await;
+        skip(Duration::from_secs(1)).await;
+        assert!(started.elapsed() < NEVER, "the idle stream stays open");
     }
+    assert!(started.elapsed() >= idle_timeout);
     assert_eq!(member.streams_begun("message"), 1);
     member.hang_up("message");
     member.await_streams("message", 2).await;
@@ -275,20 +287,22 @@ async fn the_post_queue_is_bounded() {
 async fn added_removed_and_moved_members_are_followed() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let config = TransportConfig {
-        poll_interval: Duration::from_secs(3600),
+        poll_interval: NEVER,
         ..config()
     };
     let learner = Learner::joined_with(config, &[&a]).await;
     a.await_streams("message", 1).await;
+    // The first poll gets the old list, so only the refresh can find the new member.
+    eventually(|| !a.requests("/members").is_empty()).await;
     a.list(&[&a, &b], &learner.url());
     learner.transport.refresh();
     b.await_streams("message", 1).await;
     let mut stream = learner.dialled_by(&b, "message").await;
     learner.transport.set_members(learner.roster(&[&a]));
     // All four streams of the removed member close.
-    tokio::time::timeout(SOON, async { while stream.read().await.is_some() {} })
+    timeout(PATIENCE, async { while stream.read().await.is_some() {} })
         .await
-        .expect("it ends");
+        .expect("the task exits");
     eventually(|| learner.transport.stats().streams_dialled.value() == 2).await;
     let unknown = outgoing(b.id, MessageKind::HeartbeatResp, 2, 0);
     let refused = Err(Refused::UnknownMember { to: b.id });
@@ -353,29 +367,48 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
     silent.set_reply("/members", Reply::Hang);
     let no_etcd = FakeMember::start(9).await;
     no_etcd.set_reply("/members", Reply::Text(200, String::new(), "<html>".into()));
-    let limit = Duration::from_millis(300);
+    let cause = async |url: &str, limit| {
+        let error = find_self(None, &[url.to_owned()], "http://us:1", limit).await;
+        let error = error.unwrap_err();
+        assert!(error.to_string().contains(url), "{error}");
+        let JoinError::NoAnswer(mut causes) = error else {
+            panic!("{error:?}");
+        };
+        causes.0.remove(0).1
+    };
+    let error = cause(&silent.url(), Duration::from_millis(300)).await;
+    let is_timeout = matches!(error, FetchError::Http(HttpError::Timeout { .. }));
+    assert!(is_timeout, "{error:?}");
+    let limit = PATIENCE;
     let urls = [
-        silent.url(),
         no_etcd.url(),
         "http://127.0.0.1:1".into(),
         "etcd:2380".into(),
     ];
+    let errors = [
+        cause(&urls[0], limit).await,
+        cause(&urls[1], limit).await,
+        cause(&urls[2], limit).await,
+    ];
+    let is_expected = matches!(
+        errors,
+        [
+            FetchError::NoCluster,
+            FetchError::Http(HttpError::Connect(_)),
+            FetchError::Http(HttpError::Url(_)),
+        ]
+    );
+    assert!(is_expected, "{errors:?}");
     let error = find_self(None, &urls, "http://us:1", limit)
         .await
         .unwrap_err();
-    let text = error.to_string();
-    for cause in [
-        "no response within 300 ms",
-        "not an etcd member's response: it has no cluster id",
-        "http://127.0.0.1:1: cannot connect to 127.0.0.1:1: Connection refused",
-        "etcd:2380: expected a URL with a host",
-    ] {
-        assert!(text.contains(cause), "{cause} is not in {text}");
-    }
-    assert!(matches!(error, JoinError::NoAnswer(causes) if causes.0.len() == 4));
+    assert!(error.to_string().contains("Connection refused"), "{error}");
+    assert!(matches!(error, JoinError::NoAnswer(causes) if causes.0.len() == 3));
+    // A member that lists the learner ends the wait for a silent one.
     let all = [silent.url(), member.url()];
     member.list(&[&member], "http://us:1");
-    let lookup = find_self(None, &all, "http://us:1/", limit).await.unwrap();
+    let lookup = timeout(PATIENCE, find_self(None, &all, "http://us:1/", NEVER)).await;
+    let lookup = lookup.unwrap().unwrap();
     let Lookup::Found(Enrollment {
         identity,
         members,
@@ -388,7 +421,10 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
         (identity, members.len(), versions),
         (IDENTITY, 2, Some(VERSIONS))
     );
-    let lookup = find_self(None, &all, "http://we:1", limit).await.unwrap();
+    let all = [no_etcd.url(), member.url()];
+    let lookup = find_self(None, &all, "http://other:1", limit)
+        .await
+        .unwrap();
     assert!(matches!(lookup, Lookup::NotListed { cluster, .. } if cluster == CLUSTER));
     let voter = find_self(None, &all, &member.url(), limit)
         .await
@@ -406,15 +442,14 @@ async fn queued_messages_are_flushed_at_shutdown() {
     for index in 1..=1000 {
         learner.transport.send(member.id, &ack(index)).unwrap();
     }
-    let (last, ()) = tokio::join!(
-        async {
-            for _ in 1..1000 {
-                stream.take_message().await;
-            }
-            stream.take_message().await
-        },
-        learner.stop(),
-    );
+    let read = async {
+        for _ in 1..1000 {
+            stream.take_message().await;
+        }
+        stream.take_message().await
+    };
+    // The time for the flush is limited.
+    let (last, ()) = without_timers(async { tokio::join!(read, learner.stop()) }).await;
     assert_eq!(last, ack(1000).encode_to_vec());
     // The stream ends with a final chunk, not with a reset.
     assert_eq!(stream.read().await, None);

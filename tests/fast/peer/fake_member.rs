@@ -13,7 +13,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::fast::peer::harness::{CLUSTER, US};
-use crate::fast::peer::raw_client::{SOON, header};
+use crate::fast::peer::raw_client::header;
+use crate::harness::PATIENCE;
 
 /// The scripted response for a path.
 #[derive(Clone, Debug)]
@@ -185,7 +186,7 @@ async fn accept(listener: TcpListener, state: Arc<Mutex<State>>) {
 }
 
 async fn serve(mut tcp: TcpStream, state: Arc<Mutex<State>>) {
-    let Ok(Some(seen)) = timeout(SOON, read_request(&mut tcp)).await else {
+    let Ok(Some(seen)) = timeout(PATIENCE, read_request(&mut tcp)).await else {
         return;
     };
     let reply = {

@@ -20,7 +20,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::fast::peer::fake_member::FakeMember;
-use crate::fast::peer::raw_client::{Dialled, RawResponse, SOON, Upload, call};
+use crate::fast::peer::raw_client::{Dialled, RawResponse, Upload, call};
+use crate::harness::PATIENCE;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x1db5_8371_7a90_2f9c);
 pub(crate) const US: MemberId = MemberId(0x0535_bc51_9408_92e3);
@@ -40,9 +41,9 @@ pub(crate) struct Learner {
     pub(crate) transport: Transport,
     pub(crate) inbox: mpsc::Receiver<Inbound>,
     pub(crate) address: SocketAddr,
-    /// The spool directory, by default inside `_folder`.
+    /// The spool directory, by default inside `_directory`.
     pub(crate) spool: PathBuf,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
     ended: CancellationToken,
     run: JoinHandle<()>,
 }
@@ -53,16 +54,20 @@ impl Drop for Learner {
     }
 }
 
-/// A configuration with short timeouts, to keep tests fast.
+/// A timeout that no test outlasts. A test of a timeout sets a shorter one, or calls [`skip`].
+pub(crate) const NEVER: Duration = Duration::from_secs(3600);
+
+/// A configuration with short intervals, and with timeouts that a starved process cannot trip.
 pub(crate) fn config() -> TransportConfig {
     TransportConfig {
         link_heartbeat: Duration::from_millis(100),
         poll_interval: Duration::from_millis(100),
         hold_after_mute: Duration::from_millis(500),
-        response_timeout: Duration::from_secs(2),
-        snapshot_idle_timeout: SOON,
-        snapshot_retry_min: Duration::from_secs(3),
-        snapshot_retry_max: Duration::from_secs(6),
+        response_timeout: NEVER,
+        stream_idle_timeout: NEVER,
+        snapshot_idle_timeout: NEVER,
+        snapshot_retry_min: NEVER,
+        snapshot_retry_max: NEVER,
         ..TransportConfig::default()
     }
 }
@@ -96,7 +101,7 @@ impl Learner {
             inbox,
             address,
             spool,
-            _folder: directory,
+            _directory: directory,
             ended,
             run,
         }
@@ -139,9 +144,9 @@ impl Learner {
 
     /// Receives the next event for the learner.
     pub(crate) async fn recv(&mut self) -> Inbound {
-        let received = timeout(SOON, self.inbox.recv()).await;
+        let received = timeout(PATIENCE, self.inbox.recv()).await;
         received
-            .expect("something comes")
+            .expect("an event arrives")
             .expect("the transport runs")
     }
 
@@ -227,14 +232,14 @@ impl Learner {
         self.transport.set_durable(RaftIndex(index));
     }
 
-    /// Stops the transport, and asserts that it stops promptly.
+    /// Stops the transport, and waits for its task.
     pub(crate) async fn stop(mut self) {
         self.ended.cancel();
         let run = std::mem::replace(&mut self.run, tokio::spawn(async {}));
-        timeout(SOON, run)
+        timeout(PATIENCE, run)
             .await
-            .expect("it ends")
-            .expect("without a panic");
+            .expect("the task exits")
+            .expect("the task does not panic");
     }
 }
 
@@ -329,11 +334,36 @@ pub(crate) fn outgoing(to: MemberId, kind: MessageKind, term: u64, index: u64) -
     }
 }
 
-/// Polls until the condition holds, and panics after `SOON`.
+/// Polls until the condition holds, and panics after `PATIENCE`.
 pub(crate) async fn eventually(mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < SOON, "it does not come true");
+        assert!(
+            begun.elapsed() < PATIENCE,
+            "the condition does not become true"
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+}
+
+/// Moves tokio's clock forward, and lets it continue from there in real time.
+pub(crate) async fn skip(duration: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(duration).await;
+    tokio::time::resume();
+}
+
+/// Runs `work` while tokio's clock stands still, so that no timeout can expire meanwhile.
+pub(crate) async fn without_timers<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::pause();
+    // A paused clock does not advance by itself while a blocking task runs.
+    let (_running, finished) = std::sync::mpsc::channel::<()>();
+    let watchdog = tokio::task::spawn_blocking(move || finished.recv_timeout(PATIENCE));
+    let result = tokio::select! {
+        biased;
+        _ = watchdog => panic!("the work hangs, or waits for a timer"),
+        result = work => result,
+    };
+    tokio::time::resume();
+    result
 }

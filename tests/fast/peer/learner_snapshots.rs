@@ -7,28 +7,33 @@ use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Message};
 use etcd_syncer::peer::Refused;
 use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd, LogStart, conf_state_to_raft};
+use etcd_syncer::source::raft::learner::{
+    Delivery, LearnerEnd, LearnerError, LogStart, conf_state_to_raft,
+};
 use prost::Message as _;
 use tokio::time::timeout;
 
 use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::harness::{
-    Learner, US, append, config, entry, eventually, heartbeat, outgoing, snapshot_message,
+    Learner, US, append, entry, eventually, heartbeat, outgoing, snapshot_message,
 };
 use crate::fast::peer::learner_task::{Delivered, LearnerTask};
-use crate::fast::peer::raw_client::{Dialled, SOON, Upload};
+use crate::fast::peer::raw_client::{Dialled, Upload};
 use crate::fast::peer::snapshots::{A_WHILE, database};
+use crate::harness::PATIENCE;
 
 impl LearnerTask {
     /// Waits for the task to exit.
     async fn end(&mut self) -> LearnerEnd {
-        let end = timeout(SOON, &mut self.end).await;
-        end.expect("it ends").unwrap()
+        let end = timeout(PATIENCE, &mut self.end).await;
+        end.expect("the task exits").unwrap()
     }
 
     async fn deliver(&mut self) -> Delivery {
-        let delivery = timeout(SOON, self.deliveries.recv()).await;
-        delivery.expect("something comes").expect("it runs")
+        let delivery = timeout(PATIENCE, self.deliveries.recv()).await;
+        delivery
+            .expect("an event arrives")
+            .expect("the task is running")
     }
 
     async fn snapshot(&mut self) -> Delivered {
@@ -47,8 +52,15 @@ impl LearnerTask {
     }
 }
 
+fn is_unlisted(end: &LearnerEnd) -> bool {
+    matches!(
+        end,
+        LearnerEnd::Raft(LearnerError::SnapshotWithoutLearner { .. })
+    )
+}
+
 /// The start of a log whose members are voter 7 and the learner.
-fn cut(index: u64, term: u64) -> LogStart {
+fn log_start(index: u64, term: u64) -> LogStart {
     let group = ConfState {
         voters: vec![7],
         learners: vec![US.0],
@@ -63,41 +75,41 @@ fn cut(index: u64, term: u64) -> LogStart {
 }
 
 /// A learner at index 300 of term 2, and its leader, with streams connected in both directions.
-struct Stage {
+struct Setup {
     learner: Learner,
     running: LearnerTask,
     leader: FakeMember,
-    answers: Dialled,
+    responses: Dialled,
 }
 
-impl Stage {
+impl Setup {
     async fn begin() -> Self {
         let leader = FakeMember::start(7).await;
         let mut learner = Learner::joined(&[&leader]).await;
         let transport = learner.transport.clone();
         eventually(|| transport.streams()[0].msgapp_dialled).await;
-        let answers = learner.dialled_by(&leader, "message").await;
+        let responses = learner.dialled_by(&leader, "message").await;
         let inbox = learner.take_inbox();
-        let running = LearnerTask::start(US, Some(cut(300, 2)), (inbox, transport));
+        let running = LearnerTask::start(US, Some(log_start(300, 2)), (inbox, transport));
         Self {
             learner,
             running,
             leader,
-            answers,
+            responses,
         }
     }
 
     /// Sends a message from the leader.
-    async fn say(&self, message: &Message) {
+    async fn post(&self, message: &Message) {
         let bytes = message.encode_to_vec();
         let reply = self.learner.posted_by(&self.leader, "/raft", &bytes).await;
         assert_eq!(reply.unwrap().status, 204);
     }
 
     /// Receives the learner's next message.
-    async fn hear(&mut self) -> Message {
-        let heard = timeout(SOON, self.answers.take_message()).await;
-        Message::decode(heard.expect("we say something").as_slice()).unwrap()
+    async fn recv(&mut self) -> Message {
+        let received = timeout(PATIENCE, self.responses.take_message()).await;
+        Message::decode(received.expect("the learner sends a message").as_slice()).unwrap()
     }
 
     fn ack(&self, term: u64, index: u64) -> Message {
@@ -116,54 +128,54 @@ impl Stage {
 
 #[tokio::test]
 async fn already_durable_snapshot_gets_204_immediately() {
-    let mut stage = Stage::begin().await;
-    stage.say(&append(stage.leader.id, 2, 300)).await;
-    assert_eq!(stage.hear().await, stage.ack(2, 300));
+    let mut setup = Setup::begin().await;
+    setup.post(&append(setup.leader.id, 2, 300)).await;
+    assert_eq!(setup.recv().await, setup.ack(2, 300));
     for index in [300, 299, 1] {
-        let upload = stage
-            .send(&snapshot_message(stage.leader.id, 2, index))
+        let upload = setup
+            .send(&snapshot_message(setup.leader.id, 2, index))
             .await;
         assert_eq!(upload.response().await.unwrap().status, 204, "{index}");
-        assert_eq!(stage.hear().await, stage.ack(2, 300));
+        assert_eq!(setup.recv().await, setup.ack(2, 300));
     }
-    stage.learner.await_spooled(&[]).await;
-    assert!(!stage.running.end.is_finished());
+    setup.learner.await_spooled(&[]).await;
+    assert!(!setup.running.end.is_finished());
 }
 
 #[tokio::test]
 async fn covered_snapshot_gets_204_once_its_index_is_durable() {
-    let mut stage = Stage::begin().await;
-    let mut entries = append(stage.leader.id, 2, 300);
+    let mut setup = Setup::begin().await;
+    let mut entries = append(setup.leader.id, 2, 300);
     entries.entries = (301..=310).map(|index| entry(2, index, b"x")).collect();
     entries.commit = 303;
-    stage.say(&entries).await;
-    assert_eq!(stage.hear().await, stage.ack(2, 300));
-    let mut upload = stage.send(&snapshot_message(stage.leader.id, 2, 306)).await;
+    setup.post(&entries).await;
+    assert_eq!(setup.recv().await, setup.ack(2, 300));
+    let mut upload = setup.send(&snapshot_message(setup.leader.id, 2, 306)).await;
     // The snapshot shows that entries up to its index are committed.
-    assert_eq!(stage.hear().await, stage.ack(2, 300));
+    assert_eq!(setup.recv().await, setup.ack(2, 300));
     let mut delivered = Vec::new();
     while delivered.len() < 6 {
-        let Delivery::Entries(entries) = stage.running.deliver().await else {
+        let Delivery::Entries(entries) = setup.running.deliver().await else {
             panic!("no entries");
         };
         delivered.extend(entries.iter().map(|committed| committed.entry.index.0));
     }
     assert_eq!(delivered, [301, 302, 303, 304, 305, 306]);
-    stage.running.durable.send_replace(RaftIndex(305));
-    assert_eq!(stage.hear().await, stage.ack(2, 305));
+    setup.running.durable.send_replace(RaftIndex(305));
+    assert_eq!(setup.recv().await, setup.ack(2, 305));
     assert!(upload.is_held(A_WHILE).await);
-    stage.running.durable.send_replace(RaftIndex(306));
-    assert_eq!(stage.hear().await, stage.ack(2, 306));
+    setup.running.durable.send_replace(RaftIndex(306));
+    assert_eq!(setup.recv().await, setup.ack(2, 306));
     assert_eq!(upload.response().await.unwrap().status, 204);
 }
 
 #[tokio::test]
 async fn snapshot_beyond_the_log_is_installed_and_the_learner_resumes() {
-    let mut stage = Stage::begin().await;
-    let leader = stage.leader.id;
-    let mut upload = stage.send(&snapshot_message(leader, 4, 400)).await;
-    let snapshot = stage.running.snapshot().await;
-    assert_eq!(snapshot.at, cut(400, 2));
+    let mut setup = Setup::begin().await;
+    let leader = setup.leader.id;
+    let mut upload = setup.send(&snapshot_message(leader, 4, 400)).await;
+    let snapshot = setup.running.snapshot().await;
+    assert_eq!(snapshot.at, log_start(400, 2));
     assert_eq!(
         std::fs::read(snapshot.database.path()).unwrap(),
         database(10_000)
@@ -171,54 +183,55 @@ async fn snapshot_beyond_the_log_is_installed_and_the_learner_resumes() {
     // During the installation, messages are dropped without a response and do not accumulate.
     let beat = heartbeat(leader, 4, b"12345678");
     for _ in 0..500 {
-        stage.say(&beat).await;
+        setup.post(&beat).await;
     }
     assert!(upload.is_held(A_WHILE).await);
     // The transport is not muted, because the learner will resume shortly.
-    let transport = stage.learner.transport.clone();
+    let transport = setup.learner.transport.clone();
     let probe = outgoing(leader, MessageKind::HeartbeatResp, 4, 0);
     assert_ne!(transport.send(leader, &probe), Err(Refused::Muted));
-    assert_eq!(stage.hear().await, probe);
+    assert_eq!(setup.recv().await, probe);
 
     // A durable index from before the installation must not apply to the new log.
-    stage.running.durable.send_replace(RaftIndex(999));
+    setup.running.durable.send_replace(RaftIndex(999));
     snapshot.installed.notify();
-    assert_eq!(stage.hear().await, stage.ack(4, 400));
+    assert_eq!(setup.recv().await, setup.ack(4, 400));
     assert_eq!(upload.response().await.unwrap().status, 204);
-    assert_eq!(stage.running.view.borrow().leader, Some(leader));
+    assert_eq!(setup.running.view.borrow().leader, Some(leader));
     drop(snapshot.database);
-    stage.learner.await_spooled(&[]).await;
+    setup.learner.await_spooled(&[]).await;
     // Messages are processed again.
-    stage.say(&beat).await;
-    let reply = stage.hear().await;
+    setup.post(&beat).await;
+    let reply = setup.recv().await;
     assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
-    stage.running.stop.cancel();
-    assert!(matches!(stage.running.end().await, LearnerEnd::Stopped));
+    setup.running.stop.cancel();
+    assert!(matches!(setup.running.end().await, LearnerEnd::Stopped));
 }
 
 /// The leader retains its log while the request is open, and any response would trigger a new
 /// snapshot.
 #[tokio::test]
 async fn stuck_standby_aborts_the_request_and_stops_responses() {
-    let mut stage = Stage::begin().await;
-    let leader = stage.leader.id;
+    let mut setup = Setup::begin().await;
+    let leader = setup.leader.id;
     let beat = heartbeat(leader, 4, b"12345678");
-    stage.say(&beat).await;
-    let reply = stage.hear().await;
+    setup.post(&beat).await;
+    let reply = setup.recv().await;
     assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
-    stage.running.trouble.send_replace(Some("no space".into()));
-    tokio::time::sleep(A_WHILE).await;
-    stage.say(&beat).await;
-    let upload = stage.send(&snapshot_message(leader, 4, 400)).await;
-    let snapshot = stage.running.snapshot().await;
-    let ended = timeout(Duration::from_secs(6), upload.response()).await;
-    assert!(ended.expect("it is cut").is_none());
+    setup
+        .running
+        .standby_error
+        .send_replace(Some("no space".into()));
+    setup.post(&beat).await;
+    let upload = setup.send(&snapshot_message(leader, 4, 400)).await;
+    let snapshot = setup.running.snapshot().await;
+    assert!(upload.response().await.is_none());
     // The spooled snapshot is still installed, and the next message acknowledges it.
-    stage.running.trouble.send_replace(None);
+    setup.running.standby_error.send_replace(None);
     snapshot.installed.notify();
-    assert_eq!(stage.hear().await, stage.ack(4, 400));
-    stage.say(&beat).await;
-    let reply = stage.hear().await;
+    assert_eq!(setup.recv().await, setup.ack(4, 400));
+    setup.post(&beat).await;
+    let reply = setup.recv().await;
     assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
 }
 
@@ -226,44 +239,44 @@ async fn stuck_standby_aborts_the_request_and_stops_responses() {
 /// sends another snapshot.
 #[tokio::test]
 async fn installed_snapshot_is_acked_when_the_leader_sends_another() {
-    let mut stage = Stage::begin().await;
-    let leader = stage.leader.id;
-    let upload = stage.send(&snapshot_message(leader, 4, 400)).await;
-    let snapshot = stage.running.snapshot().await;
+    let mut setup = Setup::begin().await;
+    let leader = setup.leader.id;
+    let upload = setup.send(&snapshot_message(leader, 4, 400)).await;
+    let snapshot = setup.running.snapshot().await;
     drop(upload);
-    stage.leader.hang_up("msgapp");
-    stage.leader.await_streams("msgapp", 2).await;
-    let transport = stage.learner.transport.clone();
+    setup.leader.hang_up("msgapp");
+    setup.leader.await_streams("msgapp", 2).await;
+    let transport = setup.learner.transport.clone();
     eventually(|| transport.streams()[0].msgapp_dialled).await;
     snapshot.installed.notify();
     eventually(|| transport.stats().snapshots_installed.value() == 1).await;
     // No acknowledgement yet: the leader may have restarted with a shorter log.
-    stage.say(&heartbeat(leader, 4, b"12345678")).await;
-    let reply = stage.hear().await;
+    setup.post(&heartbeat(leader, 4, b"12345678")).await;
+    let reply = setup.recv().await;
     assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
 
-    let mut upload = stage.learner.upload_by(&stage.leader).await;
+    let mut upload = setup.learner.upload_by(&setup.leader).await;
     let envelope = etcd_syncer::peer::codec::encode_message(&snapshot_message(leader, 4, 420));
     assert!(upload.chunk(&envelope).await);
-    assert_eq!(stage.hear().await, stage.ack(4, 400));
+    assert_eq!(setup.recv().await, setup.ack(4, 400));
     assert!(upload.response().await.is_none());
     assert_eq!(transport.stats().snapshots_begun.value(), 1);
     // If the leader's log does not reach back to the first snapshot, its next one is accepted.
-    let _upload = stage.send(&snapshot_message(leader, 4, 420)).await;
-    assert_eq!(stage.running.snapshot().await.at.index, RaftIndex(420));
+    let _upload = setup.send(&snapshot_message(leader, 4, 420)).await;
+    assert_eq!(setup.running.snapshot().await.at.index, RaftIndex(420));
 }
 
 #[tokio::test]
 async fn newer_snapshot_during_an_installation_is_installed_next() {
-    let mut stage = Stage::begin().await;
-    let first = stage.send(&snapshot_message(stage.leader.id, 4, 400)).await;
-    let snapshot = stage.running.snapshot().await;
-    let second = stage.send(&snapshot_message(stage.leader.id, 5, 500)).await;
+    let mut setup = Setup::begin().await;
+    let first = setup.send(&snapshot_message(setup.leader.id, 4, 400)).await;
+    let snapshot = setup.running.snapshot().await;
+    let second = setup.send(&snapshot_message(setup.leader.id, 5, 500)).await;
     assert!(first.response().await.is_none());
-    let stats = stage.learner.transport.stats();
+    let stats = setup.learner.transport.stats();
     eventually(|| stats.snapshots_received.value() == 2).await;
     snapshot.installed.notify();
-    let newer = stage.running.snapshot().await;
+    let newer = setup.running.snapshot().await;
     assert_eq!(newer.at.index, RaftIndex(500));
     newer.installed.notify();
     assert_eq!(second.response().await.unwrap().status, 204);
@@ -271,11 +284,11 @@ async fn newer_snapshot_during_an_installation_is_installed_next() {
 
 #[tokio::test]
 async fn duplicate_snapshot_gets_204_once_the_first_is_installed() {
-    let mut stage = Stage::begin().await;
-    let _first = stage.send(&snapshot_message(stage.leader.id, 4, 400)).await;
-    let snapshot = stage.running.snapshot().await;
-    let second = stage.send(&snapshot_message(stage.leader.id, 5, 400)).await;
-    let stats = stage.learner.transport.stats();
+    let mut setup = Setup::begin().await;
+    let _first = setup.send(&snapshot_message(setup.leader.id, 4, 400)).await;
+    let snapshot = setup.running.snapshot().await;
+    let second = setup.send(&snapshot_message(setup.leader.id, 5, 400)).await;
+    let stats = setup.learner.transport.stats();
     eventually(|| stats.snapshots_received.value() == 2).await;
     snapshot.installed.notify();
     assert_eq!(second.response().await.unwrap().status, 204);
@@ -283,8 +296,8 @@ async fn duplicate_snapshot_gets_204_once_the_first_is_installed() {
 
 #[tokio::test]
 async fn snapshot_without_the_learner_halts_and_mutes() {
-    let mut stage = Stage::begin().await;
-    let mut message = snapshot_message(stage.leader.id, 4, 400);
+    let mut setup = Setup::begin().await;
+    let mut message = snapshot_message(setup.leader.id, 4, 400);
     let metadata = message
         .snapshot
         .as_mut()
@@ -293,18 +306,14 @@ async fn snapshot_without_the_learner_halts_and_mutes() {
         .as_mut()
         .unwrap();
     metadata.conf_state.as_mut().unwrap().learners = vec![8];
-    let upload = stage.send(&message).await;
-    let end = stage.running.end().await;
-    assert!(matches!(end, LearnerEnd::Raft(_)), "{end:?}");
-    assert!(
-        end.to_string().contains("does not include this learner"),
-        "{end}"
-    );
-    let reply = outgoing(stage.leader.id, MessageKind::HeartbeatResp, 4, 0);
-    let sent = stage.learner.transport.send(stage.leader.id, &reply);
+    let upload = setup.send(&message).await;
+    let end = setup.running.end().await;
+    assert!(is_unlisted(&end), "{end:?}");
+    let reply = outgoing(setup.leader.id, MessageKind::HeartbeatResp, 4, 0);
+    let sent = setup.learner.transport.send(setup.leader.id, &reply);
     assert_eq!(sent, Err(Refused::Muted));
     assert!(upload.response().await.is_none());
-    stage.learner.await_spooled(&[]).await;
+    setup.learner.await_spooled(&[]).await;
 }
 
 #[tokio::test]
@@ -327,10 +336,7 @@ async fn waiting_learner_rejects_a_snapshot_that_does_not_list_it() {
     assert!(upload.chunk(&[&envelope, &b"database"[..]].concat()).await);
     upload.end().await;
     let end = running.end().await;
-    assert!(
-        end.to_string().contains("does not include this learner"),
-        "{end}"
-    );
+    assert!(is_unlisted(&end), "{end:?}");
     assert!(upload.response().await.is_none());
 }
 
@@ -341,60 +347,60 @@ async fn waiting_learner_accepts_the_log_from_its_first_entry() {
     let mut learner = Learner::joined(&[&leader]).await;
     let transport = learner.transport.clone();
     eventually(|| transport.streams()[0].msgapp_dialled).await;
-    let answers = learner.dialled_by(&leader, "message").await;
+    let responses = learner.dialled_by(&leader, "message").await;
     let peer = (learner.take_inbox(), transport);
     let running = LearnerTask::start(US, None, peer);
-    let mut stage = Stage {
+    let mut setup = Setup {
         learner,
         running,
         leader,
-        answers,
+        responses,
     };
-    let leader = stage.leader.id;
-    stage.say(&heartbeat(leader, 2, b"12345678")).await;
-    assert_eq!(stage.hear().await.context, b"12345678"[..]);
+    let leader = setup.leader.id;
+    setup.post(&heartbeat(leader, 2, b"12345678")).await;
+    assert_eq!(setup.recv().await.context, b"12345678"[..]);
     let mut all = append(leader, 2, 0);
     (all.log_term, all.commit) = (0, 2);
     all.entries = vec![entry(2, 1, b"a"), entry(2, 2, b"b")];
-    stage.say(&all).await;
-    let Delivery::LogFromStart(installed) = stage.running.deliver().await else {
-        panic!("something else");
+    setup.post(&all).await;
+    let Delivery::LogFromStart(installed) = setup.running.deliver().await else {
+        panic!("an unexpected event");
     };
     installed.notify();
     // A leader resends an unacknowledged append.
-    eventually(|| stage.running.view.borrow().last_heard.is_some()).await;
-    tokio::time::sleep(A_WHILE).await;
-    stage.say(&all).await;
-    let Delivery::Entries(entries) = stage.running.deliver().await else {
-        panic!("something else");
+    eventually(|| setup.running.view.borrow().following_since.is_some()).await;
+    setup.post(&all).await;
+    let Delivery::Entries(entries) = setup.running.deliver().await else {
+        panic!("an unexpected event");
     };
     assert_eq!(entries.len(), 2);
 }
 
 #[tokio::test]
 async fn lost_snapshot_ack_does_not_cause_another_snapshot() {
-    let mut stage = Stage::begin().await;
-    let leader = stage.leader.id;
-    let upload = stage.send(&snapshot_message(leader, 4, 400)).await;
-    let snapshot = stage.running.snapshot().await;
+    let mut setup = Setup::begin().await;
+    let leader = setup.leader.id;
+    let upload = setup.send(&snapshot_message(leader, 4, 400)).await;
+    let snapshot = setup.running.snapshot().await;
     // The msgapp stream is down when the learner resumes, so its first acknowledgement is withheld.
-    let transport = stage.learner.transport.clone();
-    stage
+    let transport = setup.learner.transport.clone();
+    setup
         .leader
         .set_reply("/raft/stream/", crate::fast::peer::fake_member::Reply::Hang);
-    stage.leader.hang_up("msgapp");
+    setup.leader.hang_up("msgapp");
     eventually(|| !transport.streams()[0].msgapp_dialled).await;
     snapshot.installed.notify();
     assert_eq!(upload.response().await.unwrap().status, 204);
-    // A real leader then probes at the snapshot's index after the next heartbeat response.
-    tokio::time::sleep(config().response_timeout + Duration::from_millis(1200)).await;
+    // The learner withholds responses for 3 s; a longer sleep changes nothing. A real leader then
+    // probes at the snapshot's index after the next heartbeat response.
+    tokio::time::sleep(Duration::from_millis(3200)).await;
     let mut probe = append(leader, 4, 400);
     probe.log_term = 2;
     let probe = probe.encode_to_vec();
-    stage
+    setup
         .learner
-        .posted_by(&stage.leader, "/raft", &probe)
+        .posted_by(&setup.leader, "/raft", &probe)
         .await;
-    let ack = stage.hear().await;
+    let ack = setup.recv().await;
     assert_eq!(ack, outgoing(leader, MessageKind::AppResp, 4, 400));
 }

@@ -17,7 +17,7 @@ pub(crate) struct LearnerTask {
     pub(crate) end: JoinHandle<LearnerEnd>,
     pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
     pub(crate) durable: watch::Sender<RaftIndex>,
-    pub(crate) trouble: watch::Sender<Option<etcd_syncer::text::Message>>,
+    pub(crate) standby_error: watch::Sender<Option<etcd_syncer::text::Message>>,
     pub(crate) view: watch::Receiver<LearnerStatus>,
     pub(crate) stop: CancellationToken,
 }
@@ -39,12 +39,12 @@ impl LearnerTask {
         let (deliveries_in, deliveries) = mpsc::unbounded_channel();
         let (durable, durable_out) = watch::channel(RaftIndex(0));
         let (view_in, view) = watch::channel(LearnerStatus::default());
-        let trouble = watch::Sender::default();
+        let standby_error = watch::Sender::default();
         let channels = Channels {
             inbox,
             deliveries: deliveries_in,
             durable: durable_out,
-            standby_error: trouble.subscribe(),
+            standby_error: standby_error.subscribe(),
             covered: watch::Sender::default().subscribe(),
             view: view_in,
         };
@@ -57,7 +57,7 @@ impl LearnerTask {
             end: tokio::spawn(learner.run(stop.clone())),
             deliveries,
             durable,
-            trouble,
+            standby_error,
             view,
             stop,
         }

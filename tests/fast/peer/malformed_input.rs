@@ -17,11 +17,15 @@ use crate::fast::peer::harness::{
     CLUSTER, CONNECTIONS_MAX, Learner, append, borrowed, config, entry, eventually, heartbeat,
     raft_headers, snapshot_message,
 };
-use crate::fast::peer::raw_client::{SOON, get, request};
+use crate::fast::peer::raw_client::{get, request};
+use crate::harness::PATIENCE;
 
-/// The allowed growth of resident memory, in bytes. Generous, because other tests share the
+/// The allowed growth of resident memory, in bytes. Generous, because other tests may share the
 /// process.
 const GROWTH_MAX: usize = 256 << 20;
+
+/// The number of rounds of random input.
+const ROUNDS: u8 = 40;
 
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
@@ -94,8 +98,7 @@ async fn random_and_corrupted_requests_do_no_harm() {
     let before = resident_bytes();
     let mut random = fastrand::Rng::with_seed(1);
     let requests = valid_requests();
-    let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(3) {
+    for _ in 0..ROUNDS {
         let batch = (0..8).map(|_| {
             let mut bytes = requests[random.usize(0..requests.len())].clone();
             if random.u8(0..8) == 0 {
@@ -116,7 +119,7 @@ async fn random_and_corrupted_requests_do_no_harm() {
         // Drain the messages that got through, as the learner would.
         while learner.inbox.try_recv().is_ok() {}
         // The other member's stream must stay up.
-        assert!(timeout(SOON, stream.read()).await.unwrap().is_some());
+        assert!(timeout(PATIENCE, stream.read()).await.unwrap().is_some());
     }
     let grown = resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "grown by {grown} bytes");
@@ -181,18 +184,18 @@ async fn idle_connections_are_limited_and_closed() {
     let half = CONNECTIONS_MAX / 2;
     eventually(|| learner.port.open() == half).await;
     eventually(|| learner.port.refused() == half as u64).await;
-    let started = Instant::now();
+    // On the paused clock, the time that passes depends only on the server's timeouts.
+    tokio::time::pause();
+    let started = tokio::time::Instant::now();
+    eventually(|| learner.port.open() == 0).await;
+    let elapsed = started.elapsed();
+    assert!(elapsed < Duration::from_secs(7), "{elapsed:?}");
+    tokio::time::resume();
     for tcp in &mut idle {
         let mut rest = Vec::new();
-        let end = timeout(2 * SOON, tcp.read_to_end(&mut rest)).await;
-        end.expect("it is closed").ok();
+        let end = timeout(PATIENCE, tcp.read_to_end(&mut rest)).await;
+        end.expect("the connection is closed").ok();
     }
-    assert!(
-        started.elapsed() < Duration::from_secs(7),
-        "{:?}",
-        started.elapsed()
-    );
-    eventually(|| learner.port.open() == 0).await;
     assert_eq!(get(learner.address, "/raft/probing", &[]).await.status, 200);
 }
 
@@ -218,8 +221,8 @@ async fn member_that_stops_reading_is_disconnected() {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
         assert!(
-            started.elapsed() < Duration::from_secs(30),
-            "it is never cut off"
+            started.elapsed() < PATIENCE,
+            "the member is never disconnected"
         );
     }
     assert!(started.elapsed() >= Duration::from_secs(5));
@@ -237,10 +240,7 @@ async fn corrupt_streams_from_a_member_do_no_harm() {
         .map(|index| entry(2, index, b"data of an entry"))
         .collect();
     let framed = encode_message(&message);
-    let started = Instant::now();
-    let mut round: u8 = 0;
-    while started.elapsed() < Duration::from_secs(3) {
-        round = round.wrapping_add(1);
+    for round in 0..ROUNDS {
         for kind in ["msgapp", "message"] {
             let mut bytes = framed.repeat(3);
             if kind == "msgapp" {
@@ -260,9 +260,9 @@ async fn corrupt_streams_from_a_member_do_no_harm() {
         let beat = heartbeat(other.id, 2, &[round; 8]);
         other.write("message", &encode_message(&beat)).await;
         loop {
-            let received = timeout(SOON, learner.inbox.recv())
+            let received = timeout(PATIENCE, learner.inbox.recv())
                 .await
-                .expect("the other is heard");
+                .expect("the other member's message arrives");
             let Some(etcd_syncer::peer::Inbound::Message(message)) = received else {
                 continue;
             };
@@ -271,6 +271,7 @@ async fn corrupt_streams_from_a_member_do_no_harm() {
                 break;
             }
         }
+        // Paces the rounds, so that the closed streams are redialled.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let grown = resident_bytes().saturating_sub(before);

@@ -7,8 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The timeout for anything that is expected to happen.
-pub(crate) const SOON: Duration = Duration::from_secs(5);
+use crate::harness::PATIENCE;
 
 /// A complete HTTP response.
 #[derive(Debug)]
@@ -51,7 +50,7 @@ pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let _ = tcp.write_all(bytes).await;
     let mut reply = Vec::new();
     let read = async { while let Ok(1..) = tcp.read_buf(&mut reply).await {} };
-    timeout(2 * SOON, read).await.expect("the connection ends");
+    timeout(PATIENCE, read).await.expect("the connection ends");
     reply
 }
 
@@ -101,11 +100,11 @@ impl Dialled {
             if let Some(end) = raw.windows(4).position(|w| w == b"\r\n\r\n") {
                 break end + 4;
             }
-            let n = timeout(SOON, tcp.read_buf(&mut raw))
+            let n = timeout(PATIENCE, tcp.read_buf(&mut raw))
                 .await
                 .unwrap()
                 .unwrap();
-            assert!(n > 0, "no answer: {:?}", String::from_utf8_lossy(&raw));
+            assert!(n > 0, "no response: {:?}", String::from_utf8_lossy(&raw));
         };
         let head = String::from_utf8(raw.drain(..end).collect()).unwrap();
         assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
@@ -133,8 +132,10 @@ impl Dialled {
     /// Reads exactly `length` bytes.
     pub(crate) async fn take(&mut self, length: usize) -> Vec<u8> {
         while self.payload.len() < length {
-            let chunk = timeout(SOON, self.read()).await.expect("in time");
-            self.payload.extend(chunk.expect("the stream goes on"));
+            let chunk = timeout(PATIENCE, self.read())
+                .await
+                .expect("a chunk arrives");
+            self.payload.extend(chunk.expect("the stream stays open"));
         }
         self.payload.drain(..length).collect()
     }
@@ -197,7 +198,7 @@ impl Upload {
     pub(crate) async fn response(mut self) -> Option<RawResponse> {
         let mut bytes = Vec::new();
         let read = async { while let Ok(1..) = self.0.read_buf(&mut bytes).await {} };
-        timeout(2 * SOON, read).await.expect("the connection ends");
+        timeout(PATIENCE, read).await.expect("the connection ends");
         parse(&bytes)
     }
 

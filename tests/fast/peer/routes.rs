@@ -1,6 +1,6 @@
 //! Tests of the responses on each route of the peer port.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use etcd_syncer::peer::codec::encode_message;
 use etcd_syncer::peer::message_kind::MessageKind;
@@ -10,36 +10,39 @@ use tokio::time::timeout;
 
 use crate::fast::peer::fake_member::{FakeMember, Reply};
 use crate::fast::peer::harness::{
-    CLUSTER, Learner, append, borrowed, config, entry, eventually, heartbeat, outgoing,
-    raft_headers,
+    CLUSTER, Learner, NEVER, append, borrowed, config, entry, eventually, heartbeat, outgoing,
+    raft_headers, without_timers,
 };
-use crate::fast::peer::raw_client::{SOON, Upload, call, exchange, get, parse, request};
+use crate::fast::peer::raw_client::{Upload, call, exchange, get, header, parse, request};
+use crate::harness::PATIENCE;
 
 #[tokio::test]
 async fn stream_starts_immediately_and_sends_link_heartbeats() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
+    let rare = TransportConfig {
+        link_heartbeat: NEVER,
+        ..config()
+    };
+    let other = FakeMember::start(7).await;
+    let quiet = Learner::joined_with(rare, &[&other]).await;
     for (kind, beat) in [
         ("msgapp", &[0][..]),
         ("message", b"\0\0\0\0\0\0\0\x02\x08\x08"),
     ] {
-        let started = Instant::now();
         let mut stream = learner.dialled_by(&member, kind).await;
-        assert_eq!(
-            crate::fast::peer::raw_client::header(&stream.head, "x-server-version"),
-            Some("3.5.1")
-        );
+        assert_eq!(header(&stream.head, "x-server-version"), Some("3.5.1"));
         let cluster = CLUSTER.to_string();
-        let header = crate::fast::peer::raw_client::header(&stream.head, "x-etcd-cluster-id");
-        assert_eq!(header, Some(cluster.as_str()));
+        assert_eq!(
+            header(&stream.head, "x-etcd-cluster-id"),
+            Some(cluster.as_str())
+        );
         for _ in 0..3 {
             assert_eq!(stream.take(beat.len()).await, beat);
         }
-        assert!(
-            started.elapsed() < Duration::from_secs(2),
-            "{:?}",
-            started.elapsed()
-        );
+        // The first heartbeat does not wait for the interval.
+        let mut stream = quiet.dialled_by(&other, kind).await;
+        assert_eq!(stream.take(beat.len()).await, beat);
     }
     learner.stop().await;
 }
@@ -58,8 +61,10 @@ async fn a_second_dial_replaces_the_first() {
         let mut first = learner.dialled_by(&member, kind).await;
         let mut second = learner.dialled_by(&member, kind).await;
         let ends = async { while first.read().await.is_some() {} };
-        timeout(SOON, ends).await.expect("the first stream ends");
-        assert!(timeout(SOON, second.read()).await.unwrap().is_some());
+        timeout(PATIENCE, ends)
+            .await
+            .expect("the first stream ends");
+        assert!(timeout(PATIENCE, second.read()).await.unwrap().is_some());
         if kind == "message" {
             learner.receive_append_from(&member, 2, 10).await;
             let ack = outgoing(member.id, MessageKind::AppResp, 2, 10);
@@ -243,13 +248,15 @@ async fn an_unknown_field_in_a_post_is_reported() {
 #[tokio::test]
 async fn probing_returns_the_current_time() {
     let learner = Learner::start(config()).await;
+    // The response may be rounded down to a second.
+    let earliest = SystemTime::now() - Duration::from_secs(1);
     let reply = get(learner.address, "/raft/probing", &[]).await;
     assert_eq!(reply.status, 200);
     let json: serde_json::Value = serde_json::from_str(&reply.body).unwrap();
     assert_eq!(json["OK"], true);
     let now = json["Now"].as_str().unwrap();
     let now = humantime::parse_rfc3339(now).unwrap();
-    assert!(now.elapsed().unwrap() < SOON);
+    assert!((earliest..=SystemTime::now()).contains(&now), "{json}");
 }
 
 #[tokio::test]
@@ -317,13 +324,13 @@ async fn requests_are_refused_before_joining() {
 async fn an_http_2_preface_is_closed() {
     let learner = Learner::start(config()).await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-    let started = Instant::now();
-    let reply = String::from_utf8_lossy(&exchange(learner.address, preface).await).into_owned();
+    // The connection closes without the help of the timeout for request heads.
+    let reply = without_timers(exchange(learner.address, preface)).await;
+    let reply = String::from_utf8_lossy(&reply);
     assert!(
         reply.is_empty() || reply.starts_with("HTTP/1.1 400 "),
         "{reply}"
     );
-    assert!(started.elapsed() < SOON);
 }
 
 #[tokio::test]

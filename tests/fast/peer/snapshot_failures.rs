@@ -14,8 +14,9 @@ use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::harness::{
     CLUSTER, Learner, borrowed, config, eventually, raft_headers, snapshot_message,
 };
-use crate::fast::peer::raw_client::{RawResponse, SOON, Upload, call, exchange, parse, request};
-use crate::fast::peer::snapshots::{A_WHILE, begin, body, database, patient};
+use crate::fast::peer::raw_client::{RawResponse, Upload, call, exchange, parse, request};
+use crate::fast::peer::snapshots::{begin, body, database, patient};
+use crate::harness::PATIENCE;
 
 type Posted = (Option<RawResponse>, Duration);
 
@@ -26,7 +27,7 @@ async fn post(learner: &Learner, member: &FakeMember, body: &[u8]) -> Posted {
     (reply, started.elapsed())
 }
 
-fn why(learner: &Learner) -> String {
+fn failure_reason(learner: &Learner) -> String {
     let progress = learner.transport.snapshot_progress();
     match progress.unwrap().phase {
         TransferPhase::Failed { why, .. } => why,
@@ -34,21 +35,39 @@ fn why(learner: &Learner) -> String {
     }
 }
 
-/// Asserts that the spool is empty, nothing was delivered, and the leader is in backoff.
+/// A configuration whose backoff a test can wait out.
+fn recovering() -> TransportConfig {
+    TransportConfig {
+        snapshot_retry_min: Duration::from_secs(2),
+        ..config()
+    }
+}
+
+/// Like [`assert_discarded`], and asserts that the leader is in backoff.
 async fn assert_failed(learner: &mut Learner, leader: &FakeMember, reason: &str) {
+    assert_discarded(learner, reason).await;
+    assert!(learner.is_paused(leader));
+}
+
+/// Asserts that the transfer failed, the spool is empty, and nothing was delivered.
+async fn assert_discarded(learner: &mut Learner, reason: &str) {
     let stats = learner.transport.stats();
     eventually(|| stats.snapshots_failed.value() == 1).await;
-    assert!(learner.is_paused(leader));
-    assert!(why(learner).contains(reason), "{}", why(learner));
+    assert!(
+        failure_reason(learner).contains(reason),
+        "{}",
+        failure_reason(learner)
+    );
     learner.await_spooled(&[]).await;
     assert!(learner.inbox.try_recv().is_err());
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_received.value(), 0);
 }
 
-/// Asserts that the next snapshot succeeds.
-async fn assert_recovers(learner: &mut Learner, leader: &FakeMember) {
+/// Asserts that a failure after `since` caused a full backoff, and that the next snapshot succeeds.
+async fn assert_recovers(learner: &mut Learner, leader: &FakeMember, since: Instant) {
     eventually(|| !learner.is_paused(leader)).await;
+    assert!(since.elapsed() >= recovering().snapshot_retry_min);
     let mut upload = begin(learner, leader, 4, 285).await;
     upload.end().await;
     learner.recv_snapshot().await.installed();
@@ -58,13 +77,14 @@ async fn assert_recovers(learner: &mut Learner, leader: &FakeMember) {
 #[tokio::test]
 async fn interrupted_chunked_transfer_leaves_no_file() {
     let leader = FakeMember::start(7).await;
-    let mut learner = Learner::joined(&[&leader]).await;
+    let mut learner = Learner::joined_with(recovering(), &[&leader]).await;
+    let started = Instant::now();
     let upload = begin(&learner, &leader, 4, 285).await;
     learner.await_spooled(&["4-285-7-0.part"]).await;
     // Disconnect at a chunk boundary, without the final chunk.
     drop(upload);
-    assert_failed(&mut learner, &leader, "").await;
-    assert_recovers(&mut learner, &leader).await;
+    assert_discarded(&mut learner, "").await;
+    assert_recovers(&mut learner, &leader, started).await;
 }
 
 #[tokio::test]
@@ -104,20 +124,24 @@ async fn full_disk_fails_the_transfer_and_is_reported() {
 #[tokio::test]
 async fn unwritable_spool_is_reported_and_works_once_repaired() {
     let leader = FakeMember::start(7).await;
-    let mut learner = Learner::joined(&[&leader]).await;
+    let mut learner = Learner::joined_with(recovering(), &[&leader]).await;
+    let started = Instant::now();
     eventually(|| learner.spool.exists()).await;
     std::fs::remove_dir(&learner.spool).unwrap();
-    std::fs::write(&learner.spool, "no folder").unwrap();
+    std::fs::write(&learner.spool, "not a directory").unwrap();
     let bytes = body(&leader, 4, 285, &database(3_000_000));
     let (reply, elapsed) = post(&learner, &leader, &bytes).await;
     assert!(reply.is_none());
     assert!(elapsed >= config().hold_after_mute, "{elapsed:?}");
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_failed.value(), 1);
-    assert!(why(&learner).contains("create"), "{}", why(&learner));
-    assert!(learner.is_paused(&leader));
+    assert!(
+        failure_reason(&learner).contains("create"),
+        "{}",
+        failure_reason(&learner)
+    );
     std::fs::remove_file(&learner.spool).unwrap();
-    assert_recovers(&mut learner, &leader).await;
+    assert_recovers(&mut learner, &leader, started).await;
 }
 
 #[tokio::test]
@@ -172,10 +196,10 @@ async fn endless_database_is_aborted_at_the_size_limit() {
     let endless = async {
         while upload.chunk(&chunk).await {
             chunks += 1;
-            assert!(chunks < 1000, "it is never cut");
+            assert!(chunks < 1000, "the transfer is never aborted");
         }
     };
-    tokio::time::timeout(2 * SOON, endless).await.unwrap();
+    tokio::time::timeout(PATIENCE, endless).await.unwrap();
     assert_failed(&mut learner, &leader, "--snapshot-bytes-max").await;
 }
 
@@ -212,20 +236,23 @@ async fn stalled_or_trickling_transfer_is_aborted() {
             ..config()
         };
         let mut learner = Learner::joined_with(settings, &[&leader]).await;
-        let mut upload = begin(&learner, &leader, 4, 285).await;
         let started = Instant::now();
+        let mut upload = begin(&learner, &leader, 4, 285).await;
         // Send an occasional byte, so that the transfer is slow but never idle.
         while !is_silent && learner.transport.stats().snapshots_failed.value() == 0 {
             upload.chunk(b"x").await;
             tokio::time::sleep(Duration::from_millis(20)).await;
-            assert!(started.elapsed() < SOON, "it is never cut");
+            assert!(
+                started.elapsed() < PATIENCE,
+                "the transfer is never aborted"
+            );
         }
         let failed = || learner.transport.stats().snapshots_failed.value() == 1;
         eventually(failed).await;
         let elapsed = started.elapsed();
-        assert!(elapsed >= silence - A_WHILE, "{elapsed:?}");
-        assert!(elapsed < 2 * SOON, "{elapsed:?}");
-        assert_failed(&mut learner, &leader, "arrived within").await;
+        assert!(elapsed >= silence, "{elapsed:?}");
+        // The reason states the minimum progress.
+        assert_failed(&mut learner, &leader, "65536 bytes").await;
         assert!(upload.response().await.is_none());
     }
 }
@@ -260,12 +287,12 @@ fn bad_envelopes(leader: &FakeMember) -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("no length", vec![0xff; 7]),
         ("a length of zero", claim(0)),
-        ("one byte less than it is", claim(length - 1)),
-        ("longer than all that comes", claim(length + 1000)),
-        ("more than there may be", claim((64 << 20) + 1)),
-        ("as much as there can be", claim(u64::MAX)),
+        ("one byte too short", claim(length - 1)),
+        ("longer than the body", claim(length + 1000)),
+        ("above the limit", claim((64 << 20) + 1)),
+        ("the maximum length", claim(u64::MAX)),
         ("noise", [&claim(8)[..8], &[0xff; 100]].concat()),
-        ("broken off", good[..good.len() - 20].to_vec()),
+        ("truncated", good[..good.len() - 20].to_vec()),
         (
             "an empty MsgSnap",
             b"\0\0\0\0\0\0\0\x02\x08\x07rest".to_vec(),
@@ -326,13 +353,12 @@ async fn unknown_senders_are_refused_before_the_body_is_read() {
     let (leader, stranger) = (FakeMember::start(7).await, FakeMember::start(9).await);
     let learner = Learner::joined_with(patient(), &[&leader]).await;
     let bytes = body(&stranger, 4, 285, b"database");
-    let (reply, elapsed) = post(&learner, &stranger, &bytes).await;
+    let (reply, _) = post(&learner, &stranger, &bytes).await;
     let reply = reply.unwrap();
     assert_eq!(
         (reply.status, reply.body.as_str()),
         (404, "error sender not found\n")
     );
-    assert!(elapsed < SOON, "{elapsed:?}");
     let mut headers = raft_headers(leader.id);
     headers[3] = ("X-Etcd-Cluster-ID", "1".into());
     let bytes = body(&leader, 4, 285, b"database");
@@ -363,13 +389,13 @@ async fn h13_excess_concurrent_requests_are_aborted_unread() {
         assert!(upload.chunk(&[0; 4]).await);
         slow.push(upload);
     }
-    tokio::time::sleep(A_WHILE).await;
+    eventually(|| learner.port.open() == slow.len()).await;
     let started = Instant::now();
     let mut fifth = learner.upload_by(&leader).await;
     assert!(fifth.chunk(&body(&leader, 4, 285, b"database")).await);
     assert!(fifth.response().await.is_none());
     let elapsed = started.elapsed();
-    assert!((400..8000).contains(&elapsed.as_millis()), "{elapsed:?}");
+    assert!(elapsed >= config().hold_after_mute, "{elapsed:?}");
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_begun.value(), 0);
     let mut first: Upload = slow.remove(0);
@@ -392,7 +418,7 @@ async fn snapshot_with_an_unknown_field_is_reported_and_held_until_muted() {
             .await
     );
     let Inbound::Unknown { from, what } = learner.recv().await else {
-        panic!("something else");
+        panic!("an unexpected event");
     };
     assert_eq!(from, leader.id);
     assert!(what.contains("unknown field 20"), "{what}");

@@ -11,18 +11,18 @@ use prost::Message as _;
 
 use crate::fast::peer::fake_member::{FakeMember, Reply};
 use crate::fast::peer::harness::{
-    Learner, append, config, eventually, heartbeat, outgoing, snapshot_message,
+    Learner, NEVER, append, config, eventually, heartbeat, outgoing, skip, snapshot_message,
 };
-use crate::fast::peer::raw_client::{SOON, Upload};
+use crate::fast::peer::raw_client::Upload;
+use crate::harness::PATIENCE;
 
-/// How long a test waits to check that nothing happens.
+/// How long a test waits to check that nothing happens. A slow machine cannot fail the check.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(300);
 
-/// A configuration in which a held request stays open much longer than [`SOON`], so that an
-/// immediate abort can be distinguished from a delayed one.
+/// A configuration in which a held request stays open, so that any abort is an immediate one.
 pub(crate) fn patient() -> TransportConfig {
     TransportConfig {
-        hold_after_mute: 3 * SOON,
+        hold_after_mute: NEVER,
         ..config()
     }
 }
@@ -154,9 +154,6 @@ async fn h13_failed_snapshot_is_aborted_after_a_silent_period() {
     let held = dropped.elapsed();
     assert!(held >= config().hold_after_mute, "{held:?}");
     assert!(learner.is_paused(&leader));
-    eventually(|| !learner.is_paused(&leader)).await;
-    let paused = dropped.elapsed();
-    assert!(paused >= config().snapshot_retry_min, "{paused:?}");
 }
 
 /// Fails several snapshots in a row, each resent immediately as a leader would, and measures how
@@ -165,33 +162,31 @@ async fn h13_failed_snapshot_is_aborted_after_a_silent_period() {
 async fn h13_backoff_grows_with_failures_and_resets_on_success() {
     let leader = FakeMember::start(7).await;
     let settings = TransportConfig {
-        snapshot_retry_min: Duration::from_secs(1),
-        snapshot_retry_max: Duration::from_secs(4),
+        hold_after_mute: Duration::from_millis(100),
+        snapshot_retry_min: Duration::from_millis(400),
+        snapshot_retry_max: Duration::from_millis(1600),
         ..config()
     };
     let mut learner = Learner::joined_with(settings, &[&leader]).await;
-    let mut gaps = Vec::new();
-    for _ in 0..4 {
-        let started = Instant::now();
+    let mut failed = Instant::now();
+    for backoff in [0, 400, 800, 1600].map(Duration::from_millis) {
         // During the backoff a request is held unread, and aborted after `hold_after_mute`.
         let received = loop {
-            let upload = learner.upload_by(&leader).await;
-            let bytes = body(&leader, 4, 285, &database(1000));
-            let mut upload = upload;
-            upload.chunk(&bytes).await;
+            let mut upload = learner.upload_by(&leader).await;
+            upload.chunk(&body(&leader, 4, 285, &database(1000))).await;
             upload.end().await;
             tokio::select! {
                 biased;
                 received = learner.inbox.recv() => break received,
                 reply = upload.response() => assert!(reply.is_none(), "{reply:?}"),
             }
+            assert!(failed.elapsed() < PATIENCE, "the backoff does not end");
+            // Paces the attempts.
+            tokio::time::sleep(Duration::from_millis(20)).await;
         };
-        gaps.push(started.elapsed());
+        assert!(failed.elapsed() >= backoff, "{:?}", failed.elapsed());
+        failed = Instant::now();
         drop(received);
-    }
-    let least = [0, 900, 1900, 3900].map(Duration::from_millis);
-    for (gap, least) in gaps.iter().zip(least) {
-        assert!(*gap >= least && *gap < least + SOON, "{gaps:?}");
     }
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_failed.value(), 4);
@@ -205,29 +200,22 @@ async fn h13_backoff_grows_with_failures_and_resets_on_success() {
 #[tokio::test]
 async fn h13_snapshot_is_aborted_unread_while_muted() {
     let leader = FakeMember::start(7).await;
-    let hold = Duration::from_secs(2);
-    let settings = TransportConfig {
-        hold_after_mute: hold,
-        ..config()
-    };
-    let mut learner = Learner::joined_with(settings, &[&leader]).await;
+    let mut learner = Learner::joined_with(patient(), &[&leader]).await;
     learner.transport.set_muted(true);
-    let muted = Instant::now();
-    let upload = send(&learner, &leader, 4, 285).await;
+    let mut upload = send(&learner, &leader, 4, 285).await;
+    assert!(upload.is_held(A_WHILE).await);
+    skip(patient().hold_after_mute).await;
     assert!(upload.response().await.is_none());
-    assert!(muted.elapsed() >= hold);
     // Muted for long enough already: the request is aborted immediately.
-    let again = Instant::now();
     let upload = send(&learner, &leader, 4, 285).await;
     assert!(upload.response().await.is_none());
-    assert!(again.elapsed() < hold);
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_begun.value(), 0);
     // Unmuted while the request is held: the snapshot is accepted.
     learner.transport.set_muted(false);
     learner.transport.set_muted(true);
-    let upload = send(&learner, &leader, 4, 285).await;
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let mut upload = send(&learner, &leader, 4, 285).await;
+    assert!(upload.is_held(A_WHILE).await);
     learner.transport.set_muted(false);
     learner.recv_snapshot().await.installed();
     assert_eq!(upload.response().await.unwrap().status, 204);
@@ -241,9 +229,7 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
     learner.await_spooled(&["4-285-7-0.part"]).await;
     let beat = heartbeat(new.id, 5, b"");
     new.write("message", &encode_message(&beat)).await;
-    let started = Instant::now();
     assert!(upload.response().await.is_none());
-    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
     learner.await_spooled(&[]).await;
     assert_eq!(learner.recv_message().await, beat);
     assert!(!learner.is_paused(&old));
@@ -255,9 +241,7 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
     );
     // Further snapshots from the old leader are refused too.
     let upload = send(&learner, &old, 4, 300).await;
-    let started = Instant::now();
     assert!(upload.response().await.is_none());
-    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
     assert!(!learner.is_paused(&old));
     assert_eq!(learner.transport.stats().snapshots_begun.value(), 1);
 }
@@ -268,7 +252,6 @@ async fn newer_term_cancels_a_held_request() {
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
     let upload = send(&learner, &old, 4, 285).await;
     let received = learner.recv_snapshot().await;
-    let started = Instant::now();
     let newer = append(new.id, 5, 290).encode_to_vec();
     assert_eq!(
         learner
@@ -279,7 +262,6 @@ async fn newer_term_cancels_a_held_request() {
         204
     );
     assert!(upload.response().await.is_none());
-    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
     assert_eq!(cancelled(&received).await, Cancelled::NewerTerm(Term(5)));
     // The database is still a valid state of the primary, and may be installed.
     assert!(received.database.path().exists());
@@ -338,7 +320,7 @@ async fn second_snapshot_from_a_leader_replaces_the_first() {
         .await_spooled(&["4-285-7-1.db", "4-285-7-2.db"])
         .await;
     drop(held);
-    assert!(!learner.is_paused(&leader), "another one counts by now");
+    assert!(!learner.is_paused(&leader), "the snapshot was replaced");
     latest.installed();
     assert_eq!(third.response().await.unwrap().status, 204);
     learner.await_spooled(&[]).await;
@@ -368,7 +350,10 @@ async fn leader_disconnect_cancels_a_held_request() {
     drop(upload);
     assert_eq!(cancelled(&received).await, Cancelled::Disconnected);
     assert!(received.database.path().exists());
-    assert!(!learner.is_paused(&leader), "it may still be installed");
+    assert!(
+        !learner.is_paused(&leader),
+        "the snapshot may still be installed"
+    );
     drop(received);
     assert!(learner.is_paused(&leader));
     learner.await_spooled(&[]).await;

@@ -12,7 +12,7 @@ use crate::fast::peer::raw_client::{get, header};
 use crate::fast::peer::snapshots::{body, database};
 
 /// The messages POSTed to a member, as type, term and index.
-fn told(member: &FakeMember) -> Vec<(u32, u64, u64)> {
+fn posted_messages(member: &FakeMember) -> Vec<(u32, u64, u64)> {
     let seen = member.requests("/raft");
     let posted = seen.iter().filter(|seen| seen.path == "/raft");
     let messages = posted.map(|seen| Message::decode(seen.body.as_slice()).unwrap());
@@ -32,18 +32,18 @@ async fn a_muted_voter_acknowledges_everything_and_keeps_nothing() {
     learner.transport.set_voter();
     post(append(leader.id, 4, 9)).await;
     let acknowledgement = MessageKind::AppResp.number();
-    eventually(|| told(&leader) == [(acknowledgement, 4, 9)]).await;
+    eventually(|| posted_messages(&leader) == [(acknowledgement, 4, 9)]).await;
     post(append(leader.id, 3, 10)).await;
     post(heartbeat(leader.id, 4, b"12345678")).await;
     let echo = (MessageKind::HeartbeatResp.number(), 4, 0);
-    eventually(|| told(&leader) == [(acknowledgement, 4, 9), echo]).await;
+    eventually(|| posted_messages(&leader) == [(acknowledgement, 4, 9), echo]).await;
 
     let mut upload = learner.upload_by(&leader).await;
     // The request may be aborted before the whole body is sent.
     let _cut = upload
         .chunk(&body(&leader, 4, 285, &database(100_000)))
         .await;
-    eventually(|| told(&leader).last() == Some(&(acknowledgement, 4, 285))).await;
+    eventually(|| posted_messages(&leader).last() == Some(&(acknowledgement, 4, 285))).await;
     assert!(upload.response().await.is_none());
     assert!(learner.spooled().is_empty());
 }
@@ -67,13 +67,13 @@ async fn passive_instance_serves_version_and_acks_only_as_a_voter() {
     assert_eq!(refused.status, 503);
     assert!(
         member.requests("/raft/stream").is_empty(),
-        "it dials nobody"
+        "a passive instance dials no member"
     );
 
     transport.set_voter();
     let taken = learner.posted_by(&member, "/raft", &bytes).await.unwrap();
     assert_eq!(taken.status, 204);
-    eventually(|| told(&member) == [(MessageKind::AppResp.number(), 4, 9)]).await;
+    eventually(|| posted_messages(&member) == [(MessageKind::AppResp.number(), 4, 9)]).await;
     assert!(header(&member.requests("/raft")[0].head, "X-Server-From").is_some());
     assert!(transport.was_contacted());
     transport.join(IDENTITY, listed, Some(VERSIONS));

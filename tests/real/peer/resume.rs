@@ -4,14 +4,14 @@
 use anyhow::{Result, ensure};
 use etcd_syncer::peer::TransportConfig;
 
-use super::test_learner::{JoinedTransport, beginning, put};
+use super::test_learner::{JoinedTransport, empty_log, put};
 use crate::harness::{Cluster, Version, on};
 
 async fn resumes_after_restarts(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version).start().await?;
     // Join early: from etcd 3.6 on, the first entry is compacted after about 100 entries.
     let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
-    let mut learning = us.learn(beginning(), inbox);
+    let mut learning = us.learn(empty_log(), inbox);
     let first = primary.status(0).await?.raft_index();
     learning.follow_to(first).await?;
     put(&primary, "early", 400).await?;

@@ -2,7 +2,7 @@
 //! primary, and resuming from it.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::peer::TransportConfig;
@@ -10,9 +10,9 @@ use etcd_syncer::peer::snapshot::TransferPhase;
 use etcd_syncer::source::raft::learner::LearnerEnd;
 
 use super::test_learner::{
-    JoinedTransport, SOON, assert_bbolt, beginning, put, snapshot_status, snapshots_begun,
+    JoinedTransport, assert_bbolt, empty_log, put, snapshot_status, snapshots_begun,
 };
-use crate::harness::{Cluster, ClusterBuilder, Version, eventually, on};
+use crate::harness::{Cluster, ClusterBuilder, PATIENCE, Version, eventually, on};
 
 /// A primary that retains as little log as its etcd version allows.
 fn short_log_primary(version: Version) -> ClusterBuilder {
@@ -27,7 +27,7 @@ fn short_log_primary(version: Version) -> ClusterBuilder {
 fn entries_to_compact(version: Version) -> usize {
     match version {
         Version::V3_4 => 5500,
-        Version::V3_5 | Version::V3_6 | Version::V3_7 => 3000,
+        Version::V3_5 | Version::V3_6 | Version::V3_7 => 1000,
     }
 }
 
@@ -36,7 +36,7 @@ async fn resumes_from_held_snapshot(version: Version) -> Result<()> {
     let mut primary = short_log_primary(version).start().await?;
     put(&primary, "early", entries_to_compact(version)).await?;
     let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
-    let mut learning = us.learn(beginning(), inbox);
+    let mut learning = us.learn(empty_log(), inbox);
     let snapshot = learning.snapshot().await?;
 
     assert_bbolt(snapshot.database.path());
@@ -58,13 +58,14 @@ async fn resumes_from_held_snapshot(version: Version) -> Result<()> {
     ensure!(shown.bytes == snapshot.database.bytes(), "{shown:?}");
     ensure!(matches!(shown.phase, TransferPhase::Held), "{shown:?}");
 
-    // Write far more entries than the log normally retains, while the request is held.
+    // Write far more entries than the log normally retains, while the request is held. The sleeps
+    // outlast the 5 s timeouts of etcd's peer connections, and may take any longer.
     for _ in 0..10 {
         put(&primary, "held", 300).await?;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     let over = us.transport.stats().snapshots_cancelled.value();
-    ensure!(over == 0, "the leader no longer waits");
+    ensure!(over == 0, "the leader's request was cancelled");
 
     learning.resume_from(snapshot);
     put(&primary, "late", 500).await?;
@@ -80,7 +81,7 @@ async fn resumes_from_held_snapshot(version: Version) -> Result<()> {
         "{revision} + {puts} puts, not {now}"
     );
 
-    // The leader is healthy, and sends no further snapshot.
+    // The leader is healthy, and sends no further snapshot however long the test waits.
     let all = primary.status(0).await?.raft_index();
     learning.follow_to(all).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -110,31 +111,38 @@ async fn backs_off_failing_snapshots(version: Version) -> Result<()> {
     put(&primary, "early", entries_to_compact(version)).await?;
     let directory = tempfile::tempdir()?;
     let spool = directory.path().join("spool");
-    std::fs::write(&spool, "this is no folder")?;
+    std::fs::write(&spool, "not a directory")?;
     let config = TransportConfig {
         spool: Some(spool.clone()),
         snapshot_retry_min: Duration::from_secs(4),
         ..TransportConfig::default()
     };
+    let started = Instant::now();
     let (us, inbox) = JoinedTransport::join(&primary, config).await?;
-    let mut learning = us.learn(beginning(), inbox);
-    eventually("a snapshot fails", SOON, async || {
-        ensure!(us.transport.stats().snapshots_failed.value() == 1);
+    let mut learning = us.learn(empty_log(), inbox);
+    eventually("two snapshots fail", PATIENCE, async || {
+        ensure!(us.transport.stats().snapshots_failed.value() >= 2);
         Ok(())
     })
     .await?;
-    tokio::time::sleep(Duration::from_secs(10)).await;
-    let sent = snapshots_begun(&primary, 0).await?;
-    // Expected at 0 and 4 seconds; the next at 12.
-    ensure!((2.0..=3.0).contains(&sent), "{sent} snapshots");
     std::fs::remove_file(&spool)?;
     let snapshot = learning.snapshot().await?;
+    let elapsed = started.elapsed();
+    ensure!(elapsed >= Duration::from_secs(4 + 8), "{elapsed:?}");
     learning.resume_from(snapshot);
     put(&primary, "late", 100).await?;
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
     let sent = snapshots_begun(&primary, 0).await?;
-    ensure!((3.0..=5.0).contains(&sent), "{sent} snapshots");
+    // After each failure, the leader may resend once before it marks the learner inactive.
+    let failed = f64::from(u32::try_from(
+        us.transport.stats().snapshots_failed.value(),
+    )?);
+    let expected = failed + 1.0..=2.0 * failed + 1.0;
+    ensure!(
+        expected.contains(&sent),
+        "{sent} snapshots, {failed} failures"
+    );
     us.leave().await
 }
 
@@ -150,15 +158,19 @@ async fn resumes_after_leadership_transfer(version: Version) -> Result<()> {
     put(&primary, "early", entries_to_compact(version)).await?;
     let old = primary.leader().await?;
     let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
-    let mut learning = us.learn(beginning(), inbox);
+    let mut learning = us.learn(empty_log(), inbox);
     let mut snapshot = learning.snapshot().await?;
     primary.move_leader((old + 1) % 3).await?;
-    eventually("the old leader is let go", SOON, async || {
-        ensure!(us.transport.stats().snapshots_cancelled.value() == 1);
-        Ok(())
-    })
+    eventually(
+        "the old leader's request is cancelled",
+        PATIENCE,
+        async || {
+            ensure!(us.transport.stats().snapshots_cancelled.value() == 1);
+            Ok(())
+        },
+    )
     .await?;
-    eventually("the old leader sends nothing", SOON, async || {
+    eventually("the old leader sends nothing", PATIENCE, async || {
         let name = "etcd_network_snapshot_send_inflights_total{";
         let sends = super::test_learner::metric(&primary, old, name).await?;
         ensure!(sends == 0.0, "{sends} snapshots");
@@ -197,10 +209,10 @@ async fn leader_restart_during_installation_needs_no_second_snapshot() -> Result
     let mut primary = short_log_primary(Version::V3_6).start().await?;
     put(&primary, "early", 3000).await?;
     let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
-    let mut learning = us.learn(beginning(), inbox);
+    let mut learning = us.learn(empty_log(), inbox);
     let snapshot = learning.snapshot().await?;
     primary.kill(0)?;
-    eventually("somebody notices", SOON, async || {
+    eventually("the request is cancelled", PATIENCE, async || {
         ensure!(us.transport.stats().snapshots_cancelled.value() == 1);
         Ok(())
     })
@@ -226,29 +238,30 @@ async fn acknowledges_snapshot_late(version: Version) -> Result<()> {
         ..TransportConfig::default()
     };
     let (us, inbox) = JoinedTransport::join(&primary, config).await?;
-    let mut learning = us.learn(beginning(), inbox);
+    let mut learning = us.learn(empty_log(), inbox);
     let snapshot = learning.snapshot().await?;
-    let trouble = &learning.running.trouble;
-    trouble.send_replace(Some("it takes nothing".into()));
+    let standby_error = &learning.running.standby_error;
+    standby_error.send_replace(Some("no space".into()));
     let stats = us.transport.stats();
-    eventually("the request is cut", SOON, async || {
+    eventually("the request is cancelled", PATIENCE, async || {
         ensure!(stats.snapshots_cancelled.value() == 1);
         Ok(())
     })
     .await?;
-    trouble.send_replace(None);
+    standby_error.send_replace(None);
     for is_up in [false, true] {
-        eventually("the stream is dialled again", SOON, async || {
-            ensure!(us.transport.streams()[0].msgapp_dialled == is_up);
-            Ok(())
-        })
-        .await?;
+        // The stream is down only briefly, so this polls at a fixed, short interval.
+        let is_reached = || us.transport.streams()[0].msgapp_dialled == is_up;
+        crate::fast::peer::harness::eventually(is_reached).await;
     }
     learning.resume_from(snapshot);
     put(&primary, "late", 5).await?;
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
-    ensure!(stats.refused.value() > 0, "it was told at once");
+    ensure!(
+        stats.refused.value() > 0,
+        "the first acknowledgement was not withheld"
+    );
     ensure!(stats.snapshots_begun.value() == 1);
     us.leave().await
 }
@@ -265,10 +278,10 @@ async fn removal_during_installation_is_reported() -> Result<()> {
     let mut primary = short_log_primary(Version::V3_6).start().await?;
     put(&primary, "early", 1000).await?;
     let (us, inbox) = JoinedTransport::join(&primary, TransportConfig::default()).await?;
-    let mut learning = us.learn(beginning(), inbox);
+    let mut learning = us.learn(empty_log(), inbox);
     let _snapshot = learning.snapshot().await?;
     primary.remove_member(us.found.identity.us.0).await?;
-    let end = tokio::time::timeout(SOON, &mut learning.running.end).await??;
+    let end = tokio::time::timeout(PATIENCE, &mut learning.running.end).await??;
     ensure!(matches!(end, LearnerEnd::Removed(_)), "{end}");
     ensure!(us.transport.stats().snapshots_cancelled.value() == 1);
     us.leave().await

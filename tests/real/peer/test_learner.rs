@@ -2,7 +2,6 @@
 //! durable immediately.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer::peer::member_lookup::{Enrollment, Lookup, find_self};
@@ -16,10 +15,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::fast::peer::learner_task::{Delivered, LearnerTask};
-use crate::harness::{Cluster, Version, eventually, free_port, http_get};
-
-/// The timeout for anything that is expected to happen.
-pub(crate) const SOON: Duration = Duration::from_secs(30);
+use crate::harness::{Cluster, PATIENCE, Version, eventually, free_port, http_get};
 
 /// Puts `count` keys under the prefix `name` from concurrent clients, one entry per key. Failed
 /// puts are retried, so there may be more entries.
@@ -31,7 +27,7 @@ pub(crate) async fn put(primary: &Cluster, name: &str, count: usize) -> Result<(
         async move {
             for number in (first..count).step_by(CLIENTS) {
                 let key = format!("{name}/{number}");
-                eventually(&key, SOON, async || {
+                eventually(&key, PATIENCE, async || {
                     Ok(client.put(key.as_str(), "value", None).await?)
                 })
                 .await?;
@@ -73,7 +69,7 @@ pub(crate) struct JoinedTransport {
     pub(crate) transport: Transport,
     pub(crate) found: Enrollment,
     pub(crate) url: String,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     ended: CancellationToken,
     run: JoinHandle<()>,
 }
@@ -92,8 +88,8 @@ impl JoinedTransport {
         mut config: TransportConfig,
         url: &str,
     ) -> Result<(Self, Inbox)> {
-        let folder = tempfile::tempdir()?;
-        let own = || folder.path().join("spool");
+        let directory = tempfile::tempdir()?;
+        let own = || directory.path().join("spool");
         config.spool.get_or_insert_with(own);
         let listener = TcpListener::bind(url.trim_start_matches("http://")).await?;
         let (transport, inbox) = Transport::new(config);
@@ -107,20 +103,21 @@ impl JoinedTransport {
             })
         };
         let urls = primary.peer_urls();
-        let found = eventually("the primary lists us", SOON, async || {
-            let limit = Duration::from_secs(1);
-            match find_self(None, &urls, url, limit).await? {
+        let found = eventually(
+            "the primary lists the learner",
+            PATIENCE,
+            async || match find_self(None, &urls, url, PATIENCE).await? {
                 Lookup::Found(found) if found.versions.is_some() => Ok(found),
                 other => bail!("{other:?}"),
-            }
-        })
+            },
+        )
         .await?;
         transport.join(found.identity, found.members.clone(), found.versions);
         let us = Self {
             transport,
             found,
             url: url.to_owned(),
-            folder,
+            directory,
             ended,
             run,
         };
@@ -128,7 +125,7 @@ impl JoinedTransport {
     }
 
     pub(crate) fn spool(&self) -> PathBuf {
-        self.folder.path().join("spool")
+        self.directory.path().join("spool")
     }
 
     /// Starts a learner task that resumes at `from`.
@@ -145,7 +142,9 @@ impl JoinedTransport {
     /// Shuts the transport down gracefully.
     pub(crate) async fn leave(self) -> Result<()> {
         self.ended.cancel();
-        timeout(SOON, self.run).await.context("it ends")??;
+        timeout(PATIENCE, self.run)
+            .await
+            .context("the task exits")??;
         Ok(())
     }
 }
@@ -164,13 +163,13 @@ pub(crate) struct Learning {
 impl Learning {
     /// Receives entries up to this index, checks their order, and reports them as durable.
     pub(crate) async fn follow_to(&mut self, index: u64) -> Result<()> {
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + PATIENCE;
         while self.last.index.0 < index {
             let next = self.last.index.next();
             let delivery = tokio::time::timeout_at(deadline, self.running.deliveries.recv()).await;
             let delivery = delivery.with_context(|| {
                 let view = self.running.view.borrow().clone();
-                format!("entry {next} does not come up to {index}: {view:?}")
+                format!("entry {next} of {index} does not arrive: {view:?}")
             })?;
             let entries = match delivery {
                 Some(Delivery::Entries(entries)) => entries,
@@ -184,10 +183,10 @@ impl Learning {
                         at,
                         installed,
                     });
-                    bail!("a snapshot comes in place of entry {next}");
+                    bail!("a snapshot arrived instead of entry {next}");
                 }
-                Some(Delivery::LogFromStart(_)) => bail!("the log begins again"),
-                None => bail!("the learner has ended: {}", (&mut self.running.end).await?),
+                Some(Delivery::LogFromStart(_)) => bail!("the log restarts from its first entry"),
+                None => bail!("the learner exited: {}", (&mut self.running.end).await?),
             };
             for committed in entries {
                 let entry = committed.entry;
@@ -224,10 +223,10 @@ impl Learning {
     /// Stops the learner, and returns its position.
     pub(crate) async fn stop(mut self) -> Result<LogStart> {
         self.running.stop.cancel();
-        let end = timeout(SOON, &mut self.running.end).await;
-        match end.context("it ends")?? {
+        let end = timeout(PATIENCE, &mut self.running.end).await;
+        match end.context("the task exits")?? {
             LearnerEnd::Stopped => Ok(self.last),
-            other => bail!("it ended otherwise: {other}"),
+            other => bail!("the learner failed: {other}"),
         }
     }
 }
@@ -243,7 +242,7 @@ fn key_in(data: &[u8]) -> Option<String> {
 }
 
 /// The position before the cluster's first entry.
-pub(crate) fn beginning() -> LogStart {
+pub(crate) fn empty_log() -> LogStart {
     LogStart {
         members: ConfState::default(),
         ..LogStart::default()
