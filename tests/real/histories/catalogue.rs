@@ -4,19 +4,18 @@
 //!
 //! The entries that no client can propose are in `crafted_entries`.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
 
 use crate::harness::{Cluster, Version, on};
 use crate::real::histories::catalogue_rows::{Part, Row, Who, parts};
+use crate::real::histories::client_history::jwt_flag;
 use crate::real::histories::compare;
-use crate::real::histories::inject::{FLAGS, LEASE_TTL_MIN};
-use crate::real::histories::judge::{LogResolver, View};
+use crate::real::histories::inject::{LEASE_TTL_MIN, cluster_builder};
+use crate::real::histories::log_resolver::{LogResolver, View};
 use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::member_metrics::Gauges;
-use crate::real::histories::rpc::{self, Answer, Connection};
+use crate::real::histories::member_metrics::{Gauges, wait_cluster_version, wait_idle};
+use crate::real::histories::rpc::{self, Connection, Response};
 use crate::real::histories::wal::Log;
 
 /// A member's metrics before and after a row.
@@ -27,7 +26,7 @@ struct Seen {
 }
 
 /// A cluster, and a client of its first member.
-struct Stage {
+struct Session {
     cluster: Cluster,
     connection: Connection,
     seen: Vec<Seen>,
@@ -35,27 +34,20 @@ struct Stage {
     tokens: std::collections::BTreeMap<&'static str, String>,
 }
 
-impl Stage {
+impl Session {
     async fn start(version: Version, part: &Part) -> Result<Self> {
         let directory = tempfile::tempdir()?;
-        let mut args: Vec<String> = FLAGS.map(str::to_owned).to_vec();
+        let mut builder = cluster_builder(version).members(part.members);
         if part.jwt {
-            let key = directory.path().join("key");
-            std::fs::write(
-                &key,
-                b"not much of a secret, and long enough for a signature",
-            )?;
-            let key = key.display();
-            args.push(format!(
-                "--auth-token=jwt,priv-key={key},sign-method=HS256,ttl=10m"
-            ));
+            builder = builder.extra_args([jwt_flag(&directory.path().join("key"))?]);
         }
-        let cluster = Cluster::builder(version)
-            .members(part.members)
-            .log_level("error")
-            .extra_args(args)
-            .start()
-            .await?;
+        if part.members > 1 {
+            // An election would add an entry to a row. No row has a lease near the minimum TTL,
+            // which this raises.
+            builder = builder.extra_args(["--election-timeout=3000"]);
+        }
+        let cluster = builder.start().await?;
+        wait_cluster_version(&cluster, version).await?;
         let first = cluster.client_endpoints().into_iter().next();
         Ok(Self {
             connection: Connection::to(first.context("a member")?)?,
@@ -73,7 +65,7 @@ impl Stage {
         };
         if is_fresh {
             let request = crate::real::histories::requests::login(user, "p");
-            let Answer::Done(done) = self.connection.send(&request, None).await? else {
+            let Response::Done(done) = self.connection.send(&request, None).await? else {
                 bail!("{user} cannot log in");
             };
             self.tokens.insert(user, rpc::token(&done)?);
@@ -81,44 +73,24 @@ impl Stage {
         Ok(self.tokens.get(user).cloned())
     }
 
-    async fn send(&mut self, who: Who, request: &Request) -> Result<Answer> {
+    async fn send(&mut self, who: Who, request: &Request) -> Result<Response> {
         let token = self.token(who).await?;
         self.connection.send(request, token.as_deref()).await
-    }
-
-    /// The first member's metrics, once all members have applied all committed entries.
-    async fn at_rest(&self) -> Result<Gauges> {
-        let started = Instant::now();
-        let mut last = None;
-        while started.elapsed() < Duration::from_secs(10) {
-            let mut all = Vec::new();
-            for member in 0..self.cluster.size() {
-                all.push(Gauges::of(&self.cluster, member).await?);
-            }
-            let first = *all.first().context("a member")?;
-            let level = |g: &Gauges| (g.applied, g.committed) == (first.applied, first.applied);
-            if all.iter().all(level) && last == Some(first) {
-                return Ok(first);
-            }
-            last = Some(first);
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        bail!("the cluster does not come to rest")
     }
 
     async fn run(&mut self, row: &Row) -> Result<()> {
         for (who, request) in &row.first {
             let response = self.send(*who, request).await?;
             ensure!(
-                matches!(response, Answer::Done(_)),
+                matches!(response, Response::Done(_)),
                 "{}: {response:?}",
                 row.name
             );
         }
         let token = self.token(row.who).await?;
-        let before = self.at_rest().await?;
+        let before = wait_idle(&self.cluster).await?;
         let response = self.connection.send(&row.request, token.as_deref()).await?;
-        let after = self.at_rest().await?;
+        let after = wait_idle(&self.cluster).await?;
         let moved = (
             after.applied - before.applied,
             after.revision - before.revision,
@@ -130,7 +102,7 @@ impl Stage {
             row.name,
             row.moves
         );
-        let is_done = matches!(response, Answer::Done(_));
+        let is_done = matches!(response, Response::Done(_));
         ensure!(is_done == row.is_done, "{}: {response:?}", row.name);
         self.seen.push(Seen {
             name: row.name,
@@ -140,7 +112,7 @@ impl Stage {
         for (who, request) in &row.then {
             let response = self.send(*who, request).await?;
             ensure!(
-                matches!(response, Answer::Done(_)),
+                matches!(response, Response::Done(_)),
                 "after {}: {response:?}",
                 row.name
             );
@@ -150,22 +122,22 @@ impl Stage {
 
     /// Resolves each member's log with that member's view, and compares the final state. For the
     /// first member, also compares before and after every row.
-    async fn judge(mut self, part: &Part) -> Result<()> {
+    async fn check_logs(mut self, part: &Part) -> Result<()> {
         for member in 0..part.members {
             self.cluster.stop(member).await?;
         }
-        let release = self.cluster.full_version(0)?.to_owned();
+        let full_version = self.cluster.full_version(0)?.to_owned();
         for member in 0..part.members {
             let dir = self.cluster.data_dir(member)?;
             let log = Log::read(dir)?;
             let view = View::Member(self.cluster.member_id(member)?);
-            let mut judge = LogResolver::new(&release, view, LEASE_TTL_MIN)?;
+            let mut resolver = LogResolver::new(&full_version, view, LEASE_TTL_MIN)?;
             ensure!(
-                judge.feed_all(&log.entries)?.is_none(),
+                resolver.feed_all(&log.entries)?.is_none(),
                 "{:?}",
-                judge.tally.halts
+                resolver.tally.halts
             );
-            let found = compare::differences(&judge, &MemberContents::of_database(dir)?)?;
+            let found = compare::differences(&resolver, &MemberContents::of_database(dir)?)?;
             ensure!(
                 found.is_empty(),
                 "{} member {member}: {}",
@@ -182,9 +154,12 @@ impl Stage {
             } in &self.seen
             {
                 for seen in [before, after] {
-                    let mark = judge.marks.get(&seen.applied).context("an entry")?;
-                    let told = (seen.revision, seen.compact, seen.auth_revision);
-                    ensure!(*mark == told, "{name}: resolved {mark:?}, told {told:?}");
+                    let mark = resolver.marks.get(&seen.applied).context("an entry")?;
+                    let reported = (seen.revision, seen.compact, seen.auth_revision);
+                    ensure!(
+                        *mark == reported,
+                        "{name}: resolved {mark:?}, reported {reported:?}"
+                    );
                 }
             }
         }
@@ -195,16 +170,16 @@ impl Stage {
 async fn catalogue(version: Version) -> Result<()> {
     let mut count = 0;
     for part in parts(version) {
-        let mut stage = Stage::start(version, &part).await?;
+        let mut session = Session::start(version, &part).await?;
         for row in &part.rows {
-            stage
+            session
                 .run(row)
                 .await
                 .with_context(|| format!("{}, {}", part.name, row.name))?;
             count += 1;
         }
-        stage
-            .judge(&part)
+        session
+            .check_logs(&part)
             .await
             .with_context(|| part.name.to_owned())?;
     }

@@ -60,7 +60,7 @@ fn refused(name: &'static str, request: Request) -> Row {
 }
 
 /// A row that is rejected before it reaches the log.
-fn kept_out(name: &'static str, request: Request) -> Row {
+fn rejected_early(name: &'static str, request: Request) -> Row {
     Row {
         moves: (0, 0, 0),
         ..refused(name, request)
@@ -141,43 +141,52 @@ impl<const N: usize> Concat for [Vec<Row>; N] {
 fn keys() -> Vec<Row> {
     let nested = |ops| all(ops).op();
     vec![
-        refused("1 put with an unknown lease", leased("b", 3039).ask())
-            .after(Who::Nobody, [put("a", "1").ask()]),
+        refused(
+            "1 put with an unknown lease",
+            leased("b", 3039).into_request(),
+        )
+        .after(Who::Nobody, [put("a", "1").into_request()]),
         refused(
             "2 put keeping the value of no key",
-            same_value("nope").ask(),
+            same_value("nope").into_request(),
         ),
         refused(
             "3 put keeping the lease of no key",
-            same_lease("nope").ask(),
+            same_lease("nope").into_request(),
         ),
-        idle("4 delete of no key", delete("zzz", "").ask()),
-        idle("5 delete of an inverted range", delete("z", "a").ask()),
-        idle("5 delete of an empty range", delete("a", "a").ask()),
+        idle("4 delete of no key", delete("zzz", "").into_request()),
+        idle(
+            "5 delete of an inverted range",
+            delete("z", "a").into_request(),
+        ),
+        idle(
+            "5 delete of an empty range",
+            delete("a", "a").into_request(),
+        ),
         idle(
             "6 compare fails, nothing else",
-            txn(vec![value_is("a", "no")], vec![put("x", "").op()], vec![]).ask(),
+            txn(vec![value_is("a", "no")], vec![put("x", "").op()], vec![]).into_request(),
         ),
         idle(
             "7 compare holds, puts otherwise",
-            txn(vec![value_is("a", "1")], vec![], vec![put("x", "").op()]).ask(),
+            txn(vec![value_is("a", "1")], vec![], vec![put("x", "").op()]).into_request(),
         ),
         idle(
             "8 nested read",
-            all(vec![nested(vec![range("a", 0).op()])]).ask(),
+            all(vec![nested(vec![range("a", 0).op()])]).into_request(),
         ),
-        idle("8 nested nothing", all(vec![nested(vec![])]).ask()),
+        idle("8 nested nothing", all(vec![nested(vec![])]).into_request()),
         idle(
             "9 txn that deletes no key",
-            all(vec![delete("zzz", "").op()]).ask(),
+            all(vec![delete("zzz", "").op()]).into_request(),
         ),
         refused(
             "10 txn with one unknown lease",
-            all(vec![put("g1", "").op(), leased("g2", 777).op()]).ask(),
+            all(vec![put("g1", "").op(), leased("g2", 777).op()]).into_request(),
         ),
         refused(
             "11 txn keeping the value of no key",
-            all(vec![put("g1", "").op(), same_value("g2").op()]).ask(),
+            all(vec![put("g1", "").op(), same_value("g2").op()]).into_request(),
         ),
         refused(
             "12 nested range in the future",
@@ -185,11 +194,11 @@ fn keys() -> Vec<Row> {
                 put("g4", "").op(),
                 nested(vec![range("a", 100_000).op()]),
             ])
-            .ask(),
+            .into_request(),
         ),
         refused(
             "13 top-level range in the future",
-            all(vec![put("g5", "").op(), range("a", 100_000).op()]).ask(),
+            all(vec![put("g5", "").op(), range("a", 100_000).op()]).into_request(),
         ),
         writes(
             "unknown lease in the branch not taken",
@@ -198,16 +207,16 @@ fn keys() -> Vec<Row> {
                 vec![put("a", "1").op()],
                 vec![leased("b", 9).op()],
             )
-            .ask(),
+            .into_request(),
         ),
-        writes("the same put again", put("a", "1").ask()),
+        writes("the same put again", put("a", "1").into_request()),
         writes(
             "put and delete of an absent key",
             all(vec![
                 nested(vec![put("pd", "").op()]),
                 nested(vec![delete("pd", "").op()]),
             ])
-            .ask(),
+            .into_request(),
         ),
         writes(
             "nested compares see the state before",
@@ -220,11 +229,11 @@ fn keys() -> Vec<Row> {
                 )
                 .op(),
             ])
-            .ask(),
+            .into_request(),
         ),
         writes(
             "delete from a key on, and put",
-            all(vec![delete("k1", OPEN).op(), put("k1", "new").op()]).ask(),
+            all(vec![delete("k1", OPEN).op(), put("k1", "new").op()]).into_request(),
         ),
     ]
 }
@@ -240,17 +249,23 @@ fn leases() -> Vec<Row> {
         idle("grant of a negative id", grant(-20, LONG)),
         writes("revoke of a lease with keys", revoke(5)).after(
             Who::Nobody,
-            [grant(5, LONG), leased("l2", 5).ask(), leased("l1", 5).ask()],
+            [
+                grant(5, LONG),
+                leased("l2", 5).into_request(),
+                leased("l1", 5).into_request(),
+            ],
         ),
-        writes("a put detaches", put("l3", "").ask())
-            .after(Who::Nobody, [grant(6, LONG), leased("l3", 6).ask()]),
+        writes("a put detaches", put("l3", "").into_request()).after(
+            Who::Nobody,
+            [grant(6, LONG), leased("l3", 6).into_request()],
+        ),
         idle("18 revoke of a lease that lost its key", revoke(6)),
     ]
 }
 
 fn compactions() -> Vec<Row> {
     let nested = |revision| all(vec![range("a", revision).op()]).op();
-    let with = |revision| all(vec![put("c", "").op(), nested(revision)]).ask();
+    let with = |revision| all(vec![put("c", "").op(), nested(revision)]).into_request();
     vec![
         writes("15a range at -1 before any compaction", with(-1)),
         idle("24 the first compaction at 0", compact(0)),
@@ -262,7 +277,7 @@ fn compactions() -> Vec<Row> {
         refused("14 range before the compaction", with(3)),
         refused(
             "14 top-level",
-            all(vec![put("c", "").op(), range("a", 3).op()]).ask(),
+            all(vec![put("c", "").op(), range("a", 3).op()]).into_request(),
         ),
         writes("range at the compaction", with(5)),
         refused("15 range at -1", with(-1)),
@@ -270,7 +285,7 @@ fn compactions() -> Vec<Row> {
 }
 
 fn alarms(version: Version) -> Vec<Row> {
-    let nested_put = || all(vec![all(vec![put("n", "").op()]).op()]).ask();
+    let nested_put = || all(vec![all(vec![put("n", "").op()]).op()]).into_request();
     let (s8, none) = if version == Version::V3_4 {
         (
             writes("29 nested put", nested_put()),
@@ -283,15 +298,16 @@ fn alarms(version: Version) -> Vec<Row> {
         )
     };
     vec![
-        idle("26 get", alarm(0, 0, 0)).after(Who::Nobody, [put("a", "1").ask(), grant(7, LONG)]),
+        idle("26 get", alarm(0, 0, 0))
+            .after(Who::Nobody, [put("a", "1").into_request(), grant(7, LONG)]),
         idle("27 clear what is not raised", alarm(2, 1, 1)),
         idle("27 clear nothing", alarm(2, 0, 0)),
         none,
         idle("raise", alarm(1, 1, 1)),
         idle("raise again", alarm(1, 1, 1)),
-        refused("29 put", put("n", "").ask()),
+        refused("29 put", put("n", "").into_request()),
         refused("29 grant", grant(29, LONG)),
-        refused("29 txn", all(vec![put("n", "").op()]).ask()),
+        refused("29 txn", all(vec![put("n", "").op()]).into_request()),
         refused(
             "29 put in the branch not taken",
             txn(
@@ -299,15 +315,15 @@ fn alarms(version: Version) -> Vec<Row> {
                 vec![delete("a", "").op()],
                 vec![put("n", "").op()],
             )
-            .ask(),
+            .into_request(),
         ),
         s8,
-        writes("29 delete passes", delete("a", "").ask()),
+        writes("29 delete passes", delete("a", "").into_request()),
         idle("clear", alarm(2, 1, 1)),
-        writes("put passes again", put("a", "1").ask()),
-        refused("30 put", put("a", "").ask()).after(Who::Nobody, [alarm(1, 3, 2)]),
-        refused("30 delete", delete("a", "").ask()),
-        refused("30 txn", all(vec![delete("a", "").op()]).ask()),
+        writes("put passes again", put("a", "1").into_request()),
+        refused("30 put", put("a", "").into_request()).after(Who::Nobody, [alarm(1, 3, 2)]),
+        refused("30 delete", delete("a", "").into_request()),
+        refused("30 txn", all(vec![delete("a", "").op()]).into_request()),
         refused("30 compaction", compact(3)),
         refused("30 grant", grant(30, LONG)),
         refused("30 revoke", revoke(7)),
@@ -329,12 +345,12 @@ fn users(version: Version) -> Vec<Row> {
         }
     };
     let status = match version {
-        Version::V3_4 => kept_out("48 status", auth_status()),
+        Version::V3_4 => rejected_early("48 status", auth_status()),
         Version::V3_5 | Version::V3_6 | Version::V3_7 => idle("48 status", auth_status()),
     };
     vec![
         refused("49 enable without root", enable()),
-        kept_out("47 log in while auth is off", login("root", "p"))
+        rejected_early("47 log in while auth is off", login("root", "p"))
             .after(Who::Nobody, [user_add("root", "p")]),
         refused("49 enable while root lacks role root", enable()),
         idle("50 disable while disabled", disable()),
@@ -380,8 +396,8 @@ fn users(version: Version) -> Vec<Row> {
         ),
         idle("49 enable again", enable()).by(ROOT),
         idle("46 log in", login("u", "p")),
-        kept_out("47 log in with a wrong password", login("u", "q")),
-        kept_out("47 log in without a password", login("none", "")),
+        rejected_early("47 log in with a wrong password", login("u", "q")),
+        rejected_early("47 log in without a password", login("none", "")),
         refused("55 delete root", user_delete("root")).by(ROOT),
         refused("55 delete role root", role_delete("root")).by(ROOT),
         refused("55 take role root from root", take_role("root", "root")).by(ROOT),
@@ -392,13 +408,13 @@ fn users(version: Version) -> Vec<Row> {
 
 fn permissions(version: Version) -> Vec<Row> {
     let is_old = version == Version::V3_4;
-    let nested = all(vec![all(vec![put("z", "").op()]).op()]).ask();
+    let nested = all(vec![all(vec![put("z", "").op()]).op()]).into_request();
     let nested = if is_old {
         writes("37 nested put outside", nested)
     } else {
         refused("37 nested put outside", nested)
     };
-    let lease_in_txn = all(vec![leased("k3", 5).op()]).ask();
+    let lease_in_txn = all(vec![leased("k3", 5).op()]).into_request();
     let lease_in_txn = if is_old {
         writes("39 in a txn", lease_in_txn)
     } else {
@@ -408,45 +424,55 @@ fn permissions(version: Version) -> Vec<Row> {
         if is_old {
             idle(name, request)
         } else {
-            kept_out(name, request)
+            rejected_early(name, request)
         }
     };
     let wo = Who::Fresh("wo");
     vec![
-        refused("31 put by nobody", put("k1", "").ask()),
-        writes("put by a user", put("k1", "").ask()).by(U),
-        refused("32 put outside", put("z1", "").ask()).by(U),
-        refused("33 delete beyond", delete("k", "m").ask()).by(U),
-        writes("34 put with the right to write", put("w1", "").ask()).by(wo),
-        refused("34 put that reads", with_prev(put("w1", "")).ask()).by(wo),
-        writes("34 put keeping the value", same_value("w1").ask()).by(wo),
+        refused("31 put by nobody", put("k1", "").into_request()),
+        writes("put by a user", put("k1", "").into_request()).by(U),
+        refused("32 put outside", put("z1", "").into_request()).by(U),
+        refused("33 delete beyond", delete("k", "m").into_request()).by(U),
+        writes(
+            "34 put with the right to write",
+            put("w1", "").into_request(),
+        )
+        .by(wo),
+        refused("34 put that reads", with_prev(put("w1", "")).into_request()).by(wo),
+        writes("34 put keeping the value", same_value("w1").into_request()).by(wo),
         refused(
             "35 compare that may not be read",
-            txn(vec![is_absent("z")], vec![put("k1", "").op()], vec![]).ask(),
+            txn(vec![is_absent("z")], vec![put("k1", "").op()], vec![]).into_request(),
         )
         .by(U),
         refused(
             "36 put outside in the branch not taken",
-            txn(vec![], vec![put("k1", "").op()], vec![put("z", "").op()]).ask(),
+            txn(vec![], vec![put("k1", "").op()], vec![put("z", "").op()]).into_request(),
         )
         .by(U),
         nested.by(U),
-        refused("39 lease that holds a key outside", leased("k2", 5).ask())
-            .after(ROOT, [grant(5, LONG), leased("z2", 5).ask()])
-            .by(U),
+        refused(
+            "39 lease that holds a key outside",
+            leased("k2", 5).into_request(),
+        )
+        .after(ROOT, [grant(5, LONG), leased("z2", 5).into_request()])
+        .by(U),
         lease_in_txn.by(U),
         refused("40 revoke of that lease", revoke(5)).by(U),
         open("compaction by nobody", compact(3)),
         open("grant by nobody", grant(99, LONG)),
         open("alarms by nobody", alarm(0, 0, 0)),
-        refused("44 put after the role is gone", put("w2", "").ask())
-            .after(ROOT, [role_delete("w")])
-            .by(wo),
-        kept_out(
-            "45 put with the token of a deleted user",
-            put("k1", "").ask(),
+        refused(
+            "44 put after the role is gone",
+            put("w2", "").into_request(),
         )
-        .after(U, [put("k1", "").ask()])
+        .after(ROOT, [role_delete("w")])
+        .by(wo),
+        rejected_early(
+            "45 put with the token of a deleted user",
+            put("k1", "").into_request(),
+        )
+        .after(U, [put("k1", "").into_request()])
         .after(ROOT, [user_delete("u")])
         .by(Who::Stale("u")),
         governs("auth off", disable()).by(ROOT),
@@ -455,7 +481,7 @@ fn permissions(version: Version) -> Vec<Row> {
 
 fn stale(version: Version) -> Vec<Row> {
     let root = Who::Stale("root");
-    let only_nested = all(vec![all(vec![put("kk", "").op()]).op()]).ask();
+    let only_nested = all(vec![all(vec![put("kk", "").op()]).op()]).into_request();
     let (revoke_keys, only_nested) = match version {
         Version::V3_4 => (
             refused("42 revoke of a lease with keys", revoke(2)),
@@ -476,19 +502,23 @@ fn stale(version: Version) -> Vec<Row> {
                 grant(2, LONG),
             ],
         ),
-        refused("42 put", put("k", "").ask())
-            .after(ROOT, [leased("k", 2).ask(), role_add("x")])
+        refused("42 put", put("k", "").into_request())
+            .after(ROOT, [leased("k", 2).into_request(), role_add("x")])
             .by(root),
-        refused("42 delete", delete("k", "").ask()).by(root),
-        refused("42 delete of no key", delete("zz", "").ask()).by(root),
-        refused("42 txn", all(vec![put("k", "").op()]).ask()).by(root),
+        refused("42 delete", delete("k", "").into_request()).by(root),
+        refused("42 delete of no key", delete("zz", "").into_request()).by(root),
+        refused("42 txn", all(vec![put("k", "").op()]).into_request()).by(root),
         only_nested.by(root),
         idle("42 grant", grant(3, LONG)).by(root),
         idle("42 revoke of a lease without keys", revoke(1)).by(root),
         revoke_keys.by(root),
         idle("42 compaction", compact(2)).by(root),
         governs("42 role add", role_add("y")).by(root),
-        idle("42 txn of nothing", all(vec![all(vec![]).op()]).ask()).by(root),
+        idle(
+            "42 txn of nothing",
+            all(vec![all(vec![]).op()]).into_request(),
+        )
+        .by(root),
     ]
 }
 
@@ -496,9 +526,9 @@ fn three() -> Vec<Row> {
     vec![
         refused(
             "13 range in the future",
-            all(vec![put("d1", "").op(), range("a", 100_000).op()]).ask(),
+            all(vec![put("d1", "").op(), range("a", 100_000).op()]).into_request(),
         ),
-        writes("put", put("k1", "").ask()),
+        writes("put", put("k1", "").into_request()),
         idle("auth on", enable()).after(
             Who::Nobody,
             [
@@ -512,7 +542,7 @@ fn three() -> Vec<Row> {
         ),
         refused(
             "38 range that may not be read",
-            all(vec![put("k5", "").op(), range("secret", 0).op()]).ask(),
+            all(vec![put("k5", "").op(), range("secret", 0).op()]).into_request(),
         )
         .by(U),
         refused(
@@ -522,9 +552,9 @@ fn three() -> Vec<Row> {
                 vec![put("k6", "").op()],
                 vec![range("secret", 0).op()],
             )
-            .ask(),
+            .into_request(),
         )
         .by(U),
-        writes("put by the user", put("k1", "").ask()).by(U),
+        writes("put by the user", put("k1", "").into_request()).by(U),
     ]
 }

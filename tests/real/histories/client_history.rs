@@ -4,21 +4,21 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Version, eventually, http_get};
+use crate::harness::{Cluster, PATIENCE, Version, eventually};
 use crate::real::histories::clients::{self, Shared};
 use crate::real::histories::generate::{Generator, Style};
-use crate::real::histories::inject::FLAGS;
+use crate::real::histories::inject::cluster_builder;
 use crate::real::histories::injected_log;
 use crate::real::histories::member_check::{HistoryCheck, Report};
-use crate::real::histories::member_metrics::Gauges;
-use crate::real::histories::requests::{Ask as _, enable, put};
-use crate::real::histories::rpc::Answer;
+use crate::real::histories::member_metrics::{Gauges, wait_cluster_version, wait_idle};
+use crate::real::histories::requests::{IntoRequest as _, put};
+use crate::real::histories::rpc::Response;
 
 /// The setup of one history, derived entirely from its seed.
 #[derive(Clone, Debug)]
@@ -36,13 +36,11 @@ pub(crate) struct Plan {
     /// Use a quota so small that it is exceeded.
     pub(crate) is_small: bool,
     /// Members compact their raft log so early that a lagging member needs a snapshot.
-    pub(crate) is_cut: bool,
+    pub(crate) compacts_log: bool,
     /// Members report a patch version that etcd-syncer does not know.
     pub(crate) is_unknown_patch: bool,
     pub(crate) style: Style,
 }
-
-const QUIET_WITHIN: Duration = Duration::from_secs(20);
 
 impl Plan {
     pub(crate) fn new(version: Version, seed: u64, requests: usize) -> Self {
@@ -65,7 +63,7 @@ impl Plan {
             kills,
             jwt: rng.u32(0..3) > 0,
             is_small,
-            is_cut: false,
+            compacts_log: false,
             is_unknown_patch: false,
             style: Style {
                 minor,
@@ -96,20 +94,20 @@ impl Plan {
     /// 3.6 cannot start if it must replay the entry that 3.4 logs for a health check, so runs with
     /// upgrades take raft snapshots often. The WAL files are kept.
     pub(crate) async fn start(&self, directory: &Path) -> Result<Cluster> {
-        let mut args: Vec<String> = FLAGS.map(str::to_owned).to_vec();
+        let mut args = Vec::new();
         if self.jwt {
             args.push(jwt_flag(&directory.join("key"))?);
         }
         if self.is_small {
             args.push("--quota-backend-bytes=150000".to_owned());
         }
-        let entries = match (self.is_cut, self.upgrades.is_empty()) {
+        let entries = match (self.compacts_log, self.upgrades.is_empty()) {
             (true, _) => 50,
             (false, true) => 1_000_000,
             (false, false) => 25,
         };
-        let mut builder = Cluster::builder(self.version);
-        if self.is_cut {
+        let mut builder = cluster_builder(self.version);
+        if self.compacts_log {
             builder = builder.catch_up_entries(10);
         }
         let mut binaries = self.version.binaries()?;
@@ -119,7 +117,6 @@ impl Plan {
         builder
             .members(self.members)
             .snapshot_count(entries)
-            .log_level("error")
             .extra_args(args)
             .start_from(binaries)
             .await
@@ -130,31 +127,26 @@ impl Plan {
         let directory = tempfile::tempdir()?;
         let mut cluster = self.start(directory.path()).await?;
         let shared = Shared::new(cluster.client_endpoints())?;
-        for request in injected_log::prelude() {
-            let response = shared.send(0, &request, None).await?;
-            ensure!(
-                matches!(response, Answer::Done(_)),
-                "{request:?}: {response:?}"
-            );
-        }
-        shared.send(0, &enable(), None).await?;
+        shared.set_up(&injected_log::prelude()).await?;
         let mut switches = vec![(0, cluster.full_version(0)?.to_owned())];
         let mut restarted = vec![false; self.members];
         for phase in 0..=self.upgrades.len() {
             self.work(&mut cluster, &shared, phase, &mut restarted)
                 .await?;
             if let Some(next) = self.upgrades.get(phase) {
-                self.settle(&cluster, &shared).await?;
-                let applied = wait_idle(&cluster, self.members).await?;
+                settle(&cluster, &shared).await?;
+                let applied = wait_idle(&cluster).await?.applied;
+                // Only 3.4 needs to commit every write.
+                cluster.add_arg("--backend-batch-limit=0");
                 for member in 0..self.members {
                     cluster.spawn_as(member, *next).await?;
-                    back(&cluster, member).await?;
+                    wait_caught_up(&cluster, member).await?;
                 }
-                upgraded(&cluster, *next).await?;
+                wait_cluster_version(&cluster, *next).await?;
                 switches.push((applied, cluster.full_version(0)?.to_owned()));
             }
         }
-        let applied = wait_idle(&cluster, self.members).await?;
+        let applied = wait_idle(&cluster).await?.applied;
         let responses = shared.counts.lock().expect("no client panics").clone();
         let verdict = HistoryCheck {
             switches,
@@ -184,24 +176,20 @@ impl Plan {
             workers.spawn(clients::work(Arc::clone(shared), generator, number, count));
         }
         for _ in 0..self.kills {
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            // Spreads the kills over the requests, however fast they are served.
+            let due = shared.sent() + u64::try_from(self.requests / (self.kills + 2))?;
+            while shared.sent() < due && !workers.is_empty() {
+                match workers.try_join_next() {
+                    Some(worker) => worker??,
+                    None => tokio::time::sleep(Duration::from_millis(5)).await,
+                }
+            }
             self.kill(cluster, shared, restarted).await?;
         }
         while let Some(worker) = workers.join_next().await {
             worker??;
         }
         Ok(())
-    }
-
-    /// Creates a revision and waits until it is on disk. Returns true on success. When 3.4 starts,
-    /// it re-applies the entries after its last revision, so none of those may depend on a later
-    /// entry.
-    async fn settle(&self, cluster: &Cluster, shared: &Shared) -> Result<bool> {
-        wait_idle(cluster, self.members).await?;
-        let put = put("g/1", "settled").ask();
-        let done = shared.as_root(0, &put).await?;
-        tokio::time::sleep(Duration::from_millis(250)).await;
-        Ok(matches!(done, Answer::Done(_)))
     }
 
     /// Kills and restarts the leader.
@@ -211,15 +199,16 @@ impl Plan {
         shared: &Arc<Shared>,
         restarted: &mut [bool],
     ) -> Result<()> {
-        let leader = leader(cluster, self.members).await?;
+        let leader = leader(cluster).await?;
         // Up to 3.5, a member that starts during an alarm runs more checks than the others.
         let fragile = self.style.minor <= 5;
-        shared.hushed.store(fragile, Ordering::Relaxed);
+        shared.suppresses_alarms.store(fragile, Ordering::Relaxed);
         if fragile {
+            // Waits for the requests in flight, which may raise an alarm.
+            drop(shared.turn.write().await);
             shared.clear_alarms(leader).await?;
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            // A write that exceeds the quota raises its alarm in the background.
             shared.clear_alarms(leader).await?;
-            tokio::time::sleep(Duration::from_millis(250)).await;
         }
         // 3.4 re-applies the entries after its last revision on restart, so there must be none.
         let alone = self.style.minor == 4 && self.members == 1;
@@ -228,19 +217,17 @@ impl Plan {
         } else {
             None
         };
-        if alone && !self.settle(cluster, shared).await? {
-            shared.hushed.store(false, Ordering::Relaxed);
+        if alone && !settle(cluster, shared).await? {
+            shared.suppresses_alarms.store(false, Ordering::Relaxed);
             return Ok(());
         }
         cluster.kill(leader)?;
         restarted[leader] = true;
+        // The length of the outage: longer than the election timeout.
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.spawn(leader)?;
-        back(cluster, leader).await?;
-        // The start of a member up to 3.5 only shows in the log once it has published its
-        // attributes.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        shared.hushed.store(false, Ordering::Relaxed);
+        wait_caught_up(cluster, leader).await?;
+        shared.suppresses_alarms.store(false, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -256,68 +243,37 @@ pub(crate) fn jwt_flag(key: &Path) -> Result<String> {
     Ok(format!("--auth-token={how}"))
 }
 
-/// Waits until all members are idle at the same index, and returns that index.
-pub(crate) async fn wait_idle(cluster: &Cluster, members: usize) -> Result<u64> {
-    let started = Instant::now();
-    let mut last = (0, Instant::now());
-    while started.elapsed() < QUIET_WITHIN {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        let mut all = Vec::new();
-        for member in 0..members {
-            all.extend(Gauges::of(cluster, member).await);
-        }
-        let first = all.first().map_or(0, |gauges| gauges.applied);
-        let level = |g: &Gauges| g.has_leader && (g.applied, g.committed) == (first, first);
-        if all.len() < members || !all.iter().all(level) || first != last.0 {
-            last = (first, Instant::now());
-        } else if last.1.elapsed() > Duration::from_millis(300) {
-            return Ok(first);
-        }
-    }
-    bail!("the cluster does not come to rest")
+/// Creates a revision, and returns true on success. When 3.4 starts, it re-applies the entries
+/// after its last revision, so none of those may depend on a later entry.
+async fn settle(cluster: &Cluster, shared: &Shared) -> Result<bool> {
+    wait_idle(cluster).await?;
+    let done = shared
+        .as_root(0, &put("g/1", "settled").into_request())
+        .await?;
+    Ok(matches!(done, Response::Done(_)))
 }
 
-async fn leader(cluster: &Cluster, members: usize) -> Result<usize> {
-    let started = Instant::now();
-    while started.elapsed() < QUIET_WITHIN {
-        for member in 0..members {
+async fn leader(cluster: &Cluster) -> Result<usize> {
+    eventually("a member is the leader", PATIENCE, async || {
+        for member in 0..cluster.size() {
             let gauges = Gauges::of(cluster, member).await;
             if gauges.is_ok_and(|gauges| gauges.is_leader) {
                 return Ok(member);
             }
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    bail!("no member leads")
-}
-
-/// Waits until a restarted member has caught up.
-async fn back(cluster: &Cluster, member: usize) -> Result<()> {
-    eventually(
-        &format!("member {member} is back"),
-        QUIET_WITHIN,
-        async || {
-            let gauges = Gauges::of(cluster, member).await?;
-            ensure!(
-                gauges.has_leader && gauges.applied >= gauges.committed,
-                "{gauges:?}"
-            );
-            Ok(())
-        },
-    )
-    .await
-}
-
-/// Waits until the cluster version is raised. The next upgrade would fail before that.
-async fn upgraded(cluster: &Cluster, version: Version) -> Result<()> {
-    let wanted = format!("\"etcdcluster\":\"{version}.");
-    let address = cluster.client_address(0)?;
-    eventually("the cluster is upgraded", QUIET_WITHIN, async || {
-        let response = http_get(&address, "/version").await?;
-        ensure!(response.body.contains(&wanted), "{}", response.body);
-        Ok(())
+        bail!("no leader")
     })
     .await
+}
+
+/// Waits until a restarted member has caught up. A member serves reads only once it has published
+/// its attributes, which is how the start of a member up to 3.5 shows in the log.
+async fn wait_caught_up(cluster: &Cluster, member: usize) -> Result<()> {
+    let what = format!("member {member} has caught up");
+    let caught_up = eventually(&what, PATIENCE, async || {
+        Gauges::caught_up(cluster, member).await
+    });
+    caught_up.await.map(drop)
 }
 
 fn minor(version: Version) -> u32 {

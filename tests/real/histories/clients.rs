@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request, request_op};
 use tokio::sync::RwLock;
 
+use crate::harness::{PATIENCE, eventually};
 use crate::real::histories::generate::{Generator, PASSWORDS, Seen, USERS};
-use crate::real::histories::rpc::{self, Answer, Connection};
+use crate::real::histories::requests::enable;
+use crate::real::histories::rpc::{self, Connection, Response};
 
 /// The state shared by all clients.
 pub(crate) struct Shared {
@@ -28,7 +30,7 @@ pub(crate) struct Shared {
     /// Revisions that deleted and re-put a key. A compaction at such a revision destroys the key.
     reputs: Mutex<BTreeSet<i64>>,
     /// Set while no alarm may be raised.
-    pub(crate) hushed: AtomicBool,
+    pub(crate) suppresses_alarms: AtomicBool,
     /// Clients take the read lock for each request, so the write lock pauses them all.
     pub(crate) turn: RwLock<()>,
     pub(crate) counts: Mutex<BTreeMap<String, u64>>,
@@ -52,7 +54,7 @@ impl Shared {
             changes: AtomicU64::new(0),
             is_auth_on: AtomicBool::new(true),
             reputs: Mutex::new(BTreeSet::new()),
-            hushed: AtomicBool::new(false),
+            suppresses_alarms: AtomicBool::new(false),
             turn: RwLock::new(()),
             counts: Mutex::new(BTreeMap::new()),
         }))
@@ -71,16 +73,16 @@ impl Shared {
         member: usize,
         request: &Request,
         token: Option<&str>,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         let member = member % self.members.len();
         let response = self.members[member].send(request, token).await?;
         let count = match &response {
-            Answer::Done(_) => "done".to_owned(),
-            Answer::Refused(why) => format!("refused: {why}"),
-            Answer::Unknown => "unknown".to_owned(),
+            Response::Done(_) => "done".to_owned(),
+            Response::Refused(why) => format!("refused: {why}"),
+            Response::Unknown => "unknown".to_owned(),
         };
         *lock(&self.counts).entry(count).or_default() += 1;
-        if let Answer::Done(done) = &response {
+        if let Response::Done(done) = &response {
             let revision = rpc::revision(done);
             self.revision.fetch_max(revision, Ordering::Relaxed);
             if let Some(compaction) = &request.compaction {
@@ -103,6 +105,30 @@ impl Shared {
         Ok(response)
     }
 
+    /// Applies requests that must succeed, and then enables auth. A request is repeated if an
+    /// election leaves its outcome unknown.
+    pub(crate) async fn set_up(&self, requests: &[Request]) -> Result<()> {
+        for request in requests {
+            let mut may_be_applied = false;
+            let response = eventually("a request gets a response", PATIENCE, async || {
+                let response = self.send(0, request, None).await?;
+                let is_unknown = matches!(response, Response::Unknown);
+                may_be_applied |= is_unknown;
+                ensure!(!is_unknown, "no response to {request:?}");
+                Ok(response)
+            })
+            .await?;
+            let is_done = matches!(response, Response::Done(_));
+            ensure!(is_done || may_be_applied, "{request:?}: {response:?}");
+        }
+        self.send(0, &enable(), None).await.map(drop)
+    }
+
+    /// The number of requests that have been sent, including logins.
+    pub(crate) fn sent(&self) -> u64 {
+        lock(&self.counts).values().sum()
+    }
+
     /// Tries every password that the tests use. Returns true if one works.
     pub(crate) async fn login(&self, member: usize, user: &'static str) -> Result<bool> {
         let last = lock(&self.passwords).get(user).copied();
@@ -120,17 +146,17 @@ impl Shared {
             };
             let changes = self.changes.load(Ordering::Relaxed);
             match self.send(member, &request, None).await? {
-                Answer::Done(done) => {
+                Response::Done(done) => {
                     let token = (rpc::token(&done)?, changes);
                     lock(&self.tokens).entry(user).or_default().push(token);
                     lock(&self.passwords).insert(user, password);
                     return Ok(true);
                 }
-                Answer::Refused(why) if why.contains("not enabled") => {
+                Response::Refused(why) if why.contains("not enabled") => {
                     self.is_auth_on.store(false, Ordering::Relaxed);
                     return Ok(false);
                 }
-                Answer::Refused(_) | Answer::Unknown => {}
+                Response::Refused(_) | Response::Unknown => {}
             }
         }
         Ok(false)
@@ -159,7 +185,7 @@ impl Shared {
     }
 
     /// Sends a request as root, logging in first if auth is enabled.
-    pub(crate) async fn as_root(&self, member: usize, request: &Request) -> Result<Answer> {
+    pub(crate) async fn as_root(&self, member: usize, request: &Request) -> Result<Response> {
         let logged_in = self.login(member, "root").await?;
         let token = logged_in.then(|| self.token("root", 0)).flatten();
         self.send(member, request, token.as_deref()).await
@@ -175,7 +201,7 @@ impl Shared {
             }),
             ..Request::default()
         };
-        let Answer::Done(listed) = self.as_root(member, &alarm(0, 0, 0)).await? else {
+        let Response::Done(listed) = self.as_root(member, &alarm(0, 0, 0)).await? else {
             return Ok(());
         };
         for (id, kind) in rpc::alarms(&listed)? {
@@ -243,13 +269,14 @@ pub(crate) async fn work(
             .alarm
             .as_ref()
             .is_some_and(|alarm| alarm.action == 1);
-        let is_hushed = raises && shared.hushed.load(Ordering::Relaxed);
-        if is_hushed || (generator.style.reputs && !shared.is_harmless(&request)) {
+        let is_suppressed = raises && shared.suppresses_alarms.load(Ordering::Relaxed);
+        if is_suppressed || (generator.style.reputs && !shared.is_harmless(&request)) {
             continue;
         }
         let token = credentials(&shared, &mut generator, &request, member).await?;
         let response = shared.send(member, &request, token.as_deref()).await?;
-        if matches!(response, Answer::Unknown) {
+        if matches!(response, Response::Unknown) {
+            // Paces the requests while a member is down.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     }

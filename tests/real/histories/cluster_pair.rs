@@ -10,25 +10,25 @@ use etcd_syncer::pipeline::reserved;
 use fastrand::Rng;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, connect, eventually, http_get};
-use crate::real::histories::client_history::{Plan, jwt_flag, wait_idle};
+use crate::harness::{Cluster, PATIENCE, Syncer, SyncerBuilder, Version, connect};
+use crate::real::histories::client_history::{Plan, jwt_flag};
 use crate::real::histories::clients::Shared;
 use crate::real::histories::generate::PASSWORDS;
-use crate::real::histories::inject::{FLAGS, LEASE_TTL_MIN};
+use crate::real::histories::inject::{LEASE_TTL_MIN, cluster_builder};
 use crate::real::histories::injected_log;
-use crate::real::histories::judge::{LogResolver, View};
+use crate::real::histories::log_resolver::{LogResolver, View};
 use crate::real::histories::logins;
 use crate::real::histories::member_check::{HistoryCheck, Report};
 use crate::real::histories::member_contents::MemberContents;
+use crate::real::histories::member_metrics::{wait_cluster_version, wait_idle};
 use crate::real::histories::requests::{enable, give_role, password, permit, role_add, user_add};
-use crate::real::histories::rpc::Answer;
 use crate::real::histories::secret_leaks::{self, SYNCER_PASSWORD, SYNCER_USER};
 use crate::real::histories::standby_check::{self, AuthReport};
 use etcd_syncer::pipeline::entry::Committed;
 
 /// The setup of one run, derived entirely from a seed.
 #[derive(Clone, Debug)]
-pub(crate) struct Pair {
+pub(crate) struct PairPlan {
     pub(crate) history: Plan,
     pub(crate) to: Version,
     standby_members: usize,
@@ -63,17 +63,14 @@ enum Tokens {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Joins {
     First,
-    BehindUsers,
+    AfterUsers,
     Midway,
 }
 
 /// etcd-syncer's user on the primary, which may read all keys.
 const READER: &str = "reader";
-const SOON: Duration = Duration::from_secs(30);
 /// The time limit for the standby to catch up, including recovery from killed members.
-const ARRIVED_WITHIN: Duration = Duration::from_secs(180);
-/// The delay before stopping a member, without which 3.4 may not commit its last backend batch.
-const WRITTEN_WITHIN: Duration = Duration::from_millis(250);
+const CATCH_UP_MAX: Duration = Duration::from_secs(180);
 
 /// The result of one run.
 pub(crate) struct Outcome {
@@ -100,15 +97,15 @@ struct Seen {
     shown: secret_leaks::CollectedOutput,
 }
 
-impl Pair {
+impl PairPlan {
     pub(crate) fn new(version: Version, seed: u64, requests: usize) -> Self {
         let mut history = Plan::new(version, seed, requests);
         let mut rng = Rng::with_seed(seed ^ 0x5eed);
         // If the members disagree, there is no single state to compare with.
         let agree = history.style.minor == 7 || history.members == 1 && rng.u32(0..3) == 0;
         history.style.top_ranges &= agree;
-        history.is_cut = version != Version::V3_4 && rng.u32(0..3) == 0;
-        if history.is_cut && history.members > 1 {
+        history.compacts_log = version != Version::V3_4 && rng.u32(0..3) == 0;
+        if history.compacts_log && history.members > 1 {
             // A lagging member would also get a snapshot, and its log would then be incomplete.
             history.kills = 0;
         }
@@ -124,7 +121,7 @@ impl Pair {
             standby_members: if rng.u32(0..4) == 0 { 3 } else { 1 },
             joins: match rng.u32(0..4) {
                 0 | 1 => Joins::First,
-                2 => Joins::BehindUsers,
+                2 => Joins::AfterUsers,
                 _ => Joins::Midway,
             },
             kills: [0, 0, 1, 1, 2, 4][rng.usize(0..6)],
@@ -147,8 +144,7 @@ impl Pair {
     }
 
     async fn start_standby(&self, directory: &Path) -> Result<Cluster> {
-        let builder = Cluster::builder(self.to).members(self.standby_members);
-        let builder = builder.log_level("error").extra_args(FLAGS);
+        let builder = cluster_builder(self.to).members(self.standby_members);
         let builder = match self.tokens {
             Tokens::Simple => builder,
             Tokens::Short => builder.extra_args(["--auth-token-ttl=1"]),
@@ -196,23 +192,16 @@ impl Pair {
         } else {
             syncer.kill()?;
         }
-        for request in prelude {
-            let response = shared.send(0, &request, None).await?;
-            ensure!(
-                matches!(response, Answer::Done(_)),
-                "{request:?}: {response:?}"
-            );
-        }
-        shared.send(0, &enable(), None).await?;
-        if self.joins == Joins::BehindUsers {
+        shared.set_up(&prelude).await?;
+        if self.joins == Joins::AfterUsers {
             syncer.respawn()?;
         }
-        let release = primary.full_version(0)?.to_owned();
+        let full_version = primary.full_version(0)?.to_owned();
         let mut restarted = vec![false; self.history.members];
-        let hand_over = self.hand_over(primary.client_endpoints());
+        let transfer_leadership = self.transfer_leadership(primary.client_endpoints());
         let work = self.history.work(&mut primary, &shared, 0, &mut restarted);
         let disturb = self.disturb(&mut syncer, &mut standby);
-        let (worked, disturbed, handed) = tokio::join!(work, disturb, hand_over);
+        let (worked, disturbed, handed) = tokio::join!(work, disturb, transfer_leadership);
         worked?;
         disturbed?;
         handed?;
@@ -222,27 +211,26 @@ impl Pair {
         let seen = self.settle(&primary, &standby, &mut syncer).await;
         let mut seen = seen.map_err(|error| anyhow!("{error:#}\n{}", tail(&syncer)))?;
         syncer.terminate()?;
-        let code = syncer.wait_exit(SOON).await?;
+        let code = syncer.wait_exit(PATIENCE).await?;
         let halted = seen.status["halted"]["exit_code"].as_i64();
         ensure!(
             code.map(i64::from) == Some(halted.unwrap_or(0)),
-            "it ended with {code:?}:\n{}",
+            "etcd-syncer exited with {code:?}:\n{}",
             tail(&syncer)
         );
         seen.shown.insert("log".to_owned(), syncer.log()?.into());
         secret_leaks::collect_directory(syncer.data_dir(), &mut seen.shown)?;
         let verdict = HistoryCheck {
-            switches: vec![(0, release)],
+            switches: vec![(0, full_version)],
             restarted,
-            applied: wait_idle(&primary, self.history.members).await?,
+            applied: wait_idle(&primary).await?.applied,
         };
         let responses = shared.counts.lock().expect("no client panics").clone();
         let report = verdict.check_members(&mut primary, responses).await?;
-        tokio::time::sleep(WRITTEN_WITHIN).await;
         for member in 0..self.standby_members {
             standby.stop(member).await?;
         }
-        self.judge(report, &standby, seen, &shared.tokens())
+        self.check_standby(report, &standby, seen, &shared.tokens())
     }
 
     /// Kills etcd-syncer and members of the standby at random moments.
@@ -272,7 +260,7 @@ impl Pair {
     }
 
     /// Transfers the primary's leadership at random moments, if the request is permitted.
-    async fn hand_over(&self, endpoints: Vec<String>) -> Result<()> {
+    async fn transfer_leadership(&self, endpoints: Vec<String>) -> Result<()> {
         let mut rng = Rng::with_seed(self.history.seed ^ 0xa5);
         for _ in 0..self.transfers.min(self.history.members - 1) {
             pause(&mut rng, 1200).await;
@@ -306,7 +294,7 @@ impl Pair {
         standby: &Cluster,
         syncer: &mut Syncer,
     ) -> Result<Seen> {
-        let applied = wait_idle(primary, self.history.members).await?;
+        let applied = wait_idle(primary).await?.applied;
         let status = wait_replicated(syncer, applied, true).await?;
         if status["phase"] == "halted" {
             return Ok(Seen {
@@ -319,12 +307,12 @@ impl Pair {
         let mut found = Vec::new();
         let theirs = logins::of(&primary.client_endpoints()).await?;
         let ours = logins::of(&standby.client_endpoints()).await?;
-        let applied = wait_idle(primary, self.history.members).await?;
+        let applied = wait_idle(primary).await?.applied;
         let status = wait_replicated(syncer, applied, true).await?;
-        let told = AuthReport::of(&status)?;
+        let reported = AuthReport::of(&status)?;
         let logins = match (&theirs, &ours) {
             (Some(theirs), Some(ours)) => {
-                found.extend(logins::differences(theirs, ours, &told.not_carried));
+                found.extend(logins::differences(theirs, ours, &reported.not_carried));
                 theirs.len()
             }
             (None, None) => 0,
@@ -343,7 +331,7 @@ impl Pair {
         })
     }
 
-    fn judge(
+    fn check_standby(
         &self,
         report: Report,
         standby: &Cluster,
@@ -359,62 +347,65 @@ impl Pair {
         let record = theirs.keys.get(&key).context("no checkpoint")?;
         let index = Checkpoint::decode(&record.value)?.index.0;
         let members = View::Voters(self.history.members);
-        let mut judge = LogResolver::new(&report.release, members, LEASE_TTL_MIN)?;
+        let mut resolver = LogResolver::new(&report.full_version, members, LEASE_TTL_MIN)?;
         let (compared, lines) =
-            standby_check::check_each_revision(&mut judge, &report.log, &theirs)?;
-        let is_on_its_way = lines.is_empty();
+            standby_check::check_each_revision(&mut resolver, &report.log, &theirs)?;
+        let is_history_exact = lines.is_empty();
         found.extend(lines);
-        let by_the_clock = judge.tally.disagreements.contains_key("FormerRecord");
+        let depends_on_timing = resolver.tally.disagreements.contains_key("FormerRecord");
         let snapshots = usize::from(!seen.status["snapshot"].is_null());
         let mut notes = Vec::new();
         let mut not_carried = 0;
         if let Some(why) = seen.status["halted"]["reason"].as_str() {
             notes.push("halted");
-            let fed = usize::try_from(judge.state().position().index.0)?;
+            let fed = usize::try_from(resolver.state().position().index.0)?;
             let rest = &report.log[fed..];
-            if why.contains("is newer than this version") {
+            if seen.status["halted"]["id"] == "etcd-version-too-new" {
                 // 3.5 and the newest version differ under alarms, even for entries without keys.
                 let is_named = |it: &Committed| why.contains(&format!("entry {} (", it.index));
                 let named = rest.iter().position(is_named).context(why.to_owned())?;
-                let is_reached = judge.feed_all(&rest[..named])?.is_none();
+                let is_reached = resolver.feed_all(&rest[..named])?.is_none();
                 let may_differ = self.history.version <= Version::V3_5 && is_reached;
-                if !(may_differ && judge.is_doubtful(&report.release, &rest[named])?) {
-                    found.push(format!("halted for its unknown release: {why}"));
+                if !(may_differ && resolver.is_doubtful(&report.full_version, &rest[named])?) {
+                    found.push(format!("halted because of the unknown version: {why}"));
                 }
             } else {
-                let at = judge.feed_all(rest)?.unwrap_or(0);
-                let is_expected =
-                    by_the_clock || why.contains(&format!("cannot evaluate entry {at} ("));
+                let at = resolver.feed_all(rest)?.unwrap_or(0);
+                let is_expected = depends_on_timing || why.contains(&format!("entry {at} ("));
                 if !is_expected && snapshots == 0 {
                     found.push(format!("halted, and not at entry {at}: {why}"));
                 }
             }
         } else {
-            let told = AuthReport::of(&seen.status)?;
-            not_carried = told.not_carried.len();
-            found.extend(self.unfounded(&told));
+            let reported = AuthReport::of(&seen.status)?;
+            not_carried = reported.not_carried.len();
+            found.extend(self.unjustified(&reported));
             let own_hashes = self.history.version == Version::V3_4;
-            if by_the_clock {
-                notes.push("by the clock");
-            } else if !judge.tally.halts.is_empty() {
-                notes.push("a snapshot went over what cannot be told");
+            if depends_on_timing {
+                notes.push("depends on timing");
+            } else if !resolver.tally.halts.is_empty() {
+                notes.push("a snapshot skipped an undecidable entry");
                 if snapshots == 0 {
-                    found.push(format!("no halt: {:?}", judge.tally.halts));
+                    found.push(format!("no halt: {:?}", resolver.tally.halts));
                 }
-            } else if is_on_its_way {
-                let lines =
-                    standby_check::differences(&judge.picture()?, &theirs, &told, own_hashes);
+            } else if is_history_exact {
+                let lines = standby_check::differences(
+                    &resolver.contents()?,
+                    &theirs,
+                    &reported,
+                    own_hashes,
+                );
                 found.extend(lines.into_iter().map(|line| format!("resolved: {line}")));
             }
             if usize::try_from(index)? < report.log.len() {
-                notes.push("entries came behind it");
-            } else if by_the_clock || !judge.tally.disagreements.is_empty() {
+                notes.push("entries after the checkpoint");
+            } else if depends_on_timing || !resolver.tally.disagreements.is_empty() {
                 notes.push("members may differ");
             } else {
-                notes.push("beside the primary's database");
-                for picture in &report.pictures {
+                notes.push("compared with the primary's database");
+                for contents in &report.databases {
                     found.extend(standby_check::differences(
-                        picture, &theirs, &told, own_hashes,
+                        contents, &theirs, &reported, own_hashes,
                     ));
                 }
             }
@@ -433,19 +424,22 @@ impl Pair {
     }
 
     /// Returns the items that are reported as not replicated without a valid reason.
-    fn unfounded(&self, told: &AuthReport) -> Vec<String> {
+    fn unjustified(&self, reported: &AuthReport) -> Vec<String> {
         let mut found = Vec::new();
-        for (user, why) in &told.not_carried {
+        for (user, why) in &reported.not_carried {
             let is_empty = self.history.style.odd_passwords && why.contains("empty");
-            let is_hash = self.to == Version::V3_4 && why.contains("3.4 does not accept");
+            let is_hash = self.to == Version::V3_4 && why.contains("3.4");
             if !is_empty && !is_hash {
-                found.push(format!("user {user} is not carried: {why}"));
+                found.push(format!("user {user} is not replicated: {why}"));
             }
         }
-        if told.is_ours_taken != self.is_taken {
-            found.push(format!("our name is taken: {}", told.is_ours_taken));
+        if reported.is_ours_taken != self.is_taken {
+            found.push(format!(
+                "etcd-syncer's user name is taken: {}",
+                reported.is_ours_taken
+            ));
         }
-        if let Some(why) = &told.pending {
+        if let Some(why) = &reported.pending {
             found.push(format!("auth is not enabled: {why}"));
         }
         found
@@ -465,18 +459,7 @@ fn program(primary: &Cluster, standby: &Cluster, directory: &Path) -> Result<Syn
         .data_dir(&directory.join("data")))
 }
 
-/// Waits until the cluster version is set. Until then, the cluster is not sent password hashes.
-pub(crate) async fn wait_cluster_version(cluster: &Cluster, version: Version) -> Result<()> {
-    let wanted = format!("\"etcdcluster\":\"{version}.");
-    let address = cluster.client_address(0)?;
-    eventually("the cluster has a version", SOON, async || {
-        let response = http_get(&address, "/version").await?;
-        ensure!(response.body.contains(&wanted), "{}", response.body);
-        Ok(())
-    })
-    .await
-}
-
+/// Randomises the moment or the length of a fault.
 async fn pause(rng: &mut Rng, millis_max: u64) {
     tokio::time::sleep(Duration::from_millis(rng.u64(0..millis_max))).await;
 }
@@ -488,7 +471,7 @@ pub(crate) async fn wait_replicated(
     has_users: bool,
 ) -> Result<Value> {
     let what = format!("entry {index} is on the standby");
-    let status = syncer.wait_status(&what, ARRIVED_WITHIN, |status| {
+    let status = syncer.wait_status(&what, CATCH_UP_MAX, |status| {
         let raft = &status["raft"];
         let is_covered = raft["applied"].as_u64() >= Some(index) && status["lag"]["entries"] == 0;
         let is_there = status["phase"] == "streaming"
@@ -528,7 +511,7 @@ async fn enable_again(shared: &Shared) -> Result<()> {
 /// The end of etcd-syncer's log, without debug and trace lines.
 fn tail(syncer: &Syncer) -> String {
     let log = syncer.log().unwrap_or_default();
-    let is_said = |line: &&str| !line.contains(" TRACE ") && !line.contains(" DEBUG ");
-    let lines: Vec<&str> = log.lines().filter(is_said).collect();
+    let is_shown = |line: &&str| !line.contains(" TRACE ") && !line.contains(" DEBUG ");
+    let lines: Vec<&str> = log.lines().filter(is_shown).collect();
     lines[lines.len().saturating_sub(60)..].join("\n")
 }

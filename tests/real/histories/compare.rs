@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-use crate::real::histories::judge::LogResolver;
+use crate::real::histories::log_resolver::LogResolver;
 use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret};
 
 /// The maximum number of differences to report.
@@ -13,15 +13,15 @@ const SHOWN_MAX: usize = 25;
 
 /// Returns one line for each difference between the resolved state and the member's database.
 pub(crate) fn differences(
-    judge: &LogResolver,
+    resolver: &LogResolver,
     theirs: &MemberContents,
 ) -> anyhow::Result<Vec<String>> {
-    let ours = judge.picture()?;
+    let ours = resolver.contents()?;
     let mut found = Vec::new();
     for line in history(&ours, theirs) {
         found.push(match line.0 {
             Some(revision) => {
-                let entry = judge.made_by.get(&revision);
+                let entry = resolver.entry_of_revision.get(&revision);
                 format!("revision {revision}, by entry {entry:?}: {}", line.1)
             }
             None => line.1,
@@ -44,7 +44,7 @@ pub(crate) fn differences(
     one(&mut found, "alarms", &ours.alarms, &theirs.alarms);
     each(&mut found, "key", &ours.keys, &theirs.keys, PartialEq::eq);
     let same_lease = |a: &(i64, i64), b: &(i64, i64)| {
-        a.0 == b.0 && (a.1 == b.1 || (!judge.stores_remaining && b.1 == 0))
+        a.0 == b.0 && (a.1 == b.1 || (!resolver.stores_remaining && b.1 == 0))
     };
     each(
         &mut found,
@@ -77,12 +77,15 @@ pub(crate) fn differences(
 }
 
 /// Compares only the revisions that were resolved before a halt.
-pub(crate) fn prefix(judge: &LogResolver, theirs: &MemberContents) -> anyhow::Result<Vec<String>> {
-    let ours = judge.picture()?;
+pub(crate) fn prefix(
+    resolver: &LogResolver,
+    theirs: &MemberContents,
+) -> anyhow::Result<Vec<String>> {
+    let ours = resolver.contents()?;
     let upto = |line: &(Option<i64>, String)| line.0.is_none_or(|r| r <= ours.revision);
     let lines = history(&ours, theirs).into_iter().filter(upto);
     let lines = lines.map(|(revision, text)| {
-        let entry = revision.and_then(|revision| judge.made_by.get(&revision));
+        let entry = revision.and_then(|revision| resolver.entry_of_revision.get(&revision));
         format!("before a halt: revision {revision:?}, by entry {entry:?}: {text}")
     });
     Ok(lines.take(SHOWN_MAX).collect())

@@ -10,7 +10,7 @@ use etcd_syncer::pipeline::resolve::{Cause, ResolveProblem};
 use crate::harness::{Version, on};
 use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
 use crate::real::histories::injected_log;
-use crate::real::histories::judge::{FeedResult, LogResolver, View};
+use crate::real::histories::log_resolver::{FeedResult, LogResolver, View};
 use crate::real::histories::requests::*;
 
 /// The auth revision of a header.
@@ -59,7 +59,7 @@ fn begin() -> Vec<Entry> {
         permit("r", 2, "k", "l"),
         give_role("u", "r"),
         grant(1, 3000),
-        leased("k1", 1).ask(),
+        leased("k1", 1).into_request(),
         enable(),
     ]
     .map(|request| nobody("a beginning", request, true))
@@ -75,10 +75,10 @@ fn rows(version: Version) -> Vec<Entry> {
         value: "other".into(),
         ..same_value("k1")
     };
-    let twice = all(vec![put("k5", "1").op(), put("k5", "2").op()]).ask();
-    let reput = all(vec![delete("k5", "").op(), put("k5", "3").op()]).ask();
-    let future = all(vec![put("k7", "").op(), range("k", 100_000).op()]).ask();
-    let unreadable = all(vec![put("k8", "").op(), range("secret", 0).op()]).ask();
+    let twice = all(vec![put("k5", "1").op(), put("k5", "2").op()]).into_request();
+    let reput = all(vec![delete("k5", "").op(), put("k5", "3").op()]).into_request();
+    let future = all(vec![put("k7", "").op(), range("k", 100_000).op()]).into_request();
+    let unreadable = all(vec![put("k8", "").op(), range("secret", 0).op()]).into_request();
     let mut rows = begin();
     rows.extend([
         // 13 and 38: need a member that did not propose the entry.
@@ -102,7 +102,7 @@ fn rows(version: Version) -> Vec<Entry> {
         root("21 a late one", revoke(1), false),
         // 22 and 43: need a race between an auth change and a write.
         root("a lease", grant(2, 3000), true),
-        root("a key", leased("k2", 2).ask(), true),
+        root("a key", leased("k2", 2).into_request(), true),
         root("a change", role_add("x"), true),
         entry(
             "22 expiry, auth revision old",
@@ -115,14 +115,14 @@ fn rows(version: Version) -> Vec<Entry> {
             "43 put, auth revision old",
             "root",
             old,
-            put("k2", "").ask(),
+            put("k2", "").into_request(),
             false,
         ),
         entry(
             "43 delete, auth revision old",
             "root",
             old,
-            delete("k1", "").ask(),
+            delete("k1", "").into_request(),
             false,
         ),
         // 23: lease checkpoints are only written every five minutes, if they are enabled.
@@ -134,14 +134,14 @@ fn rows(version: Version) -> Vec<Entry> {
             "41 put without a name",
             "",
             At::Now,
-            put("k1", "").ask(),
+            put("k1", "").into_request(),
             false,
         ),
         entry(
             "41 put by no user",
             "nobody",
             At::Now,
-            put("k1", "").ask(),
+            put("k1", "").into_request(),
             false,
         ),
         entry(
@@ -156,11 +156,15 @@ fn rows(version: Version) -> Vec<Entry> {
         root("unknown action", alarm(7, 5, 1), false),
         // Requests that the API rejects before they reach the log.
         root("lease 0", grant(0, 3000), false),
-        root("value and keeping the value", both.ask(), false),
-        root("a key to keep the value of", put("k1", "kept").ask(), true),
+        root("value and keeping the value", both.into_request(), false),
+        root(
+            "a key to keep the value of",
+            put("k1", "kept").into_request(),
+            true,
+        ),
         root("two puts of a key", twice, true),
         root("delete and put of a key", reput, true),
-        root("a range alone", range("k", 0).ask(), false),
+        root("a range alone", range("k", 0).into_request(), false),
         // Requests in the form that other versions propose.
         root("clear password", password("u", "q", ""), true),
         root(
@@ -187,10 +191,10 @@ fn compares() -> Vec<Entry> {
             vec![put(key, "yes").op()],
             vec![put(key, "no").op()],
         )
-        .ask()
+        .into_request()
     };
     let value = |text: &'static str| Some(TargetUnion::Value(text.into()));
-    let mut entries = vec![nobody("a key", put("k1", "b").ask(), true)];
+    let mut entries = vec![nobody("a key", put("k1", "b").into_request(), true)];
     let all = [
         compare(1, 3, value("a")),
         compare(2, 3, value("c")),
@@ -219,10 +223,10 @@ fn compares() -> Vec<Entry> {
     entries
 }
 
-fn requests(judge: &mut LogResolver, entries: &[Entry]) -> Result<Vec<Request>> {
+fn requests(resolver: &mut LogResolver, entries: &[Entry]) -> Result<Vec<Request>> {
     let mut requests = Vec::new();
     for (id, entry) in (1..).zip(entries) {
-        let revision = judge.state().auth().revision();
+        let revision = resolver.state().auth().revision();
         let auth_revision = match entry.at {
             At::Now => revision,
             At::Before(changes) => revision - changes,
@@ -237,7 +241,8 @@ fn requests(judge: &mut LogResolver, entries: &[Entry]) -> Result<Vec<Request>> 
             header: Some(header),
             ..entry.request.clone()
         };
-        let FeedResult::Taken(resolved) = judge.feed(&injected_log::committed(judge, &request))?
+        let FeedResult::Taken(resolved) =
+            resolver.feed(&injected_log::committed(resolver, &request))?
         else {
             anyhow::bail!("{} is not resolved", entry.name);
         };
@@ -254,11 +259,11 @@ fn requests(judge: &mut LogResolver, entries: &[Entry]) -> Result<Vec<Request>> 
 }
 
 async fn applied_alike(version: Version, entries: &[Entry]) -> Result<()> {
-    let mut bench = Injector::start(version).await?;
-    let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
-    judge.feed_all(bench.head())?;
-    let requests = requests(&mut judge, entries)?;
-    let (found, tally) = injected_log::check(&mut bench, &requests).await?;
+    let mut injector = Injector::start(version).await?;
+    let mut resolver = LogResolver::new(injector.full_version()?, View::Voters(3), LEASE_TTL_MIN)?;
+    resolver.feed_all(injector.head())?;
+    let requests = requests(&mut resolver, entries)?;
+    let (found, tally) = injected_log::check(&mut injector, &requests).await?;
     ensure!(found.is_empty(), "etcd {version}: {}", found.join("\n"));
     ensure!(tally.halts.is_empty(), "{:?}", tally.halts);
     Ok(())
@@ -296,15 +301,15 @@ fn poison() -> Vec<Poison> {
         crashing,
         is_empty: false,
     };
-    let with_key = || vec![put("k", "").ask()];
-    let gone = |put| all(vec![delete("a", OPEN).op(), etcdpb::PutRequest::op(put)]).ask();
+    let with_key = || vec![put("k", "").into_request()];
+    let gone = |put| all(vec![delete("a", OPEN).op(), etcdpb::PutRequest::op(put)]).into_request();
     let unsorted = |sort_order| {
         let range = etcdpb::RangeRequest {
             sort_order,
             sort_target: 9,
             ..range("k", 0)
         };
-        all(vec![put("k", "").op(), all(vec![range.op()]).op()]).ask()
+        all(vec![put("k", "").op(), all(vec![range.op()]).op()]).into_request()
     };
     let unset = etcdpb::RequestOp { request: None };
     let no_permission = Request {
@@ -336,7 +341,12 @@ fn poison() -> Vec<Poison> {
             unsorted(0),
             NOT_3_7,
         ),
-        harmful("request not set", vec![], all(vec![unset]).ask(), ALL),
+        harmful(
+            "request not set",
+            vec![],
+            all(vec![unset]).into_request(),
+            ALL,
+        ),
         harmful("undefined alarm", vec![], alarm(1, 1, 5), only_3_5),
         harmful("undefined action", vec![], alarm(7, 1, 1), none),
         harmful("alarm none of nobody", vec![], alarm(1, 0, 0), ONLY_3_4),
@@ -379,10 +389,11 @@ fn later() -> Vec<Poison> {
 
 async fn crashes(version: Version) -> Result<()> {
     let mut wrong = Vec::new();
-    let mut bench = Injector::start(version).await?;
+    let mut injector = Injector::start(version).await?;
     for poison in poison().into_iter().chain(later()) {
-        let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
-        judge.feed_all(bench.head())?;
+        let mut resolver =
+            LogResolver::new(injector.full_version()?, View::Voters(3), LEASE_TTL_MIN)?;
+        resolver.feed_all(injector.head())?;
         let entries: Vec<Request> = (1..)
             .zip(poison.first.into_iter().chain([poison.last]))
             .map(|(id, request)| injected_log::with_id(&request, id))
@@ -390,11 +401,11 @@ async fn crashes(version: Version) -> Result<()> {
         let mut halted = false;
         for request in &entries {
             halted = matches!(
-                judge.feed(&injected_log::committed(&judge, request))?,
+                resolver.feed(&injected_log::committed(&resolver, request))?,
                 FeedResult::Halted(_)
             );
         }
-        let crashed = matches!(bench.apply(&entries).await?, Outcome::Crashed(_));
+        let crashed = matches!(injector.apply(&entries).await?, Outcome::Crashed(_));
         let expected = poison.crashing.contains(&version);
         if (crashed, halted) != (expected, expected && !poison.is_empty) {
             let name = poison.name;
@@ -450,13 +461,14 @@ fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_user_records_are_read_by_3_5() -> Result<()> {
     for version in Version::ALL {
-        let mut bench = Injector::start(version).await?;
+        let mut injector = Injector::start(version).await?;
         for (user, first, last) in former_records() {
-            let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
-            judge.feed_all(bench.head())?;
-            let mut all = requests(&mut judge, &first)?;
+            let mut resolver =
+                LogResolver::new(injector.full_version()?, View::Voters(3), LEASE_TTL_MIN)?;
+            resolver.feed_all(injector.head())?;
+            let mut all = requests(&mut resolver, &first)?;
             let has_root = user == "root";
-            let before = judge.state().auth().revision();
+            let before = resolver.state().auth().revision();
             all.push(Request {
                 header: Some(RequestHeader {
                     id: 100,
@@ -465,9 +477,9 @@ async fn stale_user_records_are_read_by_3_5() -> Result<()> {
                 }),
                 ..last
             });
-            let last = all.last().context("it was pushed")?;
-            let fed = judge.feed(&injected_log::committed(&judge, last))?;
-            let is_told = match &fed {
+            let last = all.last().context("no requests")?;
+            let fed = resolver.feed(&injected_log::committed(&resolver, last))?;
+            let is_reported = match &fed {
                 FeedResult::Taken(resolved) => {
                     let cause = resolved.disagreement.as_ref().map(|one| one.cause);
                     ensure!((resolved.outcome == Effect) == has_root, "{fed:?}");
@@ -482,17 +494,17 @@ async fn stale_user_records_are_read_by_3_5() -> Result<()> {
             // stale record every 100 ms, and a busy machine may take that long between two entries.
             let mut attempts = if is_old { 1..=10 } else { 1..=1 };
             let is_expected = loop {
-                let Outcome::Applied { picture, .. } = bench.apply(&all).await? else {
+                let Outcome::Applied { contents, .. } = injector.apply(&all).await? else {
                     bail!("etcd {version} crashed");
                 };
-                let is_applied = picture.auth_revision > before;
+                let is_applied = contents.auth_revision > before;
                 let is_expected = is_applied == (has_root != is_old);
                 if is_expected || attempts.next().is_none() {
                     break is_expected;
                 }
             };
             ensure!(is_expected, "{user} on {version}");
-            ensure!(is_told == is_old, "{user} on {version}: {fed:?}");
+            ensure!(is_reported == is_old, "{user} on {version}: {fed:?}");
         }
     }
     Ok(())
@@ -503,42 +515,47 @@ async fn stale_user_records_are_read_by_3_5() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
     for version in Version::ALL {
-        let mut bench = Injector::start(version).await?;
+        let mut injector = Injector::start(version).await?;
         for (name, at, loses) in [
             ("there", 3, true),
             ("before", 2, false),
             ("after", 4, false),
         ] {
             let loses = loses && version != Version::V3_4;
-            let reput = all(vec![delete("k", OPEN).op(), put("m", "2").op()]).ask();
+            let reput = all(vec![delete("k", OPEN).op(), put("m", "2").op()]).into_request();
             let entries = [
-                put("m", "1").ask(),
+                put("m", "1").into_request(),
                 reput,
-                put("other", "").ask(),
+                put("other", "").into_request(),
                 compact(at),
             ];
             let entries: Vec<Request> = (1..)
                 .zip(entries)
                 .map(|(id, request)| injected_log::with_id(&request, id))
                 .collect();
-            let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
-            judge.feed_all(bench.head())?;
+            let mut resolver =
+                LogResolver::new(injector.full_version()?, View::Voters(3), LEASE_TTL_MIN)?;
+            resolver.feed_all(injector.head())?;
             let mut halted = None;
             for entry in &entries {
                 if let FeedResult::Halted(problem) =
-                    judge.feed(&injected_log::committed(&judge, entry))?
+                    resolver.feed(&injected_log::committed(&resolver, entry))?
                 {
                     halted = Some(problem);
                 }
             }
-            let rest = std::time::Duration::from_millis(500);
-            let Outcome::Applied { picture, .. } = bench.apply_for(&entries, rest).await? else {
-                bail!("{name} on {version}: it crashed");
+            let Outcome::Applied { contents, .. } = injector.apply_and_compact(&entries, 1).await?
+            else {
+                bail!("{name} on {version}: the member crashed");
             };
-            let is_there = picture.keys.contains_key("m".as_bytes());
-            ensure!(is_there != loses, "{name} on {version}: {:?}", picture.keys);
-            let is_told = matches!(halted, Some(ResolveProblem::CompactionLosesKeys { .. }));
-            ensure!(is_told == loses, "{name} on {version}: {halted:?}");
+            let is_there = contents.keys.contains_key("m".as_bytes());
+            ensure!(
+                is_there != loses,
+                "{name} on {version}: {:?}",
+                contents.keys
+            );
+            let is_reported = matches!(halted, Some(ResolveProblem::CompactionLosesKeys { .. }));
+            ensure!(is_reported == loses, "{name} on {version}: {halted:?}");
         }
     }
     Ok(())

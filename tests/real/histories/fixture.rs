@@ -28,7 +28,7 @@ use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::pipeline::entry::Committed;
 
 use crate::real::histories::compare;
-use crate::real::histories::judge::{LogResolver, View};
+use crate::real::histories::log_resolver::{LogResolver, View};
 use crate::real::histories::member_contents::{Kv, MemberContents, Secret, User};
 
 /// A log and its expected result.
@@ -38,7 +38,7 @@ pub(crate) struct Fixture {
     pub(crate) ttl_min: i64,
     pub(crate) halt: Option<u64>,
     pub(crate) log: Vec<Committed>,
-    pub(crate) picture: MemberContents,
+    pub(crate) contents: MemberContents,
     /// Whether the fixture includes users, roles, leases and alarms.
     is_whole: bool,
 }
@@ -48,14 +48,14 @@ impl Fixture {
         voters: usize,
         ttl_min: i64,
         log: &[Committed],
-        picture: &MemberContents,
+        contents: &MemberContents,
     ) -> Self {
         Self {
             voters,
             ttl_min,
             halt: None,
             log: log.to_vec(),
-            picture: picture.clone(),
+            contents: contents.clone(),
             is_whole: true,
         }
     }
@@ -70,7 +70,7 @@ impl Fixture {
         if let Some(index) = self.halt {
             writeln!(text, "halt {index}")?;
         }
-        self.write_picture(&mut text)?;
+        self.write_contents(&mut text)?;
         for entry in &self.log {
             let Committed {
                 index,
@@ -80,12 +80,12 @@ impl Fixture {
             } = entry;
             writeln!(text, "entry {index} {term} {kind} {}", hex(data))?;
         }
-        std::fs::create_dir_all(path.parent().context("a file in a folder")?)?;
+        std::fs::create_dir_all(path.parent().context("no parent directory")?)?;
         std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    fn write_picture(&self, text: &mut String) -> Result<()> {
-        let p = &self.picture;
+    fn write_contents(&self, text: &mut String) -> Result<()> {
+        let p = &self.contents;
         writeln!(text, "revision {}\ncompact {}", p.revision, p.compact)?;
         for (key, kv) in &p.keys {
             let Kv {
@@ -153,7 +153,7 @@ impl Fixture {
         let positive = |at: usize| Ok::<u64, anyhow::Error>(word(at)?.parse()?);
         let bytes = |at: usize| unhex(word(at)?);
         let text = |at: usize| Ok::<_, anyhow::Error>(String::from_utf8(bytes(at)?.to_vec())?);
-        let p = &mut self.picture;
+        let p = &mut self.contents;
         match word(0)? {
             "voters" => self.voters = word(1)?.parse()?,
             "ttl-min" => self.ttl_min = number(1)?,
@@ -207,11 +207,11 @@ impl Fixture {
     }
 
     /// Resolves the log, and returns the differences from the expected result.
-    pub(crate) fn check(mut self, release: &str) -> Result<Vec<String>> {
-        let mut judge = LogResolver::new(release, View::Voters(self.voters), self.ttl_min)?;
-        let halted = judge.feed_all(&self.log)?;
+    pub(crate) fn check(mut self, full_version: &str) -> Result<Vec<String>> {
+        let mut resolver = LogResolver::new(full_version, View::Voters(self.voters), self.ttl_min)?;
+        let halted = resolver.feed_all(&self.log)?;
         if halted != self.halt {
-            let why = &judge.tally.halts;
+            let why = &resolver.tally.halts;
             return Ok(vec![format!(
                 "halt at {halted:?} for {:?}: {why:?}",
                 self.halt
@@ -220,19 +220,19 @@ impl Fixture {
         if halted.is_some() {
             return Ok(Vec::new());
         }
-        let ours = judge.picture()?;
+        let ours = resolver.contents()?;
         if self.is_whole {
-            self.picture.attach();
+            self.contents.attach();
         } else {
-            self.picture = MemberContents {
-                revision: self.picture.revision,
-                keys: self.picture.keys,
+            self.contents = MemberContents {
+                revision: self.contents.revision,
+                keys: self.contents.keys,
                 ..ours.clone()
             };
         }
         // The file contains only the final state, not the history.
-        self.picture.history.clone_from(&ours.history);
-        compare::differences(&judge, &self.picture)
+        self.contents.history.clone_from(&ours.history);
+        compare::differences(&resolver, &self.contents)
     }
 }
 

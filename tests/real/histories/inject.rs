@@ -10,31 +10,38 @@ use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
 use etcd_syncer::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::harness::{Cluster, Version};
+use crate::harness::{Cluster, ClusterBuilder, PATIENCE, Version, eventually};
 use crate::real::histories::bbolt::Database;
 use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::member_metrics::Gauges;
+use crate::real::histories::member_metrics::{Gauges, wait_cluster_version};
 use crate::real::histories::wal::Log;
 
-const APPLIED_WITHIN: Duration = Duration::from_secs(30);
-/// The time after which a member has committed its backend batch.
-const BATCH_INTERVAL: Duration = Duration::from_millis(150);
 /// The entries that a member adds when it starts: an empty one for its term, and its attributes.
-const OF_START: u64 = 2;
+const STARTUP_ENTRIES: u64 = 2;
 
 /// The minimum lease TTL under [`FLAGS`]: 1.5 election timeouts, rounded up.
 pub(crate) const LEASE_TTL_MIN: i64 = 1;
-pub(crate) const FLAGS: [&str; 3] = [
+const FLAGS: [&str; 3] = [
     "--heartbeat-interval=20",
     "--election-timeout=200",
     "--bcrypt-cost=4",
 ];
 
+/// A member with short raft timers and cheap password hashes, whose database can be read as soon
+/// as it has stopped.
+pub(crate) fn cluster_builder(version: Version) -> ClusterBuilder {
+    let builder = Cluster::builder(version)
+        .log_level("error")
+        .extra_args(FLAGS);
+    // 3.4 may exit before it has committed its last backend batch, so it commits every write.
+    builder.extra_args((version == Version::V3_4).then_some("--backend-batch-limit=1"))
+}
+
 /// The result of injecting a log.
 pub(crate) enum Outcome {
     Applied {
         log: Vec<Committed>,
-        picture: Box<MemberContents>,
+        contents: Box<MemberContents>,
     },
     /// The member crashed. Contains the end of its output.
     Crashed(String),
@@ -54,12 +61,10 @@ impl Injector {
 
     /// Like `start`. If `learner` is set, every log begins by adding a learner with that peer URL.
     pub(crate) async fn start_with(version: Version, learner: Option<&str>) -> Result<Self> {
-        let mut cluster = Cluster::builder(version)
-            .snapshot_count(1_000_000)
-            .log_level("error")
-            .extra_args(FLAGS)
-            .start()
-            .await?;
+        let builder = cluster_builder(version).snapshot_count(1_000_000);
+        let mut cluster = builder.start().await?;
+        // Otherwise every later start would add the entry that sets the version.
+        wait_cluster_version(&cluster, version).await?;
         if let Some(url) = learner {
             cluster.add_learner(url).await?;
         }
@@ -83,7 +88,7 @@ impl Injector {
         &self.cluster
     }
 
-    pub(crate) fn release(&self) -> Result<&str> {
+    pub(crate) fn full_version(&self) -> Result<&str> {
         self.cluster.full_version(0)
     }
 
@@ -94,23 +99,30 @@ impl Injector {
 
     /// Injects the entries into a fresh member, and stops it once it has applied them.
     pub(crate) async fn apply(&mut self, requests: &[Request]) -> Result<Outcome> {
-        self.apply_for(requests, Duration::ZERO).await
+        self.apply_and_compact(requests, 0).await
     }
 
-    /// Like `apply`, but first lets the member run for `rest`, for its background work.
-    pub(crate) async fn apply_for(
+    /// Like `apply`, but first waits for this many compactions, which run in the background.
+    pub(crate) async fn apply_and_compact(
         &mut self,
         requests: &[Request],
-        rest: Duration,
+        compactions: i64,
     ) -> Result<Outcome> {
         if let Err(crash) = self.serve(requests).await? {
             return Ok(Outcome::Crashed(crash));
         }
-        tokio::time::sleep(rest).await;
+        if compactions > 0 {
+            eventually("the compactions finish", PATIENCE, async || {
+                let gauges = Gauges::of(&self.cluster, 0).await?;
+                ensure!(gauges.compactions >= compactions, "{gauges:?}");
+                Ok(())
+            })
+            .await?;
+        }
         let dir = self.stop().await?;
         let log = Log::read(&dir)?.entries;
-        let picture = Box::new(MemberContents::of_database(&dir)?);
-        Ok(Outcome::Applied { log, picture })
+        let contents = Box::new(MemberContents::of_database(&dir)?);
+        Ok(Outcome::Applied { log, contents })
     }
 
     /// Injects the entries into a fresh member and leaves it running. Returns the last applied
@@ -119,7 +131,7 @@ impl Injector {
         let dir = self.cluster.data_dir(0)?.to_owned();
         std::fs::remove_dir_all(&dir)?;
         for (path, bytes) in &self.template {
-            std::fs::create_dir_all(path.parent().context("a file in a folder")?)?;
+            std::fs::create_dir_all(path.parent().context("no parent directory")?)?;
             std::fs::write(path, bytes)?;
         }
         let mut log = self.log.clone();
@@ -129,24 +141,20 @@ impl Injector {
                 .map(|request| request.encode_to_vec().into()),
         )?;
         self.cluster.spawn(0)?;
-        let last = log.last() + OF_START;
+        let last = log.last() + STARTUP_ENTRIES;
         let crash = self.wait_applied(last).await?;
         Ok(crash.map_or(Ok(last), Err))
     }
 
     /// Stops the member and returns its data directory.
     pub(crate) async fn stop(&mut self) -> Result<PathBuf> {
-        if self.release()?.starts_with("3.4.") {
-            // 3.4 may exit before it has committed its last backend batch.
-            tokio::time::sleep(BATCH_INTERVAL).await;
-        }
         self.cluster.stop(0).await?;
         Ok(self.cluster.data_dir(0)?.to_owned())
     }
 
     async fn wait_applied(&mut self, index: u64) -> Result<Option<String>> {
         let started = Instant::now();
-        while started.elapsed() < APPLIED_WITHIN {
+        while started.elapsed() < PATIENCE {
             tokio::time::sleep(Duration::from_millis(20)).await;
             if !self.cluster.is_running(0)? {
                 let crash = self.cluster.process(0)?.log_excerpt();
@@ -166,6 +174,6 @@ impl Injector {
         }
         let end = self.cluster.process(0)?.log_excerpt();
         self.cluster.kill(0)?;
-        bail!("entry {index} is not applied after {APPLIED_WITHIN:?}:\n{end}")
+        bail!("entry {index} is not applied after {PATIENCE:?}:\n{end}")
     }
 }

@@ -11,7 +11,7 @@ use prost::Message as _;
 use crate::real::histories::compare;
 use crate::real::histories::generate::{Generator, PASSWORDS, Seen, Style};
 use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
-use crate::real::histories::judge::{FeedResult, LogResolver, Tally, View};
+use crate::real::histories::log_resolver::{FeedResult, LogResolver, Tally, View};
 
 /// A random log, and the entries that were dropped while generating it.
 pub(crate) struct Made {
@@ -22,8 +22,8 @@ pub(crate) struct Made {
     pub(crate) undecided: Vec<String>,
 }
 
-pub(crate) fn style(release: &str, seed: u64) -> Style {
-    let minor = release
+pub(crate) fn style(full_version: &str, seed: u64) -> Style {
+    let minor = full_version
         .split('.')
         .nth(1)
         .and_then(|minor| minor.parse().ok());
@@ -41,18 +41,18 @@ pub(crate) fn style(release: &str, seed: u64) -> Style {
 
 /// Generates a log of `length` entries. Each refers to the results of the earlier ones, so they are
 /// resolved as they are generated.
-pub(crate) fn make(bench: &Injector, seed: u64, length: usize) -> Result<Made> {
-    let release = bench.release()?;
-    let mut generator = Generator::new(seed, style(release, seed));
-    let mut judge = LogResolver::new(release, View::Voters(3), LEASE_TTL_MIN)?;
-    judge.feed_all(bench.head())?;
+pub(crate) fn make(injector: &Injector, seed: u64, length: usize) -> Result<Made> {
+    let full_version = injector.full_version()?;
+    let mut generator = Generator::new(seed, style(full_version, seed));
+    let mut resolver = LogResolver::new(full_version, View::Voters(3), LEASE_TTL_MIN)?;
+    resolver.feed_all(injector.head())?;
     let mut made = Made {
         requests: prelude(),
         poison: 0,
         undecided: Vec::new(),
     };
     for (id, request) in (1..).zip(&made.requests) {
-        let fed = judge.feed(&committed(&judge, &with_id(request, id)))?;
+        let fed = resolver.feed(&committed(&resolver, &with_id(request, id)))?;
         anyhow::ensure!(matches!(fed, FeedResult::Taken(_)), "{request:?}: {fed:?}");
     }
     for (id, request) in (1..).zip(&mut made.requests) {
@@ -61,20 +61,24 @@ pub(crate) fn make(bench: &Injector, seed: u64, length: usize) -> Result<Made> {
     let mut id = u64::try_from(made.requests.len())?;
     while made.requests.len() < length {
         id += 1;
-        let position = judge.state().position();
+        let position = resolver.state().position();
         generator.seen = Seen {
             revision: position.revision.0,
             compact: position.compact_revision.0,
         };
         let mut request = generator.request();
-        request.header = Some(header(&mut generator, judge.state().auth().revision(), id));
-        let before = judge.clone();
-        match judge.feed(&committed(&judge, &request))? {
+        request.header = Some(header(
+            &mut generator,
+            resolver.state().auth().revision(),
+            id,
+        ));
+        let before = resolver.clone();
+        match resolver.feed(&committed(&resolver, &request))? {
             // The result depends on timing, so drop the entry and roll back.
-            FeedResult::Taken(resolved) if is_by_the_clock(&resolved) => {
+            FeedResult::Taken(resolved) if is_timing_dependent(&resolved) => {
                 made.undecided
                     .push("a former record of the requester".to_owned());
-                judge = before;
+                resolver = before;
             }
             FeedResult::Taken(_) => made.requests.push(request),
             FeedResult::Halted(ResolveProblem::Poison(_)) => made.poison += 1,
@@ -84,16 +88,16 @@ pub(crate) fn make(bench: &Injector, seed: u64, length: usize) -> Result<Made> {
     Ok(made)
 }
 
-pub(crate) fn committed(judge: &LogResolver, request: &Request) -> Committed {
+pub(crate) fn committed(resolver: &LogResolver, request: &Request) -> Committed {
     Committed {
-        index: RaftIndex(judge.state().position().index.0 + 1),
+        index: RaftIndex(resolver.state().position().index.0 + 1),
         term: Term(2),
         kind: 0,
         data: request.encode_to_vec().into(),
     }
 }
 
-fn is_by_the_clock(resolved: &Resolved) -> bool {
+fn is_timing_dependent(resolved: &Resolved) -> bool {
     let disagreement = resolved.disagreement.as_ref();
     disagreement.is_some_and(|disagreement| disagreement.cause == Cause::FormerRecord)
 }
@@ -191,24 +195,24 @@ fn header(generator: &mut Generator, auth_revision: u64, id: u64) -> RequestHead
 /// Injects a log and returns the discrepancies. There are none if the member matches the resolved
 /// state, if it crashes where predicted, or if the log is undecidable.
 pub(crate) async fn check(
-    bench: &mut Injector,
+    injector: &mut Injector,
     requests: &[Request],
 ) -> Result<(Vec<String>, Tally)> {
-    let release = bench.release()?.to_owned();
-    let mut judge = LogResolver::new(&release, View::Voters(3), LEASE_TTL_MIN)?;
-    let outcome = bench.apply(requests).await?;
-    judge
-        .feed_all(bench.head())
+    let full_version = injector.full_version()?.to_owned();
+    let mut resolver = LogResolver::new(&full_version, View::Voters(3), LEASE_TTL_MIN)?;
+    let outcome = injector.apply(requests).await?;
+    resolver
+        .feed_all(injector.head())
         .context("the head is not understood")?;
     for (at, request) in requests.iter().enumerate() {
-        let problem = match judge.feed(&committed(&judge, request))? {
-            FeedResult::Taken(resolved) if is_by_the_clock(&resolved) => {
-                return Ok((vec![], judge.tally));
+        let problem = match resolver.feed(&committed(&resolver, request))? {
+            FeedResult::Taken(resolved) if is_timing_dependent(&resolved) => {
+                return Ok((vec![], resolver.tally));
             }
             FeedResult::Taken(_) => continue,
             FeedResult::Halted(problem) => problem,
         };
-        *judge.tally.halts.entry(problem.to_string()).or_default() += 1;
+        *resolver.tally.halts.entry(problem.to_string()).or_default() += 1;
         let is_poison = matches!(problem, ResolveProblem::Poison(_));
         let found = match &outcome {
             Outcome::Applied { .. } if is_poison => {
@@ -216,17 +220,19 @@ pub(crate) async fn check(
             }
             Outcome::Applied { .. } | Outcome::Crashed(_) => vec![],
         };
-        return Ok((found, judge.tally));
+        return Ok((found, resolver.tally));
     }
-    let (log, picture) = match outcome {
-        Outcome::Applied { log, picture } => (log, picture),
-        Outcome::Crashed(end) => return Ok((vec![format!("it crashed:\n{end}")], judge.tally)),
+    let (log, contents) = match outcome {
+        Outcome::Applied { log, contents } => (log, contents),
+        Outcome::Crashed(end) => {
+            return Ok((vec![format!("the member crashed:\n{end}")], resolver.tally));
+        }
     };
-    let resolved = usize::try_from(judge.state().position().index.0)?;
-    let halted = judge.feed_all(&log[resolved..])?;
+    let resolved = usize::try_from(resolver.state().position().index.0)?;
+    let halted = resolver.feed_all(&log[resolved..])?;
     anyhow::ensure!(halted.is_none(), "halted at the entries of a start");
-    let found = compare::differences(&judge, &picture)?;
-    Ok((found, judge.tally))
+    let found = compare::differences(&resolver, &contents)?;
+    Ok((found, resolver.tally))
 }
 
 /// Formats a request on one line, omitting unset fields.
@@ -240,11 +246,11 @@ pub(crate) fn show(request: &Request) -> String {
 }
 
 /// Prints each entry with its resolved outcome.
-pub(crate) fn trace(bench: &Injector, requests: &[Request]) -> Result<()> {
-    let mut judge = LogResolver::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
-    judge.feed_all(bench.head())?;
+pub(crate) fn trace(injector: &Injector, requests: &[Request]) -> Result<()> {
+    let mut resolver = LogResolver::new(injector.full_version()?, View::Voters(3), LEASE_TTL_MIN)?;
+    resolver.feed_all(injector.head())?;
     for request in requests {
-        let fed = judge.feed(&committed(&judge, request))?;
+        let fed = resolver.feed(&committed(&resolver, request))?;
         let outcome = match &fed {
             FeedResult::Taken(resolved) => {
                 format!("{:?} {:?}", resolved.outcome, resolved.disagreement)
@@ -253,9 +259,9 @@ pub(crate) fn trace(bench: &Injector, requests: &[Request]) -> Result<()> {
         };
         println!(
             "{} rev {} auth {}: {} => {outcome}",
-            judge.state().position().index,
-            judge.state().position().revision,
-            judge.state().auth().revision(),
+            resolver.state().position().index,
+            resolver.state().position().revision,
+            resolver.state().auth().revision(),
             show(request)
         );
     }

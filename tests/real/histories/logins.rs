@@ -1,18 +1,17 @@
 //! Checks that the same users and passwords can log in to the primary and to the standby.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
 
+use crate::harness::PATIENCE;
 use crate::real::histories::generate::{PASSWORDS, USERS};
-use crate::real::histories::rpc::{Answer, Connection};
+use crate::real::histories::rpc::{Connection, Response};
 
 /// For each user and password, whether the login succeeds.
 pub(crate) type Logins = BTreeMap<(&'static str, &'static str), bool>;
-
-const ATTEMPTS: usize = 20;
 
 /// Tries every user with every test password, an empty one and a wrong one. Returns `None` if auth
 /// is disabled.
@@ -38,19 +37,23 @@ async fn fits(endpoints: &[String], name: &str, password: &str) -> Result<Option
         }),
         ..Request::default()
     };
-    for attempt in 0..ATTEMPTS {
-        let member = endpoints[attempt % endpoints.len()].clone();
-        match Connection::to(member)?.send(&request, None).await? {
-            Answer::Done(_) => return Ok(Some(true)),
-            Answer::Refused(why) if why.contains("not enabled") => return Ok(None),
-            Answer::Refused(why) if why.contains("authentication failed") => {
+    let started = Instant::now();
+    for member in endpoints
+        .iter()
+        .cycle()
+        .take_while(|_| started.elapsed() < PATIENCE)
+    {
+        match Connection::to(member.clone())?.send(&request, None).await? {
+            Response::Done(_) => return Ok(Some(true)),
+            Response::Refused(why) if why.contains("not enabled") => return Ok(None),
+            Response::Refused(why) if why.contains("authentication failed") => {
                 return Ok(Some(false));
             }
-            Answer::Refused(why) => bail!("login as {name}: {why}"),
-            Answer::Unknown => tokio::time::sleep(Duration::from_millis(200)).await,
+            Response::Refused(why) => bail!("login as {name}: {why}"),
+            Response::Unknown => tokio::time::sleep(Duration::from_millis(200)).await,
         }
     }
-    bail!("no answer to a login as {name}")
+    bail!("no response to a login as {name}")
 }
 
 /// A login must succeed on the standby exactly if it does on the primary, except that it must fail

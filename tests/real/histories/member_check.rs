@@ -10,20 +10,20 @@ use etcd_syncer::pipeline::entry::Committed;
 use crate::harness::Cluster;
 use crate::real::histories::compare;
 use crate::real::histories::inject::LEASE_TTL_MIN;
-use crate::real::histories::judge::{LogResolver, Tally, View};
+use crate::real::histories::log_resolver::{LogResolver, Tally, View};
 use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::reader_check;
 use crate::real::histories::wal::Log;
 
 /// The result of checking a history.
 pub(crate) struct Report {
-    pub(crate) release: String,
+    pub(crate) full_version: String,
     pub(crate) found: Vec<String>,
     pub(crate) tally: Tally,
-    pub(crate) answers: BTreeMap<String, u64>,
-    /// The longest log, for writing a fixture. `pictures` has each member's contents.
+    pub(crate) responses: BTreeMap<String, u64>,
+    /// The longest log, for writing a fixture. `databases` has each member's contents.
     pub(crate) log: Vec<Committed>,
-    pub(crate) pictures: Vec<MemberContents>,
+    pub(crate) databases: Vec<MemberContents>,
 }
 
 /// The facts about a history that are not in its log.
@@ -41,33 +41,33 @@ impl HistoryCheck {
     pub(crate) async fn check_members(
         &self,
         cluster: &mut Cluster,
-        answers: BTreeMap<String, u64>,
+        responses: BTreeMap<String, u64>,
     ) -> Result<Report> {
         for member in 0..self.restarted.len() {
             cluster.stop(member).await?;
         }
         let mut report = Report {
-            release: self.last_release().to_owned(),
+            full_version: self.last_version().to_owned(),
             found: Vec::new(),
             tally: Tally::default(),
-            answers,
+            responses,
             log: Vec::new(),
-            pictures: Vec::new(),
+            databases: Vec::new(),
         };
         for (member, restarted) in self.restarted.iter().enumerate() {
             let dir = cluster.data_dir(member)?;
             let log = Log::read(dir)?;
-            let picture = MemberContents::of_database(dir)?;
+            let contents = MemberContents::of_database(dir)?;
             let view = View::Member(cluster.member_id(member)?);
-            let (found, tally) = self.best(view, dir, &log, &picture)?;
+            let (found, tally) = self.best(view, dir, &log, &contents)?;
             // A 3.4 member re-applies entries after a restart, which the log does not show.
             let again = self.is_3_4() && *restarted && self.restarted.len() > 1;
-            let by_the_clock = tally.disagreements.contains_key("FormerRecord");
-            if (again || by_the_clock) && !found.is_empty() {
+            let depends_on_timing = tally.disagreements.contains_key("FormerRecord");
+            if (again || depends_on_timing) && !found.is_empty() {
                 let what = if again {
                     "3.4 after a start"
                 } else {
-                    "another way"
+                    "depends on timing"
                 };
                 let count = report.tally.disagreements.entry(what.to_owned());
                 *count.or_default() += 1;
@@ -83,17 +83,19 @@ impl HistoryCheck {
             if log.entries.len() > report.log.len() {
                 report.log = log.entries;
             }
-            report.pictures.push(picture);
+            report.databases.push(contents);
         }
         Ok(report)
     }
 
-    fn last_release(&self) -> &str {
-        self.switches.last().map_or("", |(_, release)| release)
+    fn last_version(&self) -> &str {
+        self.switches
+            .last()
+            .map_or("", |(_, full_version)| full_version)
     }
 
     fn is_3_4(&self) -> bool {
-        self.last_release().starts_with("3.4.")
+        self.last_version().starts_with("3.4.")
     }
 
     /// Resolves the log up to the member's last applied entry, and compares. 3.4 does not store
@@ -103,48 +105,48 @@ impl HistoryCheck {
         view: View,
         dir: &Path,
         log: &Log,
-        picture: &MemberContents,
+        contents: &MemberContents,
     ) -> Result<(Vec<String>, Tally)> {
         let upto = if self.is_3_4() {
             self.applied..=log.last()
         } else {
-            picture.index..=picture.index
+            contents.index..=contents.index
         };
-        let (_, first) = self.switches.first().context("a release")?;
-        let mut judge = LogResolver::new(first, view, LEASE_TTL_MIN)?;
+        let (_, first) = self.switches.first().context("no version")?;
+        let mut resolver = LogResolver::new(first, view, LEASE_TTL_MIN)?;
         let mut nearest = None;
         for index in upto {
-            if self.feed(&mut judge, log, index)? {
-                return Ok((compare::prefix(&judge, picture)?, judge.tally));
+            if self.feed(&mut resolver, log, index)? {
+                return Ok((compare::prefix(&resolver, contents)?, resolver.tally));
             }
-            let found = compare::differences(&judge, picture)?;
+            let found = compare::differences(&resolver, contents)?;
             if found.is_empty() {
-                let found = reader_check::differences(dir, self.last_release(), log, &judge)?;
-                return Ok((found, judge.tally));
+                let found = reader_check::differences(dir, self.last_version(), log, &resolver)?;
+                return Ok((found, resolver.tally));
             }
             nearest.get_or_insert(found);
         }
-        Ok((nearest.context("no entry to compare at")?, judge.tally))
+        Ok((nearest.context("no entry to compare at")?, resolver.tally))
     }
 
     /// Resolves up to `upto`, each entry under the version that applied it. Returns true at a halt.
-    fn feed(&self, judge: &mut LogResolver, log: &Log, upto: u64) -> Result<bool> {
-        let mut fed = judge.state().position().index.0;
-        for (from, release) in &self.switches {
+    fn feed(&self, resolver: &mut LogResolver, log: &Log, upto: u64) -> Result<bool> {
+        let mut fed = resolver.state().position().index.0;
+        for (from, full_version) in &self.switches {
             if *from >= fed && *from <= upto && *from > 0 {
-                if feed(judge, log, &mut fed, *from)? {
+                if feed(resolver, log, &mut fed, *from)? {
                     return Ok(true);
                 }
-                judge.set_release(release)?;
+                resolver.set_version(full_version)?;
             }
         }
-        feed(judge, log, &mut fed, upto)
+        feed(resolver, log, &mut fed, upto)
     }
 }
 
-fn feed(judge: &mut LogResolver, log: &Log, fed: &mut u64, upto: u64) -> Result<bool> {
+fn feed(resolver: &mut LogResolver, log: &Log, fed: &mut u64, upto: u64) -> Result<bool> {
     let (from, to) = (usize::try_from(*fed)?, usize::try_from(upto)?);
     ensure!(log.entries.len() >= to, "the log ends before entry {to}");
     *fed = upto;
-    Ok(judge.feed_all(&log.entries[from..to])?.is_some())
+    Ok(resolver.feed_all(&log.entries[from..to])?.is_some())
 }

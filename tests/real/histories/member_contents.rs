@@ -151,21 +151,21 @@ impl MemberContents {
     /// Reads the database of a stopped member.
     pub(crate) fn of_database(data_dir: &Path) -> Result<Self> {
         let database = Database::read(&data_dir.join("member/snap/db"))?;
-        let mut picture = Self::default();
-        picture.read_keys(&database)?;
+        let mut contents = Self::default();
+        contents.read_keys(&database)?;
         for (_, lease) in database.bucket("lease")? {
             let lease = StoredLease::decode(lease)?;
-            picture
+            contents
                 .leases
                 .insert(lease.id, (lease.ttl, lease.remaining));
         }
-        picture.attach();
-        picture.read_auth(&database)?;
+        contents.attach();
+        contents.read_auth(&database)?;
         for (alarm, _) in database.bucket("alarm")? {
             let alarm = StoredAlarm::decode(alarm)?;
-            picture.alarms.insert((alarm.member, alarm.kind));
+            contents.alarms.insert((alarm.member, alarm.kind));
         }
-        Ok(picture)
+        Ok(contents)
     }
 
     fn read_keys(&mut self, database: &Database) -> Result<()> {
@@ -242,7 +242,7 @@ impl MemberContents {
         values: &BTreeMap<Bytes, Bytes>,
         history: &BTreeMap<i64, BTreeMap<Bytes, Option<Kv>>>,
     ) -> Result<Self> {
-        let mut picture = Self {
+        let mut contents = Self {
             revision: state.position().revision.0,
             compact: state.position().compact_revision.0,
             enabled: state.auth().is_enabled(),
@@ -270,16 +270,16 @@ impl MemberContents {
                 lease: meta.lease.0,
                 value: value.clone(),
             };
-            picture.keys.insert(Bytes::copy_from_slice(key), kv);
+            contents.keys.insert(Bytes::copy_from_slice(key), kv);
         }
-        ensure!(picture.keys.len() == values.len(), "more values than keys");
+        ensure!(contents.keys.len() == values.len(), "more values than keys");
         for (id, lease) in state.leases() {
-            picture
+            contents
                 .leases
                 .insert(id.0, (lease.ttl(), lease.remaining()));
             let keys: BTreeSet<Bytes> = lease.keys().map(Bytes::copy_from_slice).collect();
             if !keys.is_empty() {
-                picture.attached.insert(id.0, keys);
+                contents.attached.insert(id.0, keys);
             }
         }
         for (name, user) in state.auth().users() {
@@ -293,19 +293,19 @@ impl MemberContents {
                 no_password: user.login == Login::NoPassword,
                 password,
             };
-            picture.users.insert(name.clone(), user);
+            contents.users.insert(name.clone(), user);
         }
         for (name, role) in state.auth().roles() {
             let permissions = role.permissions().iter();
             let permissions = permissions.map(|p| (p.kind, p.key.clone(), p.range_end.clone()));
-            picture.roles.insert(name.clone(), permissions.collect());
+            contents.roles.insert(name.clone(), permissions.collect());
             let unordered = role
                 .unordered()
                 .iter()
                 .map(|key| (name.clone(), key.clone()));
-            picture.unordered.extend(unordered);
+            contents.unordered.extend(unordered);
         }
-        Ok(picture)
+        Ok(contents)
     }
 }
 

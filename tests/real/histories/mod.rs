@@ -7,7 +7,7 @@
 //! | [`inject`], [`injected_log`] | append requests directly to a member's WAL |
 //! | [`rpc`], [`clients`], [`client_history`] | send requests as clients, while leaders are killed |
 //! | [`wal`], [`bbolt`], [`member_contents`] | read the WAL and the database of a stopped member |
-//! | [`judge`], [`compare`] | resolve a log, and compare the result with the database |
+//! | [`log_resolver`], [`compare`] | resolve a log, and compare the result with the database |
 //! | [`cluster_pair`] | replicate a history to a standby with etcd-syncer |
 //! | [`standby_check`], [`logins`], [`secret_leaks`] | check the standby, and search all output for secrets |
 //! | [`replicate_log`] | replicate a recorded log deterministically |
@@ -30,8 +30,8 @@ mod generate;
 mod generate_txn;
 mod inject;
 mod injected_log;
-mod judge;
 mod large_value;
+mod log_resolver;
 mod logins;
 mod member_check;
 mod member_contents;

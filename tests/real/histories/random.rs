@@ -13,7 +13,7 @@ use crate::real::histories::client_history::Plan;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
 use crate::real::histories::injected_log;
-use crate::real::histories::judge::Tally;
+use crate::real::histories::log_resolver::Tally;
 use crate::real::histories::seeds::{Budget, setting};
 use crate::real::histories::shrink::shrink;
 
@@ -22,23 +22,23 @@ const ENTRIES: u64 = 500;
 const REQUESTS: u64 = 400;
 
 async fn raw_logs(version: Version, short: u64) -> Result<()> {
-    let mut bench = Injector::start(version).await?;
+    let mut injector = Injector::start(version).await?;
     let mut total = Tally::default();
     let mut logs = 0_u64;
     let (mut poison, mut undecided) = (0, 0);
     for seed in Budget::new(short) {
         let length = usize::try_from(setting("OPERATIONS").unwrap_or(ENTRIES))?;
-        let made = injected_log::make(&bench, seed, length)?;
+        let made = injected_log::make(&injector, seed, length)?;
         if setting("TRACE").is_some() {
-            injected_log::trace(&bench, &made.requests)?;
+            injected_log::trace(&injector, &made.requests)?;
         }
-        let (found, tally) = injected_log::check(&mut bench, &made.requests).await?;
+        let (found, tally) = injected_log::check(&mut injector, &made.requests).await?;
         if !found.is_empty() {
             println!(
                 "etcd {version}, log with seed {seed}:\n{}",
                 found.join("\n")
             );
-            return cut(&mut bench, seed, &made.requests).await;
+            return cut(&mut injector, seed, &made.requests).await;
         }
         total.add(&tally);
         logs += 1;
@@ -56,18 +56,21 @@ async fn raw_logs(version: Version, short: u64) -> Result<()> {
 }
 
 /// Minimizes a failing log, saves it, and returns an error.
-async fn cut(bench: &mut Injector, seed: u64, requests: &[Request]) -> Result<()> {
+async fn cut(injector: &mut Injector, seed: u64, requests: &[Request]) -> Result<()> {
     let short = shrink(requests, async |requests| {
-        Ok(!injected_log::check(bench, requests).await?.0.is_empty())
+        Ok(!injected_log::check(injector, requests).await?.0.is_empty())
     })
     .await?;
-    let (found, _) = injected_log::check(bench, &short).await?;
+    let (found, _) = injected_log::check(injector, &short).await?;
     let shown: Vec<String> = short.iter().map(injected_log::show).collect();
     println!("cut to {} entries:\n{}", short.len(), shown.join("\n"));
-    let path = failure_path(bench.release()?, &format!("{seed}-cut"));
-    if let Outcome::Applied { log, picture } = bench.apply(&short).await? {
-        let about = format!("Log of etcd {}, cut from seed {seed}.", bench.release()?);
-        Fixture::new(3, LEASE_TTL_MIN, &log, &picture).write(&path, &about)?;
+    let path = failure_path(injector.full_version()?, &format!("{seed}-cut"));
+    if let Outcome::Applied { log, contents } = injector.apply(&short).await? {
+        let about = format!(
+            "Log of etcd {}, cut from seed {seed}.",
+            injector.full_version()?
+        );
+        Fixture::new(3, LEASE_TTL_MIN, &log, &contents).write(&path, &about)?;
         println!("kept in {}", path.display());
     }
     bail!("seed {seed}:\n{}", found.join("\n"))
@@ -75,22 +78,24 @@ async fn cut(bench: &mut Injector, seed: u64, requests: &[Request]) -> Result<()
 
 /// Minimizes the log of a client history, if injecting it into a single member reproduces the
 /// failure.
-async fn cut_history(version: Version, seed: u64, log: &[Committed]) -> Result<Vec<String>> {
+async fn minimize_history(version: Version, seed: u64, log: &[Committed]) -> Result<Vec<String>> {
     let requests = log.iter().filter(|entry| entry.kind == 0);
     let requests = requests.filter_map(|entry| Request::decode(entry.data.clone()).ok());
     // Drop the attribute entries of member starts, which refer to the original members.
     let requests: Vec<Request> = requests
         .filter(|request| request.header.is_some() && request.cluster_member_attr_set.is_none())
         .collect();
-    let mut bench = Injector::start(version).await?;
-    if injected_log::check(&mut bench, &requests)
+    let mut injector = Injector::start(version).await?;
+    if injected_log::check(&mut injector, &requests)
         .await?
         .0
         .is_empty()
     {
-        return Ok(vec!["a member alone does not show it".to_owned()]);
+        return Ok(vec![
+            "a single member does not reproduce the failure".to_owned(),
+        ]);
     }
-    let shown = cut(&mut bench, seed, &requests).await;
+    let shown = cut(&mut injector, seed, &requests).await;
     Ok(vec![shown.map_or_else(
         |error| format!("{error:#}"),
         |()| String::new(),
@@ -107,18 +112,22 @@ async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) ->
         println!("{plan:?}");
         let report = plan.run().await.with_context(|| format!("seed {seed}"))?;
         count += 1;
-        requests += report.answers.values().sum::<u64>();
-        done += report.answers.get("done").copied().unwrap_or(0);
+        requests += report.responses.values().sum::<u64>();
+        done += report.responses.get("done").copied().unwrap_or(0);
         total.add(&report.tally);
         if !report.found.is_empty() {
-            let path = failure_path(&report.release, &seed.to_string());
-            let about = format!("Log of etcd {}, history with seed {seed}.", report.release);
-            let picture = &report.pictures[0];
-            Fixture::new(plan.members, LEASE_TTL_MIN, &report.log, picture).write(&path, &about)?;
+            let path = failure_path(&report.full_version, &seed.to_string());
+            let about = format!(
+                "Log of etcd {}, history with seed {seed}.",
+                report.full_version
+            );
+            let contents = &report.databases[0];
+            Fixture::new(plan.members, LEASE_TTL_MIN, &report.log, contents)
+                .write(&path, &about)?;
             wrong.push(format!("seed {seed}, kept in {}:", path.display()));
             wrong.extend(report.found);
             if plan.upgrades.is_empty() {
-                wrong.extend(cut_history(plan.version, seed, &report.log).await?);
+                wrong.extend(minimize_history(plan.version, seed, &report.log).await?);
             }
         }
     }
@@ -135,9 +144,9 @@ async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) ->
     Ok(())
 }
 
-pub(crate) fn failure_path(release: &str, seed: &str) -> PathBuf {
+pub(crate) fn failure_path(full_version: &str, seed: &str) -> PathBuf {
     let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("histories");
-    directory.join(format!("{release}-seed-{seed}.txt"))
+    directory.join(format!("{full_version}-seed-{seed}.txt"))
 }
 
 /// Prints the counts by request kind and outcome, only in a timed or verbose run.

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::harness::{Version, on};
-use crate::real::histories::cluster_pair::Pair;
+use crate::real::histories::cluster_pair::PairPlan;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::LEASE_TTL_MIN;
 use crate::real::histories::random::failure_path;
@@ -15,7 +15,7 @@ use crate::real::histories::seeds::{Budget, setting};
 
 const REQUESTS: u64 = 300;
 
-async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Result<()> {
+async fn pairs(version: Version, plan: fn(Version, u64, usize) -> PairPlan) -> Result<()> {
     let mut wrong = Vec::new();
     let mut sums: BTreeMap<String, usize> = BTreeMap::new();
     let mut add = |what: &str, count: usize| *sums.entry(what.to_owned()).or_default() += count;
@@ -47,21 +47,25 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Resul
         add("revisions compared", outcome.compared);
         add("keys", outcome.keys);
         add("snapshots", outcome.snapshots);
-        add("passwords not carried", outcome.not_carried);
+        add("passwords not replicated", outcome.not_carried);
         for note in &outcome.notes {
             add(note, 1);
         }
         let found: Vec<&String> = outcome.found.iter().chain(&report.found).collect();
         if !found.is_empty() {
-            let path = failure_path(&report.release, &format!("{seed}-pair"));
-            let about = format!("Log of etcd {}, history with seed {seed}.", report.release);
-            let (log, picture) = (&report.log, &report.pictures[0]);
-            Fixture::new(pair.history.members, LEASE_TTL_MIN, log, picture).write(&path, &about)?;
+            let path = failure_path(&report.full_version, &format!("{seed}-pair"));
+            let about = format!(
+                "Log of etcd {}, history with seed {seed}.",
+                report.full_version
+            );
+            let (log, contents) = (&report.log, &report.databases[0]);
+            Fixture::new(pair.history.members, LEASE_TTL_MIN, log, contents)
+                .write(&path, &about)?;
             let mut lines = vec![format!("seed {seed}, kept in {}:", path.display())];
             lines.extend(found.into_iter().cloned());
             println!("{}", lines.join("\n"));
             let cut = replicate_log::minimize(version, pair.to, seed, &report.log).await;
-            lines.extend(cut.unwrap_or_else(|error| vec![format!("not cut down: {error:#}")]));
+            lines.extend(cut.unwrap_or_else(|error| vec![format!("not minimized: {error:#}")]));
             wrong.extend(lines);
         }
     }
@@ -75,7 +79,7 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_are_replicated() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
-        Box::pin(pairs(version, Pair::new)).await
+        Box::pin(pairs(version, PairPlan::new)).await
     })
     .await
 }
@@ -88,7 +92,7 @@ async fn histories_of_an_unknown_patch_version_are_replicated() -> Result<()> {
         if version == Version::V3_4 {
             return Ok(());
         }
-        Box::pin(pairs(version, Pair::of_unknown_patch)).await
+        Box::pin(pairs(version, PairPlan::of_unknown_patch)).await
     })
     .await
 }
@@ -104,12 +108,15 @@ async fn every_recorded_log_is_replicated() -> Result<()> {
         let name = path.file_stem().and_then(|name| name.to_str());
         let name = name.context("a name")?;
         let mut words = name.split('-');
-        let mut release = || {
+        let mut next_version = || {
             let minor = words.find(|word| *word != "to");
             let mut all = Version::ALL.into_iter();
             all.find(|version| minor == Some(version.minor()))
         };
-        let (from, to) = (release().context("a release")?, release().context("two")?);
+        let (from, to) = (
+            next_version().context("no first version")?,
+            next_version().context("no second version")?,
+        );
         let requests = replicate_log::requests(&Fixture::read(&path)?.log);
         ensure!(!requests.is_empty(), "{name} has no entries");
         let (found, _, _) = Box::pin(replicate_log::differences(from, to, &requests)).await?;

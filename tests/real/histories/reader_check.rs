@@ -12,17 +12,17 @@ use etcd_syncer::snapshot::{self, DbFile};
 use etcd_syncer::source::files::offline::committed;
 
 use crate::real::histories::compare;
-use crate::real::histories::judge::{LogResolver, rules};
+use crate::real::histories::log_resolver::{LogResolver, rules};
 use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::wal::Log;
 
 /// Reads a stopped member's WAL and database with etcd-syncer's readers, and returns the
-/// differences from `log` and `judge`.
+/// differences from `log` and `resolver`.
 pub(crate) fn differences(
     dir: &Path,
-    release: &str,
+    full_version: &str,
     log: &Log,
-    judge: &LogResolver,
+    resolver: &LogResolver,
 ) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let wal = wal::Wal::open(wal::locate(dir)?)?;
@@ -30,14 +30,14 @@ pub(crate) fn differences(
     let entries: Vec<_> = entries.collect::<Result<_>>()?;
     if entries != log.entries {
         found.push(format!(
-            "the program reads {} entries, not {}",
+            "etcd-syncer reads {} entries, not {}",
             entries.len(),
             log.entries.len()
         ));
     }
     if wal.commit().0 != log.commit {
         found.push(format!(
-            "the program reads commit {}, not {}",
+            "etcd-syncer reads commit {}, not {}",
             wal.commit(),
             log.commit
         ));
@@ -47,38 +47,38 @@ pub(crate) fn differences(
     let settings = ResolverSettings {
         digest_key: DigestKey::new(&[1; 32]),
         lease_ttl_min: 0,
-        rules: rules(release)?,
+        rules: rules(full_version)?,
         voters: 1,
     };
     let digests = snapshot::digests(&file, &contents.keys, &settings.digest_key)?;
     let state = contents.primary_state(settings, |place, _| digests[place]);
-    let values: BTreeMap<Bytes, Bytes> = judge.values().clone();
+    let values: BTreeMap<Bytes, Bytes> = resolver.values().clone();
     ensure!(
         values.len() == contents.keys.len(),
         "keys of the database: {}",
         contents.keys.len()
     );
     let mut read = MemberContents::of_state(&state, &values, &BTreeMap::new())?;
-    read.history.clone_from(&judge.picture()?.history);
-    let differences = compare::differences(judge, &read)?;
+    read.history.clone_from(&resolver.contents()?.history);
+    let differences = compare::differences(resolver, &read)?;
     found.extend(
         differences
             .into_iter()
-            .map(|line| format!("by the program: {line}")),
+            .map(|line| format!("etcd-syncer's reader: {line}")),
     );
     // The database only reveals re-puts above the compact revision.
-    let compact = judge.state().position().compact_revision;
+    let compact = resolver.state().position().compact_revision;
     let reputs = |of: &etcd_syncer::pipeline::resolve::PrimaryState| -> Vec<_> {
         let reputs = of.reputs().filter(|(revision, _)| *revision > compact);
         reputs
             .map(|(revision, keys)| (revision, keys.map(<[u8]>::to_vec).collect::<Vec<_>>()))
             .collect()
     };
-    if reputs(&state) != reputs(judge.state()) {
+    if reputs(&state) != reputs(resolver.state()) {
         found.push(format!(
             "deleted and put: {:?}, {:?}",
             reputs(&state),
-            reputs(judge.state())
+            reputs(resolver.state())
         ));
     }
     Ok(found)

@@ -8,12 +8,13 @@ use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
 use etcd_syncer::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::harness::{Cluster, Syncer, Version};
-use crate::real::histories::cluster_pair::{wait_cluster_version, wait_replicated};
+use crate::harness::{PATIENCE, Syncer, Version};
+use crate::real::histories::cluster_pair::wait_replicated;
 use crate::real::histories::fixture::Fixture;
-use crate::real::histories::inject::{FLAGS, Injector, LEASE_TTL_MIN};
-use crate::real::histories::judge::{LogResolver, View};
+use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, cluster_builder};
+use crate::real::histories::log_resolver::{LogResolver, View};
 use crate::real::histories::member_contents::MemberContents;
+use crate::real::histories::member_metrics::wait_cluster_version;
 use crate::real::histories::random::failure_path;
 use crate::real::histories::secret_leaks::SYNCER_PASSWORD;
 use crate::real::histories::shrink::shrink;
@@ -21,8 +22,7 @@ use crate::real::histories::standby_check::{self, AuthReport};
 use crate::real::histories::wal::Log;
 
 /// The time limit for minimizing a log.
-const CUT_WITHIN: Duration = Duration::from_secs(300);
-const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const MINIMIZE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The requests of a log, except for those that members propose when they start.
 pub(crate) fn requests(log: &[Committed]) -> Vec<Request> {
@@ -40,51 +40,52 @@ pub(crate) async fn differences(
     to: Version,
     requests: &[Request],
 ) -> Result<(Vec<String>, Vec<Committed>, MemberContents)> {
-    let standby = Cluster::builder(to).log_level("error");
-    let mut standby = standby.extra_args(FLAGS).start().await?;
+    let mut standby = cluster_builder(to).start().await?;
     let builder = Syncer::builder(&standby, &standby)?;
     let url = builder.peer_url();
-    let bench = Injector::start_with(from, Some(&url));
-    let (bench, ready) = tokio::join!(bench, wait_cluster_version(&standby, to));
-    let (mut bench, ()) = (bench?, ready?);
-    let last = match bench.serve(requests).await? {
+    let injector = Injector::start_with(from, Some(&url));
+    let (injector, ready) = tokio::join!(injector, wait_cluster_version(&standby, to));
+    let (mut injector, ()) = (injector?, ready?);
+    let last = match injector.serve(requests).await? {
         Ok(last) => last,
         Err(_crash) => return Ok((Vec::new(), Vec::new(), MemberContents::default())),
     };
     let mut syncer = builder
-        .primary_peer_urls(bench.cluster().peer_urls())
+        .primary_peer_urls(injector.cluster().peer_urls())
         .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD)
         .spawn()?;
     wait_replicated(&mut syncer, last, false).await?;
     syncer.respawn()?;
-    wait_replicated(&mut syncer, last, false).await?;
-    // Users, if there are any, are reconciled after that point.
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    let status = wait_replicated(&mut syncer, last, false).await?;
+    // The status shows users only once the new process has reconciled them.
+    let has_users = requests
+        .iter()
+        .any(|request| request.auth_user_add.is_some());
+    let status = wait_replicated(&mut syncer, last, has_users).await?;
     syncer.terminate()?;
-    syncer.wait_exit(STOPPED_WITHIN).await?;
-    tokio::time::sleep(Duration::from_millis(250)).await;
+    syncer.wait_exit(PATIENCE).await?;
     standby.stop(0).await?;
-    let (release, dir) = (bench.release()?.to_owned(), bench.stop().await?);
-    let (log, picture) = (Log::read(&dir)?.entries, MemberContents::of_database(&dir)?);
+    let (full_version, dir) = (injector.full_version()?.to_owned(), injector.stop().await?);
+    let (log, contents) = (Log::read(&dir)?.entries, MemberContents::of_database(&dir)?);
     let theirs = MemberContents::of_database(standby.data_dir(0)?)?;
-    let mut judge = LogResolver::new(&release, View::Voters(1), LEASE_TTL_MIN)?;
-    let (_, mut found) = standby_check::check_each_revision(&mut judge, &log, &theirs)?;
-    let is_clear = judge.tally.halts.is_empty() && judge.tally.disagreements.is_empty();
+    let mut resolver = LogResolver::new(&full_version, View::Voters(1), LEASE_TTL_MIN)?;
+    let (_, mut found) = standby_check::check_each_revision(&mut resolver, &log, &theirs)?;
+    let is_clear = resolver.tally.halts.is_empty() && resolver.tally.disagreements.is_empty();
     if is_clear && status["phase"] == "streaming" && status["standby_users"].is_object() {
-        let told = AuthReport::of(&status)?;
+        let reported = AuthReport::of(&status)?;
         let own_hashes = from == Version::V3_4;
-        let ours = judge.picture()?;
+        let ours = resolver.contents()?;
         found.extend(standby_check::differences(
-            &ours, &theirs, &told, own_hashes,
+            &ours, &theirs, &reported, own_hashes,
         ));
-        for (name, user) in judge.state().auth().users() {
-            if user.password.is_empty_plaintext() && !told.not_carried.contains_key(name) {
-                found.push(format!("user {name} gets in without a password: not named"));
+        for (name, user) in resolver.state().auth().users() {
+            if user.password.is_empty_plaintext() && !reported.not_carried.contains_key(name) {
+                found.push(format!(
+                    "user {name} has an empty password, which is not reported"
+                ));
             }
         }
     }
-    Ok((found, log, picture))
+    Ok((found, log, contents))
 }
 
 /// If the log reproduces its failure here, minimizes it within the time limit and saves it. Returns
@@ -97,18 +98,21 @@ pub(crate) async fn minimize(
 ) -> Result<Vec<String>> {
     let whole = requests(log);
     if differences(from, to, &whole).await?.0.is_empty() {
-        return Ok(vec!["a member alone does not show it".to_owned()]);
+        return Ok(vec![
+            "a single member does not reproduce the failure".to_owned(),
+        ]);
     }
     let started = Instant::now();
     let short = shrink(&whole, async |some| {
-        Ok(started.elapsed() < CUT_WITHIN && !differences(from, to, some).await?.0.is_empty())
+        Ok(started.elapsed() < MINIMIZE_TIME_MAX
+            && !differences(from, to, some).await?.0.is_empty())
     })
     .await?;
-    let (mut found, log, picture) = differences(from, to, &short).await?;
+    let (mut found, log, contents) = differences(from, to, &short).await?;
     ensure!(!log.is_empty(), "the member crashed");
     let path = failure_path(from.minor(), &format!("{seed}-pair-cut"));
     let about = format!("Log of etcd {from} to {to}, cut from seed {seed}.");
-    Fixture::new(1, LEASE_TTL_MIN, &log, &picture).write(&path, &about)?;
+    Fixture::new(1, LEASE_TTL_MIN, &log, &contents).write(&path, &about)?;
     let kept = format!("cut to {} entries, kept in {}", short.len(), path.display());
     found.insert(0, kept);
     Ok(found)

@@ -111,31 +111,31 @@ pub(crate) fn is_absent(key: &str) -> Compare {
 }
 
 /// A request that can be an operation of a transaction or an entry of its own.
-pub(crate) trait Ask: Sized {
+pub(crate) trait IntoRequest: Sized {
     fn op(self) -> RequestOp;
-    fn ask(self) -> Request;
+    fn into_request(self) -> Request;
 }
 
-macro_rules! ask {
+macro_rules! impl_into_request {
     ($message:ident, $variant:ident, $field:ident) => {
-        impl Ask for etcdpb::$message {
+        impl IntoRequest for etcdpb::$message {
             fn op(self) -> RequestOp {
                 RequestOp {
                     request: Some(Inner::$variant(self)),
                 }
             }
 
-            fn ask(self) -> Request {
+            fn into_request(self) -> Request {
                 request!($field, self)
             }
         }
     };
 }
 
-ask!(PutRequest, RequestPut, put);
-ask!(DeleteRangeRequest, RequestDeleteRange, delete_range);
-ask!(RangeRequest, RequestRange, range);
-ask!(TxnRequest, RequestTxn, txn);
+impl_into_request!(PutRequest, RequestPut, put);
+impl_into_request!(DeleteRangeRequest, RequestDeleteRange, delete_range);
+impl_into_request!(RangeRequest, RequestRange, range);
+impl_into_request!(TxnRequest, RequestTxn, txn);
 
 pub(crate) fn compact(revision: i64) -> Request {
     let physical = true;

@@ -22,7 +22,7 @@ pub(crate) struct Connection(Channel);
 
 /// The outcome of a request.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Done(Bytes),
     /// The member rejected the request, with this message.
     Refused(String),
@@ -37,7 +37,7 @@ impl Connection {
         Ok(Self(endpoint.connect_lazy()))
     }
 
-    pub(crate) async fn send(&self, request: &Request, token: Option<&str>) -> Result<Answer> {
+    pub(crate) async fn send(&self, request: &Request, token: Option<&str>) -> Result<Response> {
         let (path, body) = call(request)?;
         self.call(path, body, token).await
     }
@@ -47,7 +47,7 @@ impl Connection {
         path: &'static str,
         body: Bytes,
         token: Option<&str>,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         let mut request = tonic::Request::new(body);
         if let Some(token) = token {
             let token = AsciiMetadataValue::try_from(token)?;
@@ -62,9 +62,11 @@ impl Connection {
         };
         let response = tokio::time::timeout(WITHIN, exchange).await;
         Ok(match response {
-            Ok(Ok(response)) => Answer::Done(response.into_inner()),
-            Ok(Err(status)) if is_certain(&status) => Answer::Refused(status.message().to_owned()),
-            Ok(Err(_)) | Err(_) => Answer::Unknown,
+            Ok(Ok(response)) => Response::Done(response.into_inner()),
+            Ok(Err(status)) if is_certain(&status) => {
+                Response::Refused(status.message().to_owned())
+            }
+            Ok(Err(_)) | Err(_) => Response::Unknown,
         })
     }
 }

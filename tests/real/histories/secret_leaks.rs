@@ -44,7 +44,7 @@ pub(crate) fn of_standby(data_dir: &Path, shown: &mut CollectedOutput) -> Result
             ours.extend_from_slice(&record);
         }
     }
-    anyhow::ensure!(!ours.is_empty(), "the standby has no record of ours");
+    anyhow::ensure!(!ours.is_empty(), "the standby has no checkpoint");
     shown.insert("our keys".to_owned(), ours);
     Ok(())
 }

@@ -14,7 +14,7 @@ use etcd_syncer::replica::Signal;
 use serde_json::Value;
 
 use crate::harness::ledger;
-use crate::real::histories::judge::LogResolver;
+use crate::real::histories::log_resolver::LogResolver;
 use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret, User};
 use crate::real::histories::secret_leaks::SYNCER_USER;
 
@@ -57,7 +57,7 @@ impl AuthReport {
 pub(crate) fn differences(
     primary: &MemberContents,
     standby: &MemberContents,
-    told: &AuthReport,
+    reported: &AuthReport,
     own_hashes: bool,
 ) -> Vec<String> {
     let mut found = Vec::new();
@@ -75,16 +75,16 @@ pub(crate) fn differences(
         .filter(|(name, _)| *name != SYNCER_USER)
     {
         let there = standby.users.get(name);
-        let is_carried = !told.not_carried.contains_key(name);
-        if let (true, Some(there)) = (is_carried, there) {
+        let is_replicated = !reported.not_carried.contains_key(name);
+        if let (true, Some(there)) = (is_replicated, there) {
             found.extend(password(name, user, there, own_hashes));
         }
     }
     let ours = standby.users.get(SYNCER_USER);
     if ours.is_none_or(|user| !user.roles.iter().any(|role| role == "root")) {
-        found.push("our user is not root".to_owned());
+        found.push("etcd-syncer's user lacks role root".to_owned());
     }
-    let (a, b) = (roles(primary, Some(told)), roles(standby, None));
+    let (a, b) = (roles(primary, Some(reported)), roles(standby, None));
     each(&mut found, "role", &a, &b);
     if primary.enabled != standby.enabled {
         found.push(format!(
@@ -153,7 +153,7 @@ fn known(found: &mut Vec<String>, primary: &MemberContents, standby: &Content) {
 /// the index in that revision's checkpoint. Returns the number of revisions compared, and the
 /// differences.
 pub(crate) fn check_each_revision(
-    judge: &mut LogResolver,
+    resolver: &mut LogResolver,
     log: &[Committed],
     standby: &MemberContents,
 ) -> Result<(usize, Vec<String>)> {
@@ -174,17 +174,17 @@ pub(crate) fn check_each_revision(
         if *revision < standby.compact || !is_whole {
             continue;
         }
-        let fed = usize::try_from(judge.state().position().index.0)?;
+        let fed = usize::try_from(resolver.state().position().index.0)?;
         let upto = usize::try_from(checkpoint.index.0)?;
         ensure!(upto <= log.len(), "the checkpoint is ahead of the log");
-        if fed < upto && judge.feed_all(&log[fed..upto])?.is_some() {
+        if fed < upto && resolver.feed_all(&log[fed..upto])?.is_some() {
             // The caller checks how etcd-syncer handled the undecidable entry.
             break;
         }
-        if judge.tally.disagreements.contains_key("FormerRecord") {
+        if resolver.tally.disagreements.contains_key("FormerRecord") {
             break;
         }
-        let ours = judge.picture()?;
+        let ours = resolver.contents()?;
         let mut found = Vec::new();
         keys(&mut found, &ours, &there);
         known(&mut found, &ours, &there);
@@ -203,8 +203,8 @@ pub(crate) fn check_each_revision(
 }
 
 /// Each user's roles and `no_password` option.
-fn users(picture: &MemberContents) -> BTreeMap<String, (Vec<String>, bool)> {
-    let users = picture
+fn users(contents: &MemberContents) -> BTreeMap<String, (Vec<String>, bool)> {
+    let users = contents
         .users
         .iter()
         .filter(|(name, _)| *name != SYNCER_USER);
@@ -221,19 +221,19 @@ fn password(name: &str, primary: &User, standby: &User, own_hashes: bool) -> Opt
     let is_hash = |hash: &Bytes| hash.starts_with(b"$2");
     // A user who cannot log in to the primary has an unusable password on the standby. 3.4 stores a
     // password even for a `no_password` user.
-    let is_nobodys = primary.no_password || (a.is_empty() && is_hash(b));
+    let is_unusable = primary.no_password || (a.is_empty() && is_hash(b));
     let is_another = own_hashes && is_hash(a) && is_hash(b);
-    (a != b && !is_nobodys && !is_another).then(|| format!("user {name}: another password"))
+    (a != b && !is_unusable && !is_another).then(|| format!("user {name}: another password"))
 }
 
 /// The access that each role grants. Permissions of the root role are ignored, as it allows
 /// everything.
 fn roles(
-    picture: &MemberContents,
+    contents: &MemberContents,
     without: Option<&AuthReport>,
 ) -> BTreeMap<String, BTreeMap<(Bytes, Bytes), u8>> {
     let mut all = BTreeMap::new();
-    for (name, permissions) in &picture.roles {
+    for (name, permissions) in &contents.roles {
         let allowed: &mut BTreeMap<_, u8> = all.entry(name.clone()).or_default();
         let (mut kinds, is_root) = (permissions.iter(), name == "root");
         kinds
@@ -248,7 +248,7 @@ fn roles(
                 };
                 let shown = |bytes: &Bytes| bytes.escape_ascii().to_string();
                 let place = (name.clone(), shown(key), shown(end));
-                if without.is_none_or(|told| !told.permissions.contains(&place)) {
+                if without.is_none_or(|reported| !reported.permissions.contains(&place)) {
                     *allowed.entry((key.clone(), end.clone())).or_default() |= bits;
                 }
             });

@@ -81,23 +81,24 @@ pub(crate) struct LogResolver {
     values: BTreeMap<Bytes, Bytes>,
     history: BTreeMap<i64, BTreeMap<Bytes, Option<Kv>>>,
     /// For each revision, the index of the entry that created it.
-    pub(crate) made_by: BTreeMap<i64, u64>,
+    pub(crate) entry_of_revision: BTreeMap<i64, u64>,
     /// For each index, the revision, compact revision and auth revision after that entry.
     pub(crate) marks: BTreeMap<u64, (i64, i64, u64)>,
     pub(crate) tally: Tally,
 }
 
-pub(crate) fn rules(release: &str) -> Result<Rules> {
-    let version = Version::parse(release).with_context(|| format!("{release} is no release"))?;
+pub(crate) fn rules(full_version: &str) -> Result<Rules> {
+    let version =
+        Version::parse(full_version).with_context(|| format!("{full_version} is not a version"))?;
     Ok(Rules::of(version)?)
 }
 
 impl LogResolver {
-    pub(crate) fn new(release: &str, view: View, lease_ttl_min: i64) -> Result<Self> {
+    pub(crate) fn new(full_version: &str, view: View, lease_ttl_min: i64) -> Result<Self> {
         let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
             lease_ttl_min,
-            rules: rules(release)?,
+            rules: rules(full_version)?,
             voters: match view {
                 View::Voters(voters) => voters,
                 View::Member(_) => 3,
@@ -106,10 +107,10 @@ impl LogResolver {
         Ok(Self {
             state: PrimaryState::new(settings, Position::START),
             view,
-            stores_remaining: stores_remaining(release),
+            stores_remaining: stores_remaining(full_version),
             values: BTreeMap::new(),
             history: BTreeMap::new(),
-            made_by: BTreeMap::new(),
+            entry_of_revision: BTreeMap::new(),
             marks: BTreeMap::new(),
             tally: Tally::default(),
         })
@@ -125,20 +126,20 @@ impl LogResolver {
     }
 
     /// Switches to the rules of another version.
-    pub(crate) fn set_release(&mut self, release: &str) -> Result<()> {
-        self.state.set_rules(rules(release)?);
-        self.stores_remaining = stores_remaining(release);
+    pub(crate) fn set_version(&mut self, full_version: &str) -> Result<()> {
+        self.state.set_rules(rules(full_version)?);
+        self.stores_remaining = stores_remaining(full_version);
         Ok(())
     }
 
-    pub(crate) fn picture(&self) -> Result<MemberContents> {
+    pub(crate) fn contents(&self) -> Result<MemberContents> {
         MemberContents::of_state(&self.state, &self.values, &self.history)
     }
 
-    /// True if the next entry has a different result under `release` than under the newest known
-    /// version.
-    pub(crate) fn is_doubtful(&self, release: &str, next: &Committed) -> Result<bool> {
-        let own = Version::parse(release).context("no release")?;
+    /// True if the next entry has a different result under `full_version` than under the newest
+    /// known version.
+    pub(crate) fn is_doubtful(&self, full_version: &str, next: &Committed) -> Result<bool> {
+        let own = Version::parse(full_version).context("no version")?;
         let newest = Version::new(3, 7, 0).last_known().context("no 3.7")?;
         let mut both = self.clone();
         both.state.set_candidate_versions(&[own, newest])?;
@@ -248,7 +249,7 @@ impl LogResolver {
         }
         if step == 1 {
             self.history.insert(revision, touched);
-            self.made_by.insert(revision, entry.index.0);
+            self.entry_of_revision.insert(revision, entry.index.0);
         }
         let compact = resolved.compact_revision.0;
         let auth = self.state.auth().revision();
@@ -258,8 +259,8 @@ impl LogResolver {
 }
 
 /// Before 3.6, etcd only stores the remaining TTL if a flag enables it.
-fn stores_remaining(release: &str) -> bool {
-    !release.starts_with("3.4.") && !release.starts_with("3.5.")
+fn stores_remaining(full_version: &str) -> bool {
+    !full_version.starts_with("3.4.") && !full_version.starts_with("3.5.")
 }
 
 /// Whether the member with this id proposed the entry.
