@@ -27,12 +27,12 @@ fn setup() -> Setup {
     }
 }
 
-fn way(events: &[(usize, Event)]) -> FaultyConnection {
+fn faulty(events: &[(usize, Event)]) -> FaultyConnection {
     FaultyConnection::new(FakeStandby::new(), Counted::Writes, events.iter().copied())
 }
 
-async fn merging(way: FaultyConnection) -> Process {
-    Process::begin_merging(way, setup(), Duration::ZERO).await
+async fn merging(connection: FaultyConnection) -> Process {
+    Process::begin_merging(connection, setup(), Duration::ZERO).await
 }
 
 /// `count` puts that cycle through `keys` keys.
@@ -48,16 +48,16 @@ async fn only_writes_by_other_clients_end_the_alignment() {
     let leased = [grant(1), put("one", "", 1), put("two", "", 1)];
     let requests = puts(10, 10).chain(leased).chain(puts(1_510, 10));
     let primary = Primary::new(log(requests), &[DATABASE]);
-    let way = way(&[]);
-    let mut process = Process::begin(way.clone(), setup()).await;
+    let connection = faulty(&[]);
+    let mut process = Process::begin(connection.clone(), setup()).await;
     process.stream(primary.entries(RaftIndex(0), SEEN)).await;
     drop(process);
-    let marked = resync::mark_for_resync(&mut way.clone(), STREAM, None)
+    let marked = resync::mark_for_resync(&mut connection.clone(), STREAM, None)
         .await
         .unwrap();
     assert!(marked.is_aligned());
 
-    let mut process = Process::begin(way.clone(), setup()).await;
+    let mut process = Process::begin(connection.clone(), setup()).await;
     process.install(primary.database(DATABASE)).await;
     assert!(process.checkpoint().is_aligned());
     process.stream(Vec::new()).await;
@@ -68,7 +68,7 @@ async fn only_writes_by_other_clients_end_the_alignment() {
     );
 
     for _ in 0..1_100 {
-        way.keys.state().put(b"theirs", b"");
+        connection.keys.state().put(b"theirs", b"");
     }
     let rest = primary.entries(RaftIndex(DATABASE), DATABASE + 10);
     process.stream(rest).await;
@@ -84,11 +84,11 @@ async fn oversized_revision_in_a_snapshot_shifts_no_other_revision() {
     let requests = puts(5, 5).chain([large]).chain(puts(60, 10));
     let primary = Primary::new(log(requests), &[DATABASE]);
     let standby = FakeStandby::new().request_bytes(1_500);
-    let way = FaultyConnection::new(standby, Counted::Writes, []);
-    let mut process = Process::begin(way.clone(), setup()).await;
+    let connection = FaultyConnection::new(standby, Counted::Writes, []);
+    let mut process = Process::begin(connection.clone(), setup()).await;
     process.stream(primary.entries(RaftIndex(0), SEEN)).await;
     process.install(primary.database(DATABASE)).await;
-    let standby = way.keys.state();
+    let standby = connection.keys.state();
     let known = primary.last().state.keys();
     let moved = known.filter(|(key, meta)| standby.keys[*key].modified != meta.modified.0);
     let moved: Vec<_> = moved.map(|(key, _)| String::from_utf8_lossy(key)).collect();
@@ -102,12 +102,12 @@ async fn snapshot_does_not_wait_for_padding_revisions() {
     const SEEN: u64 = 6_000;
     const DATABASE: u64 = SEEN + 300;
     let primary = Primary::new(log(puts(6_300, 30)), &[DATABASE]);
-    let mut process = merging(way(&[])).await;
+    let mut process = merging(faulty(&[])).await;
     let seen = primary.entries(RaftIndex(0), SEEN);
     process.stream_last(seen).await;
     let view = process.shown.follow.borrow().clone();
-    let owed = view.primary_revision.0 - view.standby_revision;
-    assert!(owed > 5_000, "{owed}");
+    let missing = view.primary_revision.0 - view.standby_revision;
+    assert!(missing > 5_000, "{missing}");
     process.install(primary.database(DATABASE)).await;
     assert!(process.checkpoint().is_aligned());
     let installed = process.shown.install.borrow().clone().unwrap();
@@ -117,7 +117,7 @@ async fn snapshot_does_not_wait_for_padding_revisions() {
 /// A promotion uses this index to report that the standby is incomplete.
 #[tokio::test(start_paused = true)]
 async fn emptied_standby_records_its_previous_index() {
-    let mut process = Process::begin(way(&[]), setup()).await;
+    let mut process = Process::begin(faulty(&[]), setup()).await;
     process.stream(log(puts(10, 10))).await;
     process.replica.reset_to_log_start().await.unwrap();
     for (sent, held_before) in [(0..4, 10), (4..10, 0)] {
@@ -135,50 +135,50 @@ async fn emptied_standby_records_its_previous_index() {
 #[tokio::test(start_paused = true)]
 async fn keys_with_leases_are_merged_when_many_entries_wait() {
     let leased = (0..3_000).map(|number| put(&number.to_string(), "", 1));
-    let way = way(&[]);
-    let mut process = merging(way.clone()).await;
+    let connection = faulty(&[]);
+    let mut process = merging(connection.clone()).await;
     process
         .stream(log([grant(1)].into_iter().chain(leased)))
         .await;
-    let writes = way.call_names();
+    let writes = connection.call_names();
     let transactions = writes.iter().filter(|name| **name == "transaction");
     let transactions = transactions.count();
     assert!(transactions < 2_100, "{transactions}");
-    let strayed = process.shown.follow.borrow().misaligned_leased_keys;
-    assert!((900..1_500).contains(&strayed), "{strayed}");
+    let misaligned = process.shown.follow.borrow().misaligned_leased_keys;
+    assert!((900..1_500).contains(&misaligned), "{misaligned}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn padding_can_be_stopped_while_the_standby_is_unresponsive() {
     let entries = || log(puts(700, 700));
-    let undisturbed = way(&[]);
+    let undisturbed = faulty(&[]);
     let mut process = merging(undisturbed.clone()).await;
     let end = process.stream_until(entries(), sleep(Duration::from_secs(1)));
     assert!(matches!(end.await, FollowEnd::Stopped));
     let writes = undisturbed.call_names();
-    let paying = writes.iter().position(|name| *name == "raise").unwrap();
+    let padding_call = writes.iter().position(|name| *name == "raise").unwrap();
 
-    let way = way(&[(paying, Event::Crash(false))]);
-    let silent = way.crash_token();
-    let mut process = merging(way).await;
+    let connection = faulty(&[(padding_call, Event::Crash(false))]);
+    let silent = connection.crash_token();
+    let mut process = merging(connection).await;
     let end = process.stream_until(entries(), silent.cancelled());
     let end = timeout(STUCK, end).await.unwrap();
     assert!(matches!(end, FollowEnd::Stopped), "{end}");
 }
 
-fn ask_for_comparison(way: &FaultyConnection) {
+fn ask_for_comparison(connection: &FaultyConnection) {
     let key = reserved::repair_key(STREAM);
-    way.keys.state().put(&key, b"");
+    connection.keys.state().put(&key, b"");
 }
 
 #[tokio::test(start_paused = true)]
 async fn repair_can_be_stopped_while_the_standby_is_unresponsive() {
     // Write 0 is the first contact.
-    let way = way(&[(1, Event::Crash(false))]);
-    let silent = way.crash_token();
-    let mut process = Process::begin_checking(way.clone(), setup()).await;
-    way.keys.state().put(b"theirs", b"");
-    ask_for_comparison(&way);
+    let connection = faulty(&[(1, Event::Crash(false))]);
+    let silent = connection.crash_token();
+    let mut process = Process::begin_checking(connection.clone(), setup()).await;
+    connection.keys.state().put(b"theirs", b"");
+    ask_for_comparison(&connection);
     let end = process.stream_until(Vec::new(), silent.cancelled());
     let end = timeout(STUCK, end).await.unwrap();
     assert!(matches!(end, FollowEnd::StoppedInFlight), "{end}");
@@ -188,54 +188,54 @@ async fn repair_can_be_stopped_while_the_standby_is_unresponsive() {
 #[tokio::test(start_paused = true)]
 async fn key_that_expires_during_a_repair_is_restored() {
     // Writes 0 to 2 are two first contacts and one entry.
-    let way = way(&[(3, Event::Lost(false))]);
-    let mut process = Process::begin(way.clone(), setup()).await;
+    let connection = faulty(&[(3, Event::Lost(false))]);
+    let mut process = Process::begin(connection.clone(), setup()).await;
     process.stream(log([put("a", "1", 0)])).await;
-    let mut process = Process::begin_checking(way.clone(), setup()).await;
-    if let Some(kept) = way.keys.state().keys.get_mut(&b"a"[..]) {
+    let mut process = Process::begin_checking(connection.clone(), setup()).await;
+    if let Some(kept) = connection.keys.state().keys.get_mut(&b"a"[..]) {
         kept.lease = LeaseId(7);
     }
-    ask_for_comparison(&way);
+    ask_for_comparison(&connection);
     let ending = async {
-        while way.events_left() > 0 {
+        while connection.events_left() > 0 {
             sleep(Duration::from_millis(1)).await;
         }
-        way.keys.state().delete(b"a");
+        connection.keys.state().delete(b"a");
         sleep(Duration::from_secs(1)).await;
     };
     let end = process.stream_until(Vec::new(), ending).await;
     assert!(matches!(end, FollowEnd::Stopped), "{end}");
-    let state = way.keys.state();
+    let state = connection.keys.state();
     let kept = &state.keys[&b"a"[..]];
     assert_eq!((&*kept.value, kept.lease), (&b"1"[..], LeaseId(0)));
 }
 
 /// An instance with the default replay limit, whose standby takes 20 ms per transaction.
 async fn with_slow_standby() -> Process {
-    let mut way = way(&[]);
-    (way.delay, way.chain_len_max) = (Duration::from_millis(20), 1);
-    Process::begin_with_limit(way, setup(), ReplayLimit::Auto).await
+    let mut connection = faulty(&[]);
+    (connection.delay, connection.chain_len_max) = (Duration::from_millis(20), 1);
+    Process::begin_with_limit(connection, setup(), ReplayLimit::Auto).await
 }
 
 #[tokio::test(start_paused = true)]
 async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
-    for (entries, earned, is_merged) in [
+    for (entries, allowance, is_merged) in [
         (45, 0, false),
         (90, 0, true),
         (400, 9, false),
         (400, 7, true),
     ] {
         let (mut process, started) = (with_slow_standby().await, Instant::now());
-        let earned = Duration::from_secs(earned);
-        let deadline = Some((started + earned).into_std());
+        let allowance = Duration::from_secs(allowance);
+        let deadline = Some((started + allowance).into_std());
         process.shown.replay_deadline.send_replace(deadline);
         process.stream_last(log(puts(entries, entries))).await;
-        let run = format!("{entries} entries, {earned:?}: {:?}", started.elapsed());
+        let run = format!("{entries} entries, {allowance:?}: {:?}", started.elapsed());
         // Ignore the first few revisions, which a new standby's first checkpoint always shifts.
         let merged = process.checkpoint().merged();
         assert_eq!(merged.is_some_and(|it| it.last.0 > 5), is_merged, "{run}");
         assert!(
-            started.elapsed() <= earned.max(Duration::from_secs(1)),
+            started.elapsed() <= allowance.max(Duration::from_secs(1)),
             "{run}"
         );
     }

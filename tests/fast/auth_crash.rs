@@ -72,7 +72,7 @@ impl Both {
     fn ends(&self) -> Option<bool> {
         let call = self.calls.fetch_add(1, Ordering::Relaxed);
         if self.upgrade.is_some_and(|at| at <= call) {
-            self.users.state().model.takes_hashes = true;
+            self.users.state().model.supports_hashes = true;
         }
         let (_, is_done) = self.crash.filter(|(at, _)| *at == call)?;
         Some(is_done)
@@ -323,12 +323,12 @@ async fn listed(
         };
         let right = StoredPassword::Hash(hash.expose().clone());
         let user = model.users.get_mut(name).unwrap();
-        let word = user.word.replace(right.clone());
-        let is_nobodys = listed.contains(name) && word == Some(StoredPassword::Random);
-        let is_right = word.as_ref() == Some(&right);
+        let stored = user.password.replace(right.clone());
+        let is_randomized = listed.contains(name) && stored == Some(StoredPassword::Random);
+        let is_right = stored.as_ref() == Some(&right);
         assert!(
-            is_right || is_nobodys,
-            "{what}: {name}: {word:?}, {listed:?}"
+            is_right || is_randomized,
+            "{what}: {name}: {stored:?}, {listed:?}"
         );
     }
     // The loop has corrected the passwords, so this compares everything else.
@@ -354,7 +354,7 @@ async fn users_and_keys_survive_a_crash_at_every_call() {
             standby.crash = Some((at, is_done));
             let first = Box::pin(live(standby.clone()));
             let ended = tokio::time::timeout(CRASHED, first).await;
-            assert!(ended.is_err(), "{at}: it did not crash");
+            assert!(ended.is_err(), "{at}: no crash");
             // The second instance crashes too, a few calls later.
             let second = standby.calls.load(Ordering::Relaxed) + at % 7;
             standby.crash = Some((second, is_done));

@@ -1,4 +1,4 @@
-//! Tests that the auth `AuthReconciler` brings a fake standby's users and roles to the primary's state,
+//! Tests that `AuthReconciler` brings a fake standby's users and roles to the primary's state,
 //! despite lost, late and rejected calls.
 
 use std::time::Duration;
@@ -60,8 +60,14 @@ fn history() -> Vec<AuthState> {
 }
 
 fn reconciler(given: KnownPasswords) -> AuthReconciler {
-    let (view, trouble) = (watch::Sender::new(None), watch::Sender::new(None));
-    AuthReconciler::new(SYNCER_USER, StandbyLogin::Password, given, view, trouble)
+    let (view, standby_error) = (watch::Sender::new(None), watch::Sender::new(None));
+    AuthReconciler::new(
+        SYNCER_USER,
+        StandbyLogin::Password,
+        given,
+        view,
+        standby_error,
+    )
 }
 
 /// Reconciles each state of `history` in turn, and returns the number of calls.
@@ -153,13 +159,13 @@ async fn known_auth_store_is_not_read_again() {
 async fn unreplicated_passwords_are_reported_and_retried() {
     let standby = FakeAuth::new(false);
     let view = watch::Sender::new(None);
-    let trouble = watch::Sender::new(None);
+    let standby_error = watch::Sender::new(None);
     let mut reconciler = AuthReconciler::new(
         SYNCER_USER,
         StandbyLogin::NoPassword,
         KnownPasswords::default(),
         view.clone(),
-        trouble,
+        standby_error,
     );
     let state = &history()[0];
     reconciler
@@ -177,7 +183,7 @@ async fn unreplicated_passwords_are_reported_and_retried() {
     assert_eq!(names, ["root", "u"]);
     let upgraded_by = Instant::now() + Duration::from_secs(60);
     assert!(reconciler.recheck_at().unwrap() <= upgraded_by);
-    standby.state().model.takes_hashes = true;
+    standby.state().model.supports_hashes = true;
     reconciler
         .reconcile_to(&mut standby.clone(), state, &key())
         .await

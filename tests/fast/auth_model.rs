@@ -26,7 +26,7 @@ pub(crate) enum StoredPassword {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
     /// `None` for a user created without a password, which can never log in with one.
-    pub(crate) word: Option<StoredPassword>,
+    pub(crate) password: Option<StoredPassword>,
     pub(crate) roles: BTreeSet<String>,
 }
 
@@ -35,17 +35,17 @@ pub(crate) struct Model {
     /// The user that etcd-syncer is logged in as.
     pub(crate) ours: &'static str,
     pub(crate) enabled: bool,
-    pub(crate) takes_hashes: bool,
+    pub(crate) supports_hashes: bool,
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) roles: BTreeMap<String, Vec<Permission>>,
 }
 
 impl Model {
-    pub(crate) fn new(takes_hashes: bool) -> Self {
+    pub(crate) fn new(supports_hashes: bool) -> Self {
         Self {
             ours: SYNCER_USER,
             enabled: false,
-            takes_hashes,
+            supports_hashes,
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
         }
@@ -56,10 +56,10 @@ impl Model {
         !self.enabled || self.is_root_with(self.ours, &StoredPassword::Ours)
     }
 
-    fn is_root_with(&self, name: &str, word: &StoredPassword) -> bool {
-        self.users
-            .get(name)
-            .is_some_and(|user| user.word.as_ref() == Some(word) && user.roles.contains("root"))
+    fn is_root_with(&self, name: &str, stored: &StoredPassword) -> bool {
+        self.users.get(name).is_some_and(|user| {
+            user.password.as_ref() == Some(stored) && user.roles.contains("root")
+        })
     }
 
     /// Applies a call as etcd would, or returns etcd's error message.
@@ -77,7 +77,7 @@ impl Model {
                 }
                 self.users.remove(name).ok_or("user name not found")?;
             }
-            AuthCall::SetPassword { name, password } => return self.set_word(name, password),
+            AuthCall::SetPassword { name, password } => return self.store_password(name, password),
             AuthCall::GrantRole { user, role } => {
                 let exists = role == "root" || self.roles.contains_key(role);
                 let user = self.users.get_mut(user).ok_or("user name not found")?;
@@ -134,29 +134,35 @@ impl Model {
         if self.users.contains_key(name) {
             return Err("user name already exists");
         }
-        let word = match first {
+        let stored = match first {
             FirstPassword::Random => Some(StoredPassword::Random),
             FirstPassword::OwnUser => Some(StoredPassword::Ours),
             FirstPassword::NoPassword => None,
         };
         let roles = BTreeSet::new();
-        self.users.insert(name.to_owned(), User { word, roles });
+        self.users.insert(
+            name.to_owned(),
+            User {
+                password: stored,
+                roles,
+            },
+        );
         Ok(())
     }
 
-    fn set_word(&mut self, name: &str, password: &NewPassword) -> Result<(), &'static str> {
+    fn store_password(&mut self, name: &str, password: &NewPassword) -> Result<(), &'static str> {
         let user = self.users.get_mut(name).ok_or("user name not found")?;
-        let word = match password {
+        let stored = match password {
             NewPassword::Random => StoredPassword::Random,
             NewPassword::OwnUser => StoredPassword::Ours,
             NewPassword::Hash(hash) => {
-                assert!(self.takes_hashes, "an empty password for {name}");
+                assert!(self.supports_hashes, "an empty password for {name}");
                 StoredPassword::Hash(hash.expose().clone())
             }
             NewPassword::Clear(clear) => StoredPassword::Clear(clear.expose().clone()),
         };
         // etcd never sets a password for a user that was created without one.
-        user.word = user.word.is_some().then_some(word);
+        user.password = user.password.is_some().then_some(stored);
         Ok(())
     }
 
@@ -198,7 +204,7 @@ impl Model {
         let names: BTreeSet<&String> = self.users.keys().chain(wanted.users().keys()).collect();
         for name in names.into_iter().filter(|name| *name != self.ours) {
             let goal = wanted.users().get(name).map(|user| User {
-                word: word(user),
+                password: stored_password(user),
                 roles: user.roles.iter().cloned().collect(),
             });
             if self.users.get(name) != goal.as_ref() {
@@ -208,8 +214,11 @@ impl Model {
         }
         let names: BTreeSet<&String> = self.roles.keys().chain(wanted.roles().keys()).collect();
         for name in names {
-            let have = self.roles.get(name).map(|list| rights(list));
-            let goal = wanted.roles().get(name).map(|r| rights(r.permissions()));
+            let have = self.roles.get(name).map(|list| effective_permissions(list));
+            let goal = wanted
+                .roles()
+                .get(name)
+                .map(|r| effective_permissions(r.permissions()));
             if have != goal {
                 found.push(format!("role {name}: {have:?} for {goal:?}"));
             }
@@ -219,7 +228,7 @@ impl Model {
 }
 
 /// The password that the standby should have for this user of the primary.
-fn word(user: &etcd_syncer::pipeline::resolve::User) -> Option<StoredPassword> {
+fn stored_password(user: &etcd_syncer::pipeline::resolve::User) -> Option<StoredPassword> {
     match (&user.login, &user.password) {
         (Login::NoPassword, _) => None,
         (_, Password::None) => Some(StoredPassword::Random),
@@ -231,8 +240,8 @@ fn word(user: &etcd_syncer::pipeline::resolve::User) -> Option<StoredPassword> {
 }
 
 /// The set of readable and writable ranges, so that equivalent permission lists compare equal.
-fn rights(list: &[Permission]) -> BTreeSet<(Bytes, Bytes, &'static str)> {
-    let mut rights = BTreeSet::new();
+fn effective_permissions(list: &[Permission]) -> BTreeSet<(Bytes, Bytes, &'static str)> {
+    let mut effective_permissions = BTreeSet::new();
     for permission in list {
         let range = || (permission.key.clone(), permission.range_end.clone());
         let (reads, writes) = match permission.kind {
@@ -244,8 +253,8 @@ fn rights(list: &[Permission]) -> BTreeSet<(Bytes, Bytes, &'static str)> {
         let each = [(reads, "read"), (writes, "write")];
         for (_, right) in each.into_iter().filter(|(given, _)| *given) {
             let (key, range_end) = range();
-            rights.insert((key, range_end, right));
+            effective_permissions.insert((key, range_end, right));
         }
     }
-    rights
+    effective_permissions
 }

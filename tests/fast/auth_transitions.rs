@@ -158,7 +158,7 @@ fn store_of(model: &Model) -> Store {
     let users = model.users.iter();
     Store {
         enabled: model.enabled,
-        accepts_hashes: model.takes_hashes,
+        accepts_hashes: model.supports_hashes,
         users: users
             .map(|(name, user)| (name.clone(), user.roles.clone()))
             .collect(),
@@ -196,7 +196,7 @@ fn names(plan: &Plan) -> BTreeSet<String> {
     short.map(|(name, _)| name.clone()).collect()
 }
 
-fn bring(wanted: &AuthState, model: &mut Model, given: &mut KnownPasswords) {
+fn converge(wanted: &AuthState, model: &mut Model, given: &mut KnownPasswords) {
     let there = plan(wanted, given, model, StandbyLogin::Password);
     run(&there, usize::MAX, model, given);
     assert_eq!(there.shortfall, Default::default());
@@ -206,29 +206,29 @@ fn bring(wanted: &AuthState, model: &mut Model, given: &mut KnownPasswords) {
     assert_eq!(again.calls, [], "{wanted:?} is reached");
 }
 
-fn every_pair(states: &[AuthState], takes_hashes: bool) {
+fn every_pair(states: &[AuthState], supports_hashes: bool) {
     println!("{} stores", states.len());
     for from in states {
-        let (mut start, mut told) = (Model::new(takes_hashes), KnownPasswords::default());
-        bring(from, &mut start, &mut told);
+        let (mut start, mut passwords) = (Model::new(supports_hashes), KnownPasswords::default());
+        converge(from, &mut start, &mut passwords);
         for to in states {
-            every_cut(from, to, &start, &told);
+            every_cut(from, to, &start, &passwords);
         }
     }
 }
 
-fn every_cut(from: &AuthState, to: &AuthState, start: &Model, told: &KnownPasswords) {
-    let way = plan(to, told, start, StandbyLogin::Password);
-    for cut in 0..=way.calls.len() {
-        let (mut model, mut given) = (start.clone(), told.clone());
-        run(&way, cut, &mut model, &mut given);
+fn every_cut(from: &AuthState, to: &AuthState, start: &Model, passwords: &KnownPasswords) {
+    let planned = plan(to, passwords, start, StandbyLogin::Password);
+    for cut in 0..=planned.calls.len() {
+        let (mut model, mut given) = (start.clone(), passwords.clone());
+        run(&planned, cut, &mut model, &mut given);
         // The next request is lost, or it is applied and its response is lost.
-        if let Some(lost) = way.calls.get(cut) {
+        if let Some(lost) = planned.calls.get(cut) {
             given.note_uncertain(lost);
-            bring(to, &mut model.clone(), &mut given.clone());
+            converge(to, &mut model.clone(), &mut given.clone());
             let mut done = model.clone();
             assert_eq!(done.change(lost), Ok(()));
-            bring(to, &mut done, &mut given);
+            converge(to, &mut done, &mut given);
         }
         // A new instance resumes from the last checkpoint.
         let mut given = KnownPasswords::restored(&digests(from), &Default::default());
@@ -269,14 +269,14 @@ fn enabled(password: Password) -> AuthState {
 
 #[test]
 fn unreplicable_password_is_reported_and_randomized() {
-    for (password, takes_hashes) in [
+    for (password, supports_hashes) in [
         (hash("a"), false),
         (clear(""), false),
         (clear(""), true),
         (Password::Digest([1; 16]), true),
         (Password::Digest([1; 16]), false),
     ] {
-        let (mut model, mut given) = (Model::new(takes_hashes), KnownPasswords::default());
+        let (mut model, mut given) = (Model::new(supports_hashes), KnownPasswords::default());
         let wanted = enabled(password.clone());
         for _ in 0..2 {
             let there = plan(&wanted, &given, &model, StandbyLogin::Password);
@@ -287,11 +287,15 @@ fn unreplicable_password_is_reported_and_randomized() {
                 .iter()
                 .map(|p| p.0.as_str())
                 .collect();
-            let expected: &[&str] = if takes_hashes { &["u"] } else { &["root", "u"] };
+            let expected: &[&str] = if supports_hashes {
+                &["u"]
+            } else {
+                &["root", "u"]
+            };
             assert_eq!(names, expected, "{password:?}");
         }
         assert_eq!(
-            model.users["u"].word,
+            model.users["u"].password,
             Some(StoredPassword::Random),
             "{password:?}"
         );
@@ -312,7 +316,7 @@ fn unreplicable_password_invalidates_the_previous_one() {
     ] {
         let there = plan(&enabled(password), &given, &model, StandbyLogin::Password);
         run(&there, usize::MAX, &mut model, &mut given);
-        assert_eq!(model.users["u"].word, Some(expected));
+        assert_eq!(model.users["u"].password, Some(expected));
     }
 }
 
@@ -322,8 +326,8 @@ fn upgraded_standby_gets_the_missing_hashes() {
     let wanted = enabled(hash("a"));
     let there = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
-    model.takes_hashes = true;
-    bring(&wanted, &mut model, &mut given);
+    model.supports_hashes = true;
+    converge(&wanted, &mut model, &mut given);
 }
 
 /// A restarted instance knows no hashes, and must not assume that the password was replicated.
@@ -334,8 +338,8 @@ fn missing_passwords_are_reported_after_upgrade_and_restart() {
     let first = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&first, usize::MAX, &mut model, &mut given);
     let mut short = names(&first);
-    for takes_hashes in [false, true, true] {
-        model.takes_hashes = takes_hashes;
+    for supports_hashes in [false, true, true] {
+        model.supports_hashes = supports_hashes;
         let known = digests(&wanted);
         given = KnownPasswords::restored(&known, &short);
         let there = plan(&known, &given, &model, StandbyLogin::Password);
@@ -357,16 +361,16 @@ fn missing_passwords_are_reported_after_upgrade_and_restart() {
     };
     assert!(there.calls.contains(&random));
     // A snapshot provides the hashes again.
-    bring(&wanted, &mut model, &mut given);
+    converge(&wanted, &mut model, &mut given);
 }
 
 #[test]
 fn user_deleted_on_the_standby_is_recreated_and_reported() {
     let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
     let wanted = enabled(hash("a"));
-    bring(&wanted, &mut model, &mut given);
+    converge(&wanted, &mut model, &mut given);
     model.users.remove("u");
-    bring(&wanted, &mut model, &mut given);
+    converge(&wanted, &mut model, &mut given);
     model.users.remove("u");
     let (known, mut given) = (
         digests(&wanted),
@@ -375,7 +379,7 @@ fn user_deleted_on_the_standby_is_recreated_and_reported() {
     let there = plan(&known, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
     assert_eq!(there.shortfall.passwords[0].0, "u");
-    assert_eq!(model.users["u"].word, Some(StoredPassword::Random));
+    assert_eq!(model.users["u"].password, Some(StoredPassword::Random));
 }
 
 #[test]
@@ -387,7 +391,7 @@ fn auth_stays_disabled_without_a_standby_password() {
     assert!(there.shortfall.enable.is_some());
     assert_eq!(model.differences(&wanted), ["enabled: false"]);
     assert!(!model.users.contains_key(SYNCER_USER));
-    bring(&wanted, &mut model, &mut given);
+    converge(&wanted, &mut model, &mut given);
 }
 
 #[test]
@@ -421,7 +425,7 @@ fn existing_standby_users_are_replaced_by_the_primarys() {
         model.change(&AuthCall::GrantRole { user, role }).unwrap();
     }
     model.change(&AuthCall::Enable).unwrap();
-    bring(
+    converge(
         &enabled(hash("a")),
         &mut model,
         &mut KnownPasswords::default(),
@@ -460,18 +464,18 @@ fn syncer_can_log_in_as_root() {
         run(&there, usize::MAX, &mut model, &mut given);
         assert_eq!(there.shortfall.is_own_user_taken, state == &wanted);
         assert_eq!(model.differences(state), [""; 0]);
-        assert_eq!(model.users["root"].word, Some(StoredPassword::Ours));
+        assert_eq!(model.users["root"].password, Some(StoredPassword::Ours));
     }
 }
 
 /// An empty password cannot be set on a standby, and every instance must report that.
 #[test]
 fn empty_password_is_reported_before_and_after_a_restart() {
-    for takes_hashes in [true, false] {
+    for supports_hashes in [true, false] {
         let mut wanted = AuthState::new(false, 2);
         wanted.insert_user("a".into(), user(clear(""), &[]));
         wanted.insert_user("b".into(), user(clear("b"), &[]));
-        let (mut model, mut given) = (Model::new(takes_hashes), KnownPasswords::default());
+        let (mut model, mut given) = (Model::new(supports_hashes), KnownPasswords::default());
         let first = plan(&wanted, &given, &model, StandbyLogin::Password);
         run(&first, usize::MAX, &mut model, &mut given);
         let known = digests(&wanted);

@@ -40,9 +40,9 @@ pub(crate) struct State {
 pub(crate) struct FakeAuth(Arc<Mutex<State>>);
 
 impl FakeAuth {
-    pub(crate) fn new(takes_hashes: bool) -> Self {
+    pub(crate) fn new(supports_hashes: bool) -> Self {
         Self(Arc::new(Mutex::new(State {
-            model: Model::new(takes_hashes),
+            model: Model::new(supports_hashes),
             calls: 0,
             faults: BTreeMap::new(),
             late: None,
@@ -67,7 +67,7 @@ impl FakeAuth {
 }
 
 fn lost() -> Failure {
-    Failure::Unknown("no answer".into())
+    Failure::Unknown("no response".into())
 }
 
 impl State {
@@ -90,7 +90,7 @@ impl State {
         let Err(text) = self.model.change(call) else {
             return Ok(());
         };
-        let presumes = matches!(
+        let has_precondition = matches!(
             call,
             AuthCall::GrantRole { .. }
                 | AuthCall::GrantPermission { .. }
@@ -100,7 +100,7 @@ impl State {
         match text {
             "invalid auth management" => Err(Failure::NotApplied(text.into())),
             _ if text.starts_with("authentication failed") => Err(Failure::Refused(text.into())),
-            _ if presumes => Err(Failure::NotApplied(text.into())),
+            _ if has_precondition => Err(Failure::NotApplied(text.into())),
             _ => Ok(()),
         }
     }
@@ -112,7 +112,7 @@ impl Auth for FakeAuth {
     }
 
     async fn supports_password_hashes(&mut self) -> Result<bool, Failure> {
-        self.ask(|model| model.takes_hashes)
+        self.ask(|model| model.supports_hashes)
     }
 
     async fn root_has_password(&mut self) -> Result<bool, Failure> {
@@ -120,7 +120,7 @@ impl Auth for FakeAuth {
             model
                 .users
                 .get("root")
-                .is_none_or(|root| root.word.is_some())
+                .is_none_or(|root| root.password.is_some())
         })
     }
 

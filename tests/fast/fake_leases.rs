@@ -31,13 +31,13 @@ impl Leases for FakeStandby {
         leases: &[LeaseId],
     ) -> Result<Vec<Option<GrantedLease>>, Failure> {
         let state = self.state();
-        let look = |lease: &LeaseId| {
+        let query = |lease: &LeaseId| {
             state.leases.get(lease).map(|ttl| GrantedLease {
                 ttl: *ttl,
                 has_keys: state.keys.values().any(|kept| kept.lease == *lease),
             })
         };
-        Ok(leases.iter().map(look).collect())
+        Ok(leases.iter().map(query).collect())
     }
 
     async fn renew(&mut self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {

@@ -77,7 +77,7 @@ pub(crate) struct State {
     pub(crate) keys: BTreeMap<Bytes, StoredKey>,
     /// The checkpoint of each applied transaction, in order.
     pub(crate) history: Vec<Bytes>,
-    /// The contents after each of a stream's changes, in order. Recorded only after `recording_states`.
+    /// The contents after each of a stream's changes, in order. Needs `recording_states`.
     pub(crate) moments: Option<Vec<RecordedState>>,
     /// The number of calls so far.
     pub(crate) calls: usize,
@@ -87,14 +87,14 @@ pub(crate) struct State {
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     pub(crate) compacted: i64,
     faults: BTreeMap<usize, Fault>,
-    under_way: Vec<(usize, Transaction)>,
+    in_flight: Vec<(usize, Transaction)>,
     scope: Scope,
     txn_ops_max: usize,
     request_bytes_max: usize,
 }
 
 /// The value that another client writes to the checkpoint key.
-pub(crate) const THEIRS: &[u8] = b"theirs";
+pub(crate) const FOREIGN_CHECKPOINT: &[u8] = b"theirs";
 /// The fake's cluster id.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xfa4e);
 
@@ -103,9 +103,9 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xfa4e);
 pub(crate) struct FakeStandby(Arc<Mutex<State>>);
 
 /// What the caller experiences, whether or not its request was applied.
-enum Course {
-    Answered,
-    Unanswered(Failure),
+enum Delivery {
+    Responded,
+    NoResponse(Failure),
     Crashed,
 }
 
@@ -126,7 +126,7 @@ impl FakeStandby {
             leases: BTreeMap::new(),
             compacted: 0,
             faults: faults.into_iter().collect(),
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             scope: Scope::all(),
             txn_ops_max: 128,
             request_bytes_max: 3 << 19,
@@ -198,7 +198,7 @@ impl State {
         match (&fault, checkpoint_key) {
             (Some(Fault::OtherWriter), Some(key)) => {
                 let key = key.clone();
-                self.put(&key, THEIRS);
+                self.put(&key, FOREIGN_CHECKPOINT);
                 None
             }
             (Some(Fault::Deleted), Some(key)) => {
@@ -211,10 +211,10 @@ impl State {
     }
 
     fn arrive(&mut self, call: usize) {
-        let (due, later) = std::mem::take(&mut self.under_way)
+        let (due, later) = std::mem::take(&mut self.in_flight)
             .into_iter()
             .partition(|(at, _)| *at <= call);
-        self.under_way = later;
+        self.in_flight = later;
         for (_, transaction) in due {
             // No caller is waiting for the response.
             let _ = self.apply(&transaction);
@@ -224,7 +224,7 @@ impl State {
     fn send_later(&mut self, calls: usize, transaction: &Transaction) {
         // The counter already includes the current call.
         let at = self.calls - 1 + calls;
-        self.under_way.push((at, transaction.clone()));
+        self.in_flight.push((at, transaction.clone()));
     }
 
     /// Applies the transactions of a chain in order, up to the first that the standby rejects.
@@ -433,8 +433,8 @@ fn too_many_ops() -> Failure {
     Failure::TooManyOps("etcdserver: too many operations in txn request".to_owned())
 }
 
-fn no_answer() -> Failure {
-    Failure::Unknown("no answer".to_owned())
+fn no_response() -> Failure {
+    Failure::Unknown("no response".to_owned())
 }
 
 /// Applies or delays a write according to its fault, and returns what the caller experiences.
@@ -442,40 +442,40 @@ fn write_course(
     state: &mut State,
     fault: Option<Fault>,
     transaction: &Transaction,
-) -> (Course, Option<Result<TxnOutcome, Failure>>) {
+) -> (Delivery, Option<Result<TxnOutcome, Failure>>) {
     let Some(fault) = fault else {
-        return (Course::Answered, Some(state.apply(transaction)));
+        return (Delivery::Responded, Some(state.apply(transaction)));
     };
     match fault {
-        Fault::LostRequest => (Course::Unanswered(no_answer()), None),
+        Fault::LostRequest => (Delivery::NoResponse(no_response()), None),
         Fault::LostResponse => {
             let response = state.apply(transaction);
-            (Course::Unanswered(no_answer()), Some(response))
+            (Delivery::NoResponse(no_response()), Some(response))
         }
         Fault::Late(calls) => {
             state.send_later(calls, transaction);
-            (Course::Unanswered(no_answer()), None)
+            (Delivery::NoResponse(no_response()), None)
         }
         Fault::Duplicated(calls) => {
             state.send_later(calls, transaction);
-            (Course::Answered, Some(state.apply(transaction)))
+            (Delivery::Responded, Some(state.apply(transaction)))
         }
         Fault::LostResponseDuplicated(calls) => {
             state.send_later(calls, transaction);
             let response = state.apply(transaction);
-            (Course::Unanswered(no_answer()), Some(response))
+            (Delivery::NoResponse(no_response()), Some(response))
         }
         Fault::NoSpaceApplied => {
             let response = state.apply(transaction);
             let what = "etcdserver: mvcc: database space exceeded".to_owned();
-            (Course::Unanswered(Failure::NoSpace(what)), Some(response))
+            (Delivery::NoResponse(Failure::NoSpace(what)), Some(response))
         }
-        Fault::Fails(failure) => (Course::Unanswered(failure), None),
-        Fault::CrashBefore => (Course::Crashed, None),
-        Fault::CrashAfter => (Course::Crashed, Some(state.apply(transaction))),
+        Fault::Fails(failure) => (Delivery::NoResponse(failure), None),
+        Fault::CrashBefore => (Delivery::Crashed, None),
+        Fault::CrashAfter => (Delivery::Crashed, Some(state.apply(transaction))),
         Fault::CrashLate(calls) => {
             state.send_later(calls, transaction);
-            (Course::Crashed, None)
+            (Delivery::Crashed, None)
         }
         Fault::OtherWriter | Fault::Deleted => panic!("{fault:?} comes before a call"),
     }
@@ -488,16 +488,16 @@ impl FakeStandby {
         key: Option<&Bytes>,
         response: impl FnOnce(&State) -> T,
     ) -> Result<T, Failure> {
-        let course = {
+        let delivery = {
             let mut state = self.state();
             match state.begin(key) {
                 None => return Ok(response(&state)),
                 Some(Fault::Duplicated(_) | Fault::OtherWriter | Fault::Deleted) => {
                     return Ok(response(&state));
                 }
-                Some(Fault::Fails(failure)) => Course::Unanswered(failure),
+                Some(Fault::Fails(failure)) => Delivery::NoResponse(failure),
                 Some(Fault::CrashBefore | Fault::CrashAfter | Fault::CrashLate(_)) => {
-                    Course::Crashed
+                    Delivery::Crashed
                 }
                 Some(
                     Fault::LostRequest
@@ -505,12 +505,12 @@ impl FakeStandby {
                     | Fault::Late(_)
                     | Fault::LostResponseDuplicated(_)
                     | Fault::NoSpaceApplied,
-                ) => Course::Unanswered(no_answer()),
+                ) => Delivery::NoResponse(no_response()),
             }
         };
-        match course {
-            Course::Unanswered(failure) => Err(failure),
-            Course::Answered | Course::Crashed => std::future::pending().await,
+        match delivery {
+            Delivery::NoResponse(failure) => Err(failure),
+            Delivery::Responded | Delivery::Crashed => std::future::pending().await,
         }
     }
 }
@@ -521,15 +521,15 @@ impl Standby for FakeStandby {
     }
 
     async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
-        let (course, response) = {
+        let (delivery, response) = {
             let mut state = self.state();
             let fault = state.begin(Some(&transaction.checkpoint_key));
             write_course(&mut state, fault, transaction)
         };
-        match course {
-            Course::Answered => response.expect("an answer"),
-            Course::Unanswered(failure) => Err(failure),
-            Course::Crashed => std::future::pending().await,
+        match delivery {
+            Delivery::Responded => response.expect("a response"),
+            Delivery::NoResponse(failure) => Err(failure),
+            Delivery::Crashed => std::future::pending().await,
         }
     }
 

@@ -112,12 +112,12 @@ async fn streams_in_one_standby_must_not_overlap() {
 
 #[tokio::test]
 async fn undecodable_stream_is_assumed_to_overlap() {
-    let senseless = Prefixes {
+    let invalid = Prefixes {
         rewrite: vec![Rewrite::default()],
         ..Prefixes::default()
     };
     for (record, words) in [
-        (checkpoint(senseless), "has an invalid scope"),
+        (checkpoint(invalid), "has an invalid scope"),
         (b"garbage".to_vec(), "cannot be decoded"),
     ] {
         let standby = standby_of("other", &record);

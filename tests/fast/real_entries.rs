@@ -133,7 +133,7 @@ fn check(release: &str) -> Result<()> {
         fixture.entries.len() > 25 && fixture.keys.len() == 8,
         "{fixture:?}"
     );
-    let mut pipeline = pipeline(Version::parse(release).context("a release")?)?;
+    let mut pipeline = pipeline(Version::parse(release).context("no version")?)?;
     pipeline.push(fixture.entries);
     let standby = replay(&mut pipeline)?;
     let values: BTreeMap<_, _> = fixture

@@ -19,7 +19,7 @@ use etcd_syncer::replica::{
 use etcd_syncer::standby::{Failure, Guard, Standby};
 use tokio::sync::watch;
 
-use crate::fast::fake_standby::{CLUSTER, FakeStandby, Fault, THEIRS};
+use crate::fast::fake_standby::{CLUSTER, FOREIGN_CHECKPOINT, FakeStandby, Fault};
 
 const PRIMARY: ClusterId = ClusterId(1);
 const MEMBER: MemberId = MemberId(2);
@@ -119,14 +119,14 @@ async fn process(standby: &FakeStandby, number: u64) -> Ended {
         return Ended::Crashed;
     };
     let first = contact.checkpoint.map_or(0, |c| c.index.0 + 1);
-    let (trouble, seen) = watch::channel(None);
-    let mut writer = StreamWriter::new(standby, key(), contact.guard, trouble);
+    let (standby_error, seen) = watch::channel(None);
+    let mut writer = StreamWriter::new(standby, key(), contact.guard, standby_error);
     let done = usize::try_from(first).unwrap();
     for (batch, writes) in batches().iter().enumerate().skip(done) {
         let checkpoint = checkpoint(number, batch);
         let write = writer.write(nested(writes), checkpoint.encode());
         match tokio::time::timeout(CRASHED, write).await {
-            Ok(Ok(_)) => assert_eq!(*seen.borrow(), None, "trouble that is over"),
+            Ok(Ok(_)) => assert_eq!(*seen.borrow(), None, "the error was not cleared"),
             Ok(Err(error)) => return Ended::Failed(error),
             Err(_) => return Ended::Crashed,
         }
@@ -200,7 +200,7 @@ const CONTACT_CALLS: usize = 6;
 const CALLS: usize = CONTACT_CALLS + 7 + 5;
 
 /// Faults at least this many calls apart cannot interact.
-const MEET: usize = 9;
+const FAULT_DISTANCE_MAX: usize = 9;
 
 #[tokio::test(start_paused = true)]
 async fn every_placement_of_one_or_two_faults_writes_each_batch_once() {
@@ -208,7 +208,7 @@ async fn every_placement_of_one_or_two_faults_writes_each_batch_once() {
     for (at, fault) in places(&temporary()) {
         for (later, other) in places(&temporary()) {
             // Two equal faults at the same call stand for a single fault.
-            if !(at..at + MEET).contains(&later) || (later == at && other != fault) {
+            if !(at..at + FAULT_DISTANCE_MAX).contains(&later) || (later == at && other != fault) {
                 continue;
             }
             let faults = [(at, fault.clone()), (later, other.clone())];
@@ -243,7 +243,7 @@ async fn crash_at_any_call_loses_and_duplicates_nothing() {
     ];
     for (at, crash) in places(&crashes) {
         for (later, fault) in places(&[temporary(), crashes.to_vec()].concat()) {
-            if !(at + 1..at + MEET).contains(&later) {
+            if !(at + 1..at + FAULT_DISTANCE_MAX).contains(&later) {
                 continue;
             }
             let run = format!("{crash:?} at {at}, {fault:?} at {later}");
@@ -298,15 +298,15 @@ async fn another_writer_at_any_call_fences_the_stream() {
             assert!(done.len() <= at - CONTACT_CALLS, "{run}: {done:?}");
             let state = standby.state();
             let found = state.keys.get(&key()).map(|kept| kept.value.as_ref());
-            let theirs = (interference == Fault::OtherWriter).then_some(THEIRS);
+            let theirs = (interference == Fault::OtherWriter).then_some(FOREIGN_CHECKPOINT);
             assert_eq!(found, theirs, "{run}");
         }
     }
 }
 
 fn writer(standby: &FakeStandby, guard: Guard) -> StreamWriter<FakeStandby> {
-    let (trouble, _) = watch::channel(None);
-    StreamWriter::new(standby.clone(), key(), guard, trouble)
+    let (standby_error, _) = watch::channel(None);
+    StreamWriter::new(standby.clone(), key(), guard, standby_error)
 }
 
 #[tokio::test(start_paused = true)]
@@ -358,9 +358,9 @@ async fn error_is_reported_while_a_write_is_retried() {
     for (failure, changes) in [(no_space, 0..1), (not_applied, 240..660)] {
         let faults = (0..1_000).map(|call| (call, Fault::Fails(failure.clone())));
         let standby = FakeStandby::with_faults(faults);
-        let (trouble, seen) = watch::channel(None);
+        let (standby_error, seen) = watch::channel(None);
         let guard = Guard::EmptyScope;
-        let mut writer = StreamWriter::new(standby.clone(), key(), guard, trouble);
+        let mut writer = StreamWriter::new(standby.clone(), key(), guard, standby_error);
         let first = checkpoint(7, 0);
         {
             let write = writer.write(vec![], first.encode());
@@ -398,7 +398,7 @@ async fn checkpoint_check_retries_and_detects_another_writer() {
         .await
         .unwrap();
     assert_eq!(writer.check_fence().await, Ok(()));
-    standby.state().put(&key(), THEIRS);
+    standby.state().put(&key(), FOREIGN_CHECKPOINT);
     let fenced = writer.check_fence().await;
     assert!(
         matches!(

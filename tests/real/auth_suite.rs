@@ -16,21 +16,21 @@ use etcd_syncer::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
 use crate::fast::auth_model::{SYNCER_USER, StoredPassword};
 use crate::fast::fake_auth::FakeAuth;
-use crate::harness::{Cluster, Login, SYNCER, Version, eventually, on, standby};
+use crate::harness::{Cluster, Login, PATIENCE, SYNCER, Version, eventually, on, standby};
 
 /// The password of etcd-syncer's own user.
-const OUR_WORD: &str = "the word of our own";
-const WORD: &str = "swordfish";
-/// The bcrypt hash of [`WORD`], with cost 4.
+const SYNCER_PASSWORD: &str = "the password of etcd-syncer";
+const PASSWORD: &str = "swordfish";
+/// The bcrypt hash of [`PASSWORD`], with cost 4.
 const HASH: &str = "$2a$04$NuZtxFT5hff261P.dFSbEeMIsnFthFEg8GgOGLZsp1.srD2rnEwB2";
 
 /// A standby under test, with a way to try a login.
-trait Bench {
+trait Subject {
     type Standby: Auth;
 
     fn standby(&self) -> Self::Standby;
     /// Whether the login succeeds, or `None` if auth is disabled.
-    async fn lets_in(&self, name: &str, word: &str) -> Result<Option<bool>>;
+    async fn accepts_login(&self, name: &str, password: &str) -> Result<Option<bool>>;
 }
 
 struct Real(Cluster);
@@ -39,22 +39,22 @@ fn logged_in(cluster: &Cluster, credentials: Option<Credentials>) -> EtcdStandby
     standby(cluster.client_endpoints(), AuthSession::new(credentials))
 }
 
-fn ours() -> Option<Credentials> {
+fn syncer_credentials() -> Option<Credentials> {
     Some(Credentials {
         name: SYNCER_USER.to_owned(),
-        password: Secret::new(OUR_WORD),
+        password: Secret::new(SYNCER_PASSWORD),
     })
 }
 
-impl Bench for Real {
+impl Subject for Real {
     type Standby = EtcdStandby;
 
     fn standby(&self) -> EtcdStandby {
-        logged_in(&self.0, ours())
+        logged_in(&self.0, syncer_credentials())
     }
 
-    async fn lets_in(&self, name: &str, word: &str) -> Result<Option<bool>> {
-        let options = ConnectOptions::new().with_user(name, word);
+    async fn accepts_login(&self, name: &str, password: &str) -> Result<Option<bool>> {
+        let options = ConnectOptions::new().with_user(name, password);
         let error = match Client::connect(self.0.client_endpoints(), Some(options)).await {
             Ok(_) => return Ok(Some(true)),
             Err(error) => error.to_string(),
@@ -67,27 +67,27 @@ impl Bench for Real {
     }
 }
 
-impl Bench for FakeAuth {
+impl Subject for FakeAuth {
     type Standby = Self;
 
     fn standby(&self) -> Self {
         self.clone()
     }
 
-    async fn lets_in(&self, name: &str, word: &str) -> Result<Option<bool>> {
+    async fn accepts_login(&self, name: &str, password: &str) -> Result<Option<bool>> {
         let state = self.state();
         let expected = match state
             .model
             .users
             .get(name)
-            .and_then(|user| user.word.clone())
+            .and_then(|user| user.password.clone())
         {
-            Some(StoredPassword::Ours) => Some(OUR_WORD.into()),
-            Some(StoredPassword::Hash(hash)) if hash == HASH => Some(WORD.into()),
+            Some(StoredPassword::Ours) => Some(SYNCER_PASSWORD.into()),
+            Some(StoredPassword::Hash(hash)) if hash == HASH => Some(PASSWORD.into()),
             Some(StoredPassword::Clear(clear)) => Some(clear),
             _ => None,
         };
-        let is_right = expected.is_some_and(|expected: bytes::Bytes| expected == word);
+        let is_right = expected.is_some_and(|expected: bytes::Bytes| expected == password);
         Ok(state.model.enabled.then_some(is_right))
     }
 }
@@ -155,7 +155,7 @@ fn forbid(role: &str, key: &'static str, range_end: &'static str) -> AuthCall {
 
 async fn change<S: Auth>(standby: &mut S, call: &AuthCall) -> Result<(), Failure> {
     let responses = standby.change_auth(std::slice::from_ref(call)).await;
-    responses.into_iter().next().expect("an answer")
+    responses.into_iter().next().expect("a response")
 }
 
 /// Makes each call twice: the first must succeed, and the second must succeed and change nothing.
@@ -184,7 +184,10 @@ async fn all_refused<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()>
             "{call:?}: {response:?}"
         );
     }
-    ensure!(read_store(standby).await? == before, "they are refused");
+    ensure!(
+        read_store(standby).await? == before,
+        "a refused call changed the store"
+    );
     Ok(())
 }
 
@@ -206,8 +209,8 @@ async fn clear<S: Auth>(standby: &mut S) -> Result<()> {
     Ok(())
 }
 
-async fn keeps_users_and_roles(bench: &impl Bench) -> Result<()> {
-    let mut standby = bench.standby();
+async fn stores_users_and_roles(subject: &impl Subject) -> Result<()> {
+    let mut standby = subject.standby();
     clear(&mut standby).await?;
     let missing = [
         grant("u", "r"),
@@ -260,14 +263,14 @@ async fn keeps_users_and_roles(bench: &impl Bench) -> Result<()> {
     );
     ensure!(
         store.users["u"].is_empty(),
-        "the role went with its holders: {store:?}"
+        "the user still has a deleted role: {store:?}"
     );
     Ok(())
 }
 
 /// The planner's model, `Store::apply`, must predict the result of each call.
-async fn replaces_permissions_as_is_known(bench: &impl Bench) -> Result<()> {
-    let mut standby = bench.standby();
+async fn replaces_permissions_like_the_model(subject: &impl Subject) -> Result<()> {
+    let mut standby = subject.standby();
     clear(&mut standby).await?;
     all_done(&mut standby, &[add_role("r")]).await?;
     let mut store = read_store(&mut standby).await?;
@@ -300,12 +303,12 @@ async fn replaces_permissions_as_is_known(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
-    let mut standby = bench.standby();
+async fn checks_logins(subject: &impl Subject) -> Result<()> {
+    let mut standby = subject.standby();
     clear(&mut standby).await?;
-    let takes_hashes = standby.supports_password_hashes().await?;
-    let secret = || Secret::new(WORD);
-    let known = if takes_hashes {
+    let supports_hashes = standby.supports_password_hashes().await?;
+    let secret = || Secret::new(PASSWORD);
+    let known = if supports_hashes {
         NewPassword::Hash(Secret::new(HASH))
     } else {
         NewPassword::Clear(secret())
@@ -325,40 +328,43 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
     ];
     all_done(&mut standby, &calls).await?;
     ensure!(
-        bench.lets_in(SYNCER_USER, OUR_WORD).await?.is_none(),
+        subject
+            .accepts_login(SYNCER_USER, SYNCER_PASSWORD)
+            .await?
+            .is_none(),
         "no login while disabled"
     );
     all_done(&mut standby, &[AuthCall::Enable]).await?;
     ensure!(standby.is_auth_enabled().await?, "enabled");
-    for (name, word, expected) in [
-        (SYNCER_USER, OUR_WORD, true),
+    for (name, password, expected) in [
+        (SYNCER_USER, SYNCER_PASSWORD, true),
         (SYNCER_USER, "", false),
-        ("root", WORD, true),
+        ("root", PASSWORD, true),
         ("root", "", false),
-        ("random", WORD, false),
+        ("random", PASSWORD, false),
         ("random", "", false),
-        ("cert", WORD, false),
+        ("cert", PASSWORD, false),
         ("cert", "", false),
-        ("clear", WORD, true),
+        ("clear", PASSWORD, true),
         ("clear", "", false),
-        ("nobody", WORD, false),
+        ("nobody", PASSWORD, false),
     ] {
-        let response = bench.lets_in(name, word).await?;
+        let response = subject.accepts_login(name, password).await?;
         ensure!(
             response == Some(expected),
-            "{name} with {word:?}: {response:?}"
+            "{name} with {password:?}: {response:?}"
         );
     }
     // etcd-syncer's login works for an instance that has no token yet. While auth is enabled, etcd
     // refuses to remove the user or the role `root`.
     let protected = [delete("root"), revoke("root", "root"), delete_role("root")];
-    all_refused(&mut bench.standby(), &protected).await?;
+    all_refused(&mut subject.standby(), &protected).await?;
     all_done(&mut standby, &[set("root", NewPassword::Random)]).await?;
     ensure!(
-        bench.lets_in("root", WORD).await? == Some(false),
-        "it has another one"
+        subject.accepts_login("root", PASSWORD).await? == Some(false),
+        "the old password still works"
     );
-    ensure!(standby.root_has_password().await?, "it was added with one");
+    ensure!(standby.root_has_password().await?, "root has no password");
     all_done(&mut standby, &[AuthCall::Disable]).await?;
     ensure!(!standby.is_auth_enabled().await?, "disabled");
     // The token from before auth was disabled must not make later calls fail.
@@ -367,13 +373,13 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
     for call in [without, grant("root", "root"), AuthCall::Enable] {
         all_done(&mut standby, &[call]).await?;
     }
-    ensure!(!standby.root_has_password().await?, "it was added without");
+    ensure!(!standby.root_has_password().await?, "root has a password");
     all_done(&mut standby, &[AuthCall::Disable]).await
 }
 
 /// Calls that are sent concurrently must get their responses in the order of the calls.
-async fn does_several_at_once(bench: &impl Bench) -> Result<()> {
-    let mut standby = bench.standby();
+async fn handles_concurrent_calls(subject: &impl Subject) -> Result<()> {
+    let mut standby = subject.standby();
     clear(&mut standby).await?;
     let names: Vec<String> = (0..10).map(|number| format!("u{number}")).collect();
     let adds: Vec<_> = names
@@ -382,7 +388,7 @@ async fn does_several_at_once(bench: &impl Bench) -> Result<()> {
         .collect();
     ensure!(
         adds.chunk_by(AuthCall::can_run_with).count() == 1,
-        "they go together"
+        "the calls cannot run concurrently"
     );
     let responses = standby.change_auth(&adds).await;
     ensure!(responses.iter().all(Result::is_ok), "{responses:?}");
@@ -398,30 +404,30 @@ async fn does_several_at_once(bench: &impl Bench) -> Result<()> {
         matches!(responses[1], Err(Failure::NotApplied(_))),
         "{responses:?}"
     );
-    ensure!(standby.users().await? == names, "all of them");
+    ensure!(standby.users().await? == names, "users are missing");
     Ok(())
 }
 
-async fn everything(bench: &impl Bench) -> Result<()> {
-    keeps_users_and_roles(bench)
+async fn suite(subject: &impl Subject) -> Result<()> {
+    stores_users_and_roles(subject)
         .await
         .context("users and roles")?;
-    replaces_permissions_as_is_known(bench)
+    replaces_permissions_like_the_model(subject)
         .await
         .context("permissions")?;
-    does_several_at_once(bench).await.context("several")?;
-    checks_requests_and_lets_us_in(bench).await.context("auth")
+    handles_concurrent_calls(subject).await.context("several")?;
+    checks_logins(subject).await.context("auth")
 }
 
 #[tokio::test]
 async fn fake_auth_passes_the_auth_suite() -> Result<()> {
-    everything(&FakeAuth::new(true)).await?;
-    everything(&FakeAuth::new(false)).await
+    suite(&FakeAuth::new(true)).await?;
+    suite(&FakeAuth::new(false)).await
 }
 
 /// A missing or rejected token must cause a login and a retry, not a failure.
-async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
-    let mut standby = logged_in(cluster, ours());
+async fn logs_in_on_demand(cluster: &Cluster) -> Result<()> {
+    let mut standby = logged_in(cluster, syncer_credentials());
     for call in [
         add(SYNCER_USER, FirstPassword::OwnUser),
         grant(SYNCER_USER, "root"),
@@ -430,7 +436,7 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     ] {
         change(&mut standby, &call).await?;
     }
-    let mut idle = logged_in(cluster, ours());
+    let mut idle = logged_in(cluster, syncer_credentials());
     idle.about().await?;
     change(&mut standby, &AuthCall::Enable).await?;
     idle.about().await.context("without a token")?;
@@ -463,14 +469,16 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     };
     let mut wrong = logged_in(cluster, Some(wrong));
     let response = wrong.about().await;
+    let user = format!("{SYNCER_USER:?}");
+    let names_login = |text: &str| text.contains(&user) && text.contains("--standby-user");
     ensure!(
-        matches!(&response, Err(Failure::Refused(text)) if text.contains("rejected the login")),
+        matches!(&response, Err(Failure::Refused(text)) if names_login(&text.to_string())),
         "{response:?}"
     );
     change(&mut standby, &revoke(SYNCER_USER, "root")).await?;
     let response = standby.about().await;
     ensure!(
-        matches!(&response, Err(Failure::Refused(text)) if text.contains("needs role root")),
+        matches!(&response, Err(Failure::Refused(text)) if text.contains("user grant-role")),
         "{response:?}"
     );
     Ok(())
@@ -481,13 +489,13 @@ async fn start(version: Version, args: &[&str]) -> Result<Cluster> {
     builder.extra_args(args.iter().copied()).start().await
 }
 
-/// Waits until `takes_hashes` is as expected. A new cluster has no cluster version for a few
+/// Waits until `supports_hashes` is as expected. A new cluster has no cluster version for a few
 /// seconds.
-async fn wait_takes_hashes(cluster: &Cluster, expected: bool) -> Result<()> {
-    let mut standby = logged_in(cluster, ours());
-    eventually("hashes", Duration::from_secs(20), async || {
-        let takes = standby.supports_password_hashes().await?;
-        ensure!(takes == expected, "takes hashes: {takes}");
+async fn wait_supports_hashes(cluster: &Cluster, expected: bool) -> Result<()> {
+    let mut standby = logged_in(cluster, syncer_credentials());
+    eventually("hashes", PATIENCE, async || {
+        let supported = standby.supports_password_hashes().await?;
+        ensure!(supported == expected, "supports hashes: {supported}");
         Ok(())
     })
     .await
@@ -495,9 +503,9 @@ async fn wait_takes_hashes(cluster: &Cluster, expected: bool) -> Result<()> {
 
 async fn real(version: Version) -> Result<()> {
     let (one, two) = tokio::try_join!(start(version, &[]), start(version, &[]))?;
-    wait_takes_hashes(&one, version > Version::V3_4).await?;
-    everything(&Real(one)).await?;
-    logs_in_when_asked_to(&two).await
+    wait_supports_hashes(&one, version > Version::V3_4).await?;
+    suite(&Real(one)).await?;
+    logs_in_on_demand(&two).await
 }
 
 #[tokio::test]
@@ -547,30 +555,34 @@ async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
     }
 }
 
-/// A JWT expires at a fixed time, however often it is used, and is valid for one auth revision
-/// only.
-#[tokio::test]
-async fn login_is_repeated_when_a_jwt_expires_or_is_outdated() -> Result<()> {
+async fn start_with_jwts(ttl: &str) -> Result<Cluster> {
     let directory = tempfile::tempdir()?;
     let key = directory.path().join("key");
     std::fs::write(&key, "a key of thirty-two bytes or more")?;
-    let token = format!(
-        "--auth-token=jwt,priv-key={},sign-method=HS256,ttl=2s",
-        key.display()
-    );
-    let cluster = start(Version::V3_6, &[&token]).await?;
-    logs_in_when_asked_to(&cluster).await?;
-    let cluster = start(Version::V3_6, &[&token]).await?;
-    outlives_its_token(&cluster).await
+    let key = key.display();
+    let token = format!("--auth-token=jwt,priv-key={key},sign-method=HS256,ttl={ttl}");
+    start(Version::V3_6, &[&token]).await
+}
+
+/// A JWT is valid for one auth revision only.
+#[tokio::test]
+async fn login_is_repeated_when_a_jwt_is_outdated() -> Result<()> {
+    logs_in_on_demand(&start_with_jwts("1h").await?).await
+}
+
+/// A JWT expires at a fixed time, however often it is used.
+#[tokio::test]
+async fn login_is_repeated_when_a_jwt_expires() -> Result<()> {
+    outlives_its_token(&start_with_jwts("3s").await?).await
 }
 
 #[tokio::test]
 async fn login_is_repeated_when_a_simple_token_expires() -> Result<()> {
-    outlives_its_token(&start(Version::V3_7, &["--auth-token-ttl=1"]).await?).await
+    outlives_its_token(&start(Version::V3_7, &["--auth-token-ttl=3"]).await?).await
 }
 
 async fn outlives_its_token(cluster: &Cluster) -> Result<()> {
-    let mut standby = logged_in(cluster, ours());
+    let mut standby = logged_in(cluster, syncer_credentials());
     for call in [
         add(SYNCER_USER, FirstPassword::OwnUser),
         grant(SYNCER_USER, "root"),
@@ -582,8 +594,9 @@ async fn outlives_its_token(cluster: &Cluster) -> Result<()> {
     }
     for _ in 0..2 {
         standby.about().await?;
-        tokio::time::sleep(Duration::from_secs(4)).await;
-        standby.about().await.context("after 4 s")?;
+        // Lets the token expire: 3 s, and up to 1 s until etcd notices. Any longer is as good.
+        tokio::time::sleep(Duration::from_millis(4500)).await;
+        standby.about().await.context("with an expired token")?;
     }
     Ok(())
 }
@@ -593,7 +606,7 @@ async fn outlives_its_token(cluster: &Cluster) -> Result<()> {
 async fn standby_partly_upgraded_from_3_4_accepts_no_password_hashes() -> Result<()> {
     let builder = Cluster::builder(Version::V3_4).members(2);
     let mut cluster = builder.start().await?;
-    wait_takes_hashes(&cluster, false).await?;
+    wait_supports_hashes(&cluster, false).await?;
     cluster.restart_as(0, Version::V3_5).await?;
     let first = vec![cluster.client_endpoints()[0].clone()];
     let mut upgraded = standby(first, AuthSession::new(None));
@@ -602,5 +615,5 @@ async fn standby_partly_upgraded_from_3_4_accepts_no_password_hashes() -> Result
         "one member is of 3.4"
     );
     cluster.restart_as(1, Version::V3_5).await?;
-    wait_takes_hashes(&cluster, true).await
+    wait_supports_hashes(&cluster, true).await
 }

@@ -1,22 +1,18 @@
 //! Tests that etcd-syncer's client logs in again whenever etcd's own client would, and that a
 //! password takes precedence over a certificate.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{
-    Cluster, Login, PASSWORD, Version, attach, command, wait_in_sync, wait_same_keys_and_values,
+    Cluster, Login, PASSWORD, PATIENCE, Pair, Version, as_strs, attach, clusters, command,
+    wait_in_sync, wait_same_keys_and_values,
 };
-
-const SOON: Duration = Duration::from_secs(45);
 
 /// A simple token ends in a raft index, and etcd blocks a request until its log reaches that index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_from_before_a_restore_is_replaced() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6);
-    let standby = cluster().secured(Login::Passwords);
-    let (primary, mut standby) = tokio::try_join!(cluster().start(), standby.start())?;
+    let standby = Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let (primary, mut standby) = clusters(Version::V3_6, standby).await?;
     let mut client = standby.client().await?;
     for _ in 0..300 {
         client.delete("absent", None).await?;
@@ -26,21 +22,24 @@ async fn a_token_from_before_a_restore_is_replaced() -> Result<()> {
     wait_in_sync(&mut syncer, &primary).await?;
     let directory = tempfile::tempdir()?;
     let backup = directory.path().join("backup.db");
-    let path = backup.to_str().context("a path that is no text")?;
+    let path = backup.to_str().context("a path that is not UTF-8")?;
     standby.etcdctl(&["snapshot", "save", path]).await?;
     standby.restore(&backup).await?;
     primary.client().await?.put("a", "2", None).await?;
-    let same = wait_same_keys_and_values(&primary, &standby, SOON).await;
+    let same = wait_same_keys_and_values(&primary, &standby, PATIENCE).await;
     same.with_context(|| syncer.log().unwrap_or_default())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_is_used_although_the_certificate_names_another_user() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6);
-    let secured = || cluster().secured(Login::Both).start();
-    let (primary, standby) = tokio::try_join!(secured(), secured())?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    wait_in_sync(&mut syncer, &primary).await?;
+    let secured = || Cluster::builder(Version::V3_6).secured(Login::Both);
+    let mut pair = Pair::start(secured(), secured()).await?;
+    pair.wait_in_sync().await?;
+    let Pair {
+        syncer,
+        primary,
+        standby,
+    } = &mut pair;
     let security = primary.security().context("not secured")?;
     let files = security.issue("a-host-without-a-user")?;
     let directory = tempfile::tempdir()?;
@@ -55,13 +54,13 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
         "--primary-user=root".to_owned(),
         "--dry-run".to_owned(),
     ];
-    let switched = command("switch", &standby, &args.each_ref().map(String::as_str)).await?;
+    let switched = command("switch", standby, &as_strs(&args)).await?;
     ensure!(switched.status.success(), "{switched:?}");
 
     // A wrong password is reported as such, although etcd accepts the certificate.
     std::fs::write(&password, "wrong")?;
     let rejected = "cannot log in to the primary as \"root\"";
-    let switched = command("switch", &standby, &args.each_ref().map(String::as_str)).await?;
+    let switched = command("switch", standby, &as_strs(&args)).await?;
     let text = String::from_utf8(switched.stderr)?;
     ensure!(
         !switched.status.success() && text.contains(rejected),
@@ -70,8 +69,10 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
     syncer.respawn_with(&args[..args.len() - 1])?;
     let is_reported = |status: &serde_json::Value| status["primary_login_error"].is_string();
     syncer
-        .wait_status("the login error", SOON, is_reported)
+        .wait_status("the login error", PATIENCE, is_reported)
         .await?;
-    ensure!(syncer.log()?.contains("cannot log in to the primary as"));
-    Ok(())
+    syncer
+        .wait_logged("primary-password-rejected")
+        .await
+        .map(drop)
 }

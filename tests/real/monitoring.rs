@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
 
 /// Locates `promtool`, either on `PATH` or where `tests/setup.sh` unpacks it from Debian's package.
 fn promtool() -> Result<PathBuf> {
@@ -32,14 +32,14 @@ fn run_promtool(directory: &Path, arguments: [&str; 3]) -> Result<()> {
 
 #[test]
 fn alerts_fire_when_they_should() -> Result<()> {
-    run_promtool(Path::new(FOLDER), ["check", "rules", "alerts.yaml"])?;
-    run_promtool(Path::new(FOLDER), ["test", "rules", "alerts_test.yaml"])
+    run_promtool(Path::new(DIRECTORY), ["check", "rules", "alerts.yaml"])?;
+    run_promtool(Path::new(DIRECTORY), ["test", "rules", "alerts_test.yaml"])
 }
 
 /// Turns each query of the dashboard into a recording rule named `<panel title>:<refId>`, with all
 /// streams selected.
 fn dashboard_rules() -> Result<Value> {
-    let mut text = std::fs::read_to_string(Path::new(FOLDER).join("dashboard.json"))?;
+    let mut text = std::fs::read_to_string(Path::new(DIRECTORY).join("dashboard.json"))?;
     for variable in ["$namespace", "$job", "$stream"] {
         text = text.replace(variable, ".*");
     }
@@ -64,7 +64,7 @@ fn dashboard_shows_the_state_of_each_stream() -> Result<()> {
     std::fs::write(scratch.join("dashboard_test.yaml"), tests)?;
     let rules = dashboard_rules()?.to_string();
     std::fs::write(scratch.join("dashboard.json"), rules)?;
-    let alerts = Path::new(FOLDER).join("alerts.yaml");
+    let alerts = Path::new(DIRECTORY).join("alerts.yaml");
     std::fs::copy(alerts, scratch.join("alerts.yaml"))?;
     run_promtool(scratch, ["test", "rules", "dashboard_test.yaml"])
 }
@@ -80,11 +80,13 @@ fn values<'a>(rules: &'a str, key: &str) -> Vec<&'a str> {
 
 #[test]
 fn prometheus_operator_rule_has_the_same_alerts() -> Result<()> {
-    let read = |name: &str| std::fs::read_to_string(Path::new(FOLDER).join(name));
+    let read = |name: &str| std::fs::read_to_string(Path::new(DIRECTORY).join(name));
     let alerts = read("alerts.yaml")?;
-    let theirs = read("../kubernetes/components/monitoring/prometheus-rule.yaml")?;
+    let operator_rule = read("../kubernetes/components/monitoring/prometheus-rule.yaml")?;
     let (_, groups) = alerts.split_once("groups:\n").context("no groups")?;
-    let (_, copy) = theirs.split_once("  groups:\n").context("no groups")?;
+    let (_, copy) = operator_rule
+        .split_once("  groups:\n")
+        .context("no groups")?;
     let indented = groups.lines().map(|line| match line {
         "" => String::new(),
         _ => format!("  {line}"),
@@ -98,7 +100,7 @@ fn prometheus_operator_rule_has_the_same_alerts() -> Result<()> {
 
 #[test]
 fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
-    let read = |name: &str| std::fs::read_to_string(Path::new(FOLDER).join(name));
+    let read = |name: &str| std::fs::read_to_string(Path::new(DIRECTORY).join(name));
     let (alerts, tests) = (read("alerts.yaml")?, read("alerts_test.yaml")?);
     let manual = read("../../docs/monitoring.md")?;
     for alert in values(&alerts, "alert") {
@@ -121,7 +123,7 @@ fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
                 let name = name.strip_suffix(part);
                 name.is_some_and(|name| guide.contains(&format!("| `{name}` |")))
             });
-            ensure!(is_listed, "nothing serves {name}");
+            ensure!(is_listed, "metrics.md omits {name}");
         }
     }
     Ok(())

@@ -13,7 +13,7 @@ use etcd_syncer::replica::{StreamWriter, WriteError};
 use etcd_syncer::standby::{Failure, Link};
 use fastrand::Rng;
 
-use super::standby_suite::{Bench, Contents, Real, checkpoint_key, claimed, put_value};
+use super::standby_suite::{Contents, Real, Subject, checkpoint_key, claimed, put_value};
 use crate::harness::{Version, on};
 
 const REQUEST_BYTES_MAX: usize = 2_048;
@@ -82,8 +82,8 @@ fn chain(seed: u64) -> Vec<Link> {
 }
 
 /// Writes the chain. Returns why it stopped, and the standby's contents afterwards.
-async fn outcome(bench: &Real, mut chain: Vec<Link>) -> Result<(String, Contents)> {
-    let (standby, guard) = claimed(bench).await?;
+async fn outcome(subject: &Real, mut chain: Vec<Link>) -> Result<(String, Contents)> {
+    let (standby, guard) = claimed(subject).await?;
     let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
     let (first, length) = (chain.remove(0), chain.len() + 1);
     let end = match writer.write_chain(first, chain).await {
@@ -94,7 +94,7 @@ async fn outcome(bench: &Real, mut chain: Vec<Link>) -> Result<(String, Contents
         }
         Err(other) => return Err(other.into()),
     };
-    Ok((end, bench.contents().await?))
+    Ok((end, subject.contents().await?))
 }
 
 async fn compare(version: Version) -> Result<()> {

@@ -14,6 +14,7 @@ use etcd_client::{
 use etcd_syncer::pipeline::resolve::{
     DigestKey, Login, Password, PrimaryState, ResolverSettings, Rules,
 };
+use etcd_syncer::snapshot::bbolt::BboltError;
 use etcd_syncer::snapshot::{
     Contents, DatabaseError, DbFile, FileError, FileForm, check_hash, digests, read, value,
 };
@@ -27,7 +28,7 @@ type Granted = (i32, Vec<u8>, Vec<u8>);
 
 /// A member's state, as reported by its client API.
 #[derive(Debug)]
-struct Answers {
+struct Responses {
     keys: Keys,
     revision: i64,
     compact_revision: i64,
@@ -125,7 +126,7 @@ async fn users(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-async fn ask(cluster: &Cluster, version: Version, written: u64) -> Result<Answers> {
+async fn query(cluster: &Cluster, version: Version, written: u64) -> Result<Responses> {
     let mut client = cluster.client().await?;
     let (revision, keys) = read_keys(&client).await?;
     let hash = client.hash_kv(0).await?;
@@ -154,7 +155,7 @@ async fn ask(cluster: &Cluster, version: Version, written: u64) -> Result<Answer
         .await?;
     let alarms = alarms.alarms().iter();
     let status = client.status().await?;
-    Ok(Answers {
+    Ok(Responses {
         keys,
         revision,
         compact_revision: hash.compact_version(),
@@ -166,7 +167,7 @@ async fn ask(cluster: &Cluster, version: Version, written: u64) -> Result<Answer
             Version::V3_4 => None,
             Version::V3_5 | Version::V3_6 | Version::V3_7 => {
                 let response = cluster.etcdctl(&["auth", "status"]).await?;
-                let number = response.rsplit(' ').next().context("an empty answer")?;
+                let number = response.rsplit(' ').next().context("an empty response")?;
                 Some(number.trim().parse()?)
             }
         },
@@ -180,7 +181,11 @@ async fn ask(cluster: &Cluster, version: Version, written: u64) -> Result<Answer
     })
 }
 
-fn assert_as_answered(contents: &Contents, file: &DbFile, responses: &Answers) -> Result<()> {
+fn assert_matches_responses(
+    contents: &Contents,
+    file: &DbFile,
+    responses: &Responses,
+) -> Result<()> {
     assert_eq!(contents.revision.0, responses.revision);
     assert_eq!(contents.compaction.revision().0, responses.compact_revision);
     assert!(!contents.compaction.is_pending());
@@ -234,7 +239,7 @@ fn assert_as_answered(contents: &Contents, file: &DbFile, responses: &Answers) -
     Ok(())
 }
 
-fn assert_auth(contents: &Contents, responses: &Answers) {
+fn assert_auth(contents: &Contents, responses: &Responses) {
     assert!(contents.auth.is_enabled());
     if let Some(revision) = responses.auth_revision {
         assert_eq!(contents.auth.revision(), revision);
@@ -266,12 +271,12 @@ fn assert_auth(contents: &Contents, responses: &Answers) {
 
 /// Asserts that the version-specific metadata is read: cluster and storage version, term, and
 /// voters.
-fn assert_release(contents: &Contents, responses: &Answers, version: Version) {
-    let release = format!("{}.0", version.minor());
+fn assert_version_metadata(contents: &Contents, responses: &Responses, version: Version) {
+    let cluster_version = format!("{}.0", version.minor());
     let cluster = &contents.cluster;
-    assert_eq!(cluster.version.as_ref(), Some(&release));
+    assert_eq!(cluster.version.as_ref(), Some(&cluster_version));
     let is_new = matches!(version, Version::V3_6 | Version::V3_7);
-    assert_eq!(cluster.storage_version, is_new.then_some(release));
+    assert_eq!(cluster.storage_version, is_new.then_some(cluster_version));
     let term = (version != Version::V3_4).then_some(responses.term);
     assert_eq!(contents.raft.term.map(|term| term.0), term);
     let voters = contents
@@ -290,7 +295,7 @@ fn assert_release(contents: &Contents, responses: &Answers, version: Version) {
     assert_eq!(contents.format(), format);
 }
 
-fn assert_state(contents: &Contents, file: &DbFile, responses: &Answers) -> Result<PrimaryState> {
+fn assert_state(contents: &Contents, file: &DbFile, responses: &Responses) -> Result<PrimaryState> {
     let key = DigestKey::new(&[9; 32]);
     let settings = ResolverSettings {
         digest_key: key.clone(),
@@ -310,9 +315,9 @@ fn assert_state(contents: &Contents, file: &DbFile, responses: &Answers) -> Resu
             (stored.mod_revision, stored.lease)
         );
     }
-    for ((id, lease), (expected, answered)) in state.leases().zip(&responses.leases) {
-        assert_eq!((id.0, lease.ttl()), (*expected, answered.granted_ttl));
-        let attached = answered.keys.iter().map(Vec::as_slice);
+    for ((id, lease), (expected, reported)) in state.leases().zip(&responses.leases) {
+        assert_eq!((id.0, lease.ttl()), (*expected, reported.granted_ttl));
+        let attached = reported.keys.iter().map(Vec::as_slice);
         assert!(lease.keys().eq(attached), "lease {id}");
     }
     assert_eq!(state.leases().len(), responses.leases.len());
@@ -334,7 +339,7 @@ async fn check(version: Version) -> Result<()> {
     client
         .alarm(AlarmAction::Activate, AlarmType::Nospace, Some(member))
         .await?;
-    let responses = ask(&cluster, version, written).await?;
+    let responses = query(&cluster, version, written).await?;
     assert_eq!(
         (
             responses.alarms.len(),
@@ -347,10 +352,12 @@ async fn check(version: Version) -> Result<()> {
     client.auth_enable().await?;
 
     let saved = directory.path().join("saved");
-    let path = saved.to_str().context("a temporary folder")?;
+    let path = saved.to_str().context("a path that is not UTF-8")?;
     cluster.etcdctl(&[ROOT, "snapshot", "save", path]).await?;
     let database = cluster.database(0)?;
-    let in_use = DbFile::open(&database).err().context("it is in use")?;
+    let in_use = DbFile::open(&database)
+        .err()
+        .context("opened a database that is in use")?;
     assert!(matches!(in_use, FileError::InUse(_)), "{in_use}");
     cluster.stop(0).await?;
 
@@ -358,8 +365,8 @@ async fn check(version: Version) -> Result<()> {
         let file = DbFile::open(&path)?;
         assert_eq!(check_hash(&file)?, form);
         let contents = read(&file)?;
-        assert_as_answered(&contents, &file, &responses)?;
-        assert_release(&contents, &responses, version);
+        assert_matches_responses(&contents, &file, &responses)?;
+        assert_version_metadata(&contents, &responses, version);
         let state = assert_state(&contents, &file, &responses)?;
         let reputs: Vec<_> = contents
             .reputs
@@ -373,10 +380,10 @@ async fn check(version: Version) -> Result<()> {
         assert_eq!(restored.collect::<Vec<_>>(), reputs);
 
         let bytes = std::fs::read(&path)?;
-        let judge = ReferenceReader::read(&bytes);
-        assert_eq!(judge.hash_kv(), responses.hash_kv);
-        assert_eq!(elements(&bytes), judge);
-        assert_equal(&contents, &bytes, &judge.keyspace());
+        let reference = ReferenceReader::read(&bytes);
+        assert_eq!(reference.hash_kv(), responses.hash_kv);
+        assert_eq!(elements(&bytes), reference);
+        assert_equal(&contents, &bytes, &reference.keyspace());
         if form == FileForm::Saved {
             assert_damage_is_found(&bytes, &contents)?;
         }
@@ -401,7 +408,8 @@ fn assert_damage_is_found(saved: &[u8], contents: &Contents) -> Result<()> {
     assert!(matches!(error, DatabaseError::OddLength(_)), "{error}");
     let truncated = &saved[..saved.len() - 4096];
     let error = read(truncated).err().context("a page is missing")?;
-    assert!(error.to_string().contains("truncated"), "{error}");
+    let is_truncated = matches!(error, DatabaseError::Bbolt(BboltError::Truncated { .. }));
+    assert!(is_truncated, "{error}");
     let error = check_hash(truncated).err().context("a page is missing")?;
     assert!(matches!(error, DatabaseError::HashMismatch), "{error}");
     Ok(())
@@ -444,7 +452,7 @@ async fn check_bumped(version: Version) -> Result<()> {
     }
     client.put("b", "1", None).await?;
     let saved = directory.path().join("saved");
-    let path = saved.to_str().context("a temporary folder")?;
+    let path = saved.to_str().context("a path that is not UTF-8")?;
     cluster.etcdctl(&["snapshot", "save", path]).await?;
     let restored = restore(&cluster, &saved, &directory.path().join("restored"))?;
     let contents = read(DbFile::open(&restored)?)?;

@@ -25,7 +25,7 @@ use crate::harness::{Cluster, Version, read_keys, standby};
 pub(crate) type Contents = BTreeMap<Vec<u8>, (Vec<u8>, i64, i64)>;
 
 /// A standby under test, with direct access that bypasses the `Standby` trait.
-pub(crate) trait Bench {
+pub(crate) trait Subject {
     type Standby: Standby;
 
     fn standby_for(&self, scope: Scope) -> Self::Standby;
@@ -66,7 +66,7 @@ impl Real {
     }
 }
 
-impl Bench for Real {
+impl Subject for Real {
     type Standby = EtcdStandby;
 
     fn standby_for(&self, scope: Scope) -> EtcdStandby {
@@ -114,7 +114,7 @@ impl Bench for Real {
     }
 }
 
-impl Bench for FakeStandby {
+impl Subject for FakeStandby {
     type Standby = Self;
 
     fn standby_for(&self, scope: Scope) -> Self {
@@ -199,9 +199,9 @@ fn delete(range: KeyRange) -> Nested<Write> {
 }
 
 /// Empties the standby and writes a first checkpoint. Returns the guard for the next transaction.
-pub(crate) async fn claimed<B: Bench>(bench: &B) -> Result<(B::Standby, Guard)> {
-    bench.clear().await?;
-    let mut standby = bench.standby();
+pub(crate) async fn claimed<B: Subject>(subject: &B) -> Result<(B::Standby, Guard)> {
+    subject.clear().await?;
+    let mut standby = subject.standby();
     let claim = transaction(Guard::EmptyScope, "claim", vec![]);
     let guard = applied(standby.write(&claim).await)?;
     Ok((standby, guard))
@@ -216,33 +216,36 @@ pub(crate) fn applied(response: Result<TxnOutcome, Failure>) -> Result<Guard> {
 }
 
 /// Sends `transaction`, asserts that it changes nothing, and returns the response.
-pub(crate) async fn refused<B: Bench>(
-    bench: &B,
+pub(crate) async fn refused<B: Subject>(
+    subject: &B,
     standby: &mut B::Standby,
     transaction: &Transaction,
 ) -> Result<Result<TxnOutcome, Failure>> {
-    let before = bench.contents().await?;
+    let before = subject.contents().await?;
     let revision = standby.about().await?.revision;
     let response = standby.write(transaction).await;
-    ensure!(bench.contents().await? == before, "{response:?}: it writes");
+    ensure!(
+        subject.contents().await? == before,
+        "{response:?}: keys changed"
+    );
     ensure!(standby.about().await?.revision == revision, "{response:?}");
     Ok(response)
 }
 
-async fn fails_guard<B: Bench>(
-    bench: &B,
+async fn fails_guard<B: Subject>(
+    subject: &B,
     standby: &mut B::Standby,
     transaction: &Transaction,
 ) -> Result<()> {
-    let response = refused(bench, standby, transaction).await?;
+    let response = refused(subject, standby, transaction).await?;
     ensure!(response == Ok(TxnOutcome::GuardFailed), "{response:?}");
     Ok(())
 }
 
-async fn says_who_it_is(bench: &impl Bench) -> Result<()> {
-    let (mut standby, guard) = claimed(bench).await?;
+async fn reports_its_identity(subject: &impl Subject) -> Result<()> {
+    let (mut standby, guard) = claimed(subject).await?;
     let before = standby.about().await?;
-    ensure!(before.cluster == bench.cluster(), "{before:?}");
+    ensure!(before.cluster == subject.cluster(), "{before:?}");
     ensure!(Guard::WrittenAt(before.revision) == guard, "{before:?}");
     let writes = vec![put("a", "1"), put("b", "1"), delete(between("c", "d"))];
     applied(standby.write(&transaction(guard, "1", writes)).await)?;
@@ -251,8 +254,8 @@ async fn says_who_it_is(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-async fn reads_one_key(bench: &impl Bench) -> Result<()> {
-    let (mut standby, guard) = claimed(bench).await?;
+async fn reads_one_key(subject: &impl Subject) -> Result<()> {
+    let (mut standby, guard) = claimed(subject).await?;
     let nothing = standby.read(&"a".into()).await?;
     ensure!(nothing.is_none(), "{nothing:?}");
     let write = transaction(guard, "1", vec![put("a", "value"), put("ab", "other")]);
@@ -269,34 +272,34 @@ async fn reads_one_key(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-async fn guards_each_transaction(bench: &impl Bench) -> Result<()> {
-    let (mut standby, first) = claimed(bench).await?;
+async fn guards_each_transaction(subject: &impl Subject) -> Result<()> {
+    let (mut standby, first) = claimed(subject).await?;
     let second = transaction(first, "2", vec![put("a", "2")]);
     let guard = applied(standby.write(&second).await)?;
     // The guard rejects a repeat of the transaction, whose revision is now stale, and a second
     // claim.
-    fails_guard(bench, &mut standby, &second).await?;
+    fails_guard(subject, &mut standby, &second).await?;
     let claim = transaction(Guard::EmptyScope, "claim", vec![put("a", "0")]);
-    fails_guard(bench, &mut standby, &claim).await?;
+    fails_guard(subject, &mut standby, &claim).await?;
     // The guard ignores other clients' writes to keys other than the checkpoint.
-    bench.put(b"a", b"foreign").await?;
+    subject.put(b"a", b"foreign").await?;
     let third = transaction(guard, "3", vec![put("a", "3")]);
     let guard = applied(standby.write(&third).await)?;
     // The guard fails if another client rewrites the checkpoint, even with the same bytes.
-    bench.put(&checkpoint_key(), b"3").await?;
+    subject.put(&checkpoint_key(), b"3").await?;
     let fourth = transaction(guard, "4", vec![put("a", "4")]);
-    fails_guard(bench, &mut standby, &fourth).await?;
-    bench.clear().await?;
-    fails_guard(bench, &mut standby, &fourth).await?;
+    fails_guard(subject, &mut standby, &fourth).await?;
+    subject.clear().await?;
+    fails_guard(subject, &mut standby, &fourth).await?;
     // `NoRecord` requires only that the checkpoint is absent; other keys may exist.
-    bench.put(b"a", b"foreign").await?;
+    subject.put(b"a", b"foreign").await?;
     let rejoin = transaction(Guard::NoRecord, "5", vec![put("a", "5")]);
     applied(standby.write(&rejoin).await)?;
-    fails_guard(bench, &mut standby, &rejoin).await
+    fails_guard(subject, &mut standby, &rejoin).await
 }
 
-async fn tells_an_empty_standby(bench: &impl Bench) -> Result<()> {
-    let mut standby = bench.standby();
+async fn detects_an_empty_standby(subject: &impl Subject) -> Result<()> {
+    let mut standby = subject.standby();
     let claim = transaction(Guard::EmptyScope, "claim", vec![put("z", "1")]);
     let last = [0xff_u8; 4];
     for (key, is_empty) in [
@@ -310,13 +313,13 @@ async fn tells_an_empty_standby(bench: &impl Bench) -> Result<()> {
         (&last, false),
         (&checkpoint_key(), false),
     ] {
-        bench.clear().await?;
-        bench.put(key, b"").await?;
+        subject.clear().await?;
+        subject.put(key, b"").await?;
         let shown = key.escape_ascii();
         if is_empty {
             applied(standby.write(&claim).await).with_context(|| format!("{shown}"))?;
         } else {
-            let response = refused(bench, &mut standby, &claim).await?;
+            let response = refused(subject, &mut standby, &claim).await?;
             ensure!(
                 response == Ok(TxnOutcome::GuardFailed),
                 "{shown}: {response:?}"
@@ -332,12 +335,12 @@ fn many(count: usize) -> Vec<Write> {
         .collect()
 }
 
-async fn takes_nested_writes_whole(bench: &impl Bench) -> Result<()> {
-    let (mut standby, guard) = claimed(bench).await?;
+async fn applies_nested_writes_atomically(subject: &impl Subject) -> Result<()> {
+    let (mut standby, guard) = claimed(subject).await?;
     let limit = standby.txn_ops_max().await?;
-    let writes = nest(many(1000), limit - 1).context("they fit")?;
+    let writes = nest(many(1000), limit - 1).context("too many operations")?;
     let guard = applied(standby.write(&transaction(guard, "1", writes)).await)?;
-    let contents = bench.contents().await?;
+    let contents = subject.contents().await?;
     ensure!(contents.len() == 1001, "{} keys", contents.len());
     let in_one = |(_, revision, _): &(_, i64, _)| Guard::WrittenAt(*revision) == guard;
     ensure!(contents.values().all(in_one), "several revisions");
@@ -351,7 +354,7 @@ async fn takes_nested_writes_whole(bench: &impl Bench) -> Result<()> {
     outer.push(Nested::Txn(vec![put("x", ""), put("y", "")]));
     for writes in [flat(limit), outer.clone()] {
         let over = transaction(guard, "3", writes);
-        let response = refused(bench, &mut standby, &over).await?;
+        let response = refused(subject, &mut standby, &over).await?;
         ensure!(
             matches!(response, Err(Failure::TooManyOps(_))),
             "{response:?}"
@@ -362,14 +365,14 @@ async fn takes_nested_writes_whole(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-async fn keeps_values(bench: &impl Bench) -> Result<()> {
-    let (mut standby, guard) = claimed(bench).await?;
+async fn keeps_values(subject: &impl Subject) -> Result<()> {
+    let (mut standby, guard) = claimed(subject).await?;
     let write = transaction(guard, "1", vec![put("a", "value")]);
     let guard = applied(standby.write(&write).await)?;
     let inner = vec![kept("a"), put("b", "1")];
     let write = transaction(guard, "2", vec![Nested::Txn(inner)]);
     let guard = applied(standby.write(&write).await)?;
-    let contents = bench.contents().await?;
+    let contents = subject.contents().await?;
     let (value, revision, version) = &contents[&b"a"[..]];
     ensure!(
         (value.as_slice(), *version) == (b"value", 2),
@@ -377,7 +380,7 @@ async fn keeps_values(bench: &impl Bench) -> Result<()> {
     );
     ensure!(Guard::WrittenAt(*revision) == guard, "{contents:?}");
     let missing = transaction(guard, "3", vec![put("c", "1"), kept("missing")]);
-    let response = refused(bench, &mut standby, &missing).await?;
+    let response = refused(subject, &mut standby, &missing).await?;
     ensure!(
         matches!(response, Err(Failure::Diverged(_))),
         "{response:?}"
@@ -385,8 +388,8 @@ async fn keeps_values(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-async fn deletes_ranges(bench: &impl Bench) -> Result<()> {
-    let (mut standby, mut guard) = claimed(bench).await?;
+async fn deletes_ranges(subject: &impl Subject) -> Result<()> {
+    let (mut standby, mut guard) = claimed(subject).await?;
     for (range, left) in [
         (KeyRange::single(&"b".into()), &["a", "b\0", "c", "d"][..]),
         (between("b", "c"), &["a", "c", "d"]),
@@ -395,13 +398,13 @@ async fn deletes_ranges(bench: &impl Bench) -> Result<()> {
         (between("x", "z"), &["a", "b", "b\0", "c", "d"]),
     ] {
         for key in ["a", "b", "b\0", "c", "d"] {
-            bench.put(key.as_bytes(), b"1").await?;
+            subject.put(key.as_bytes(), b"1").await?;
         }
         let write = transaction(guard, "1", vec![delete(range.clone())]);
         guard = applied(standby.write(&write).await)?;
-        let contents = bench.contents().await?;
-        let ours = reserved::range();
-        let found = contents.keys().filter(|key| !ours.contains(key));
+        let contents = subject.contents().await?;
+        let reserved_range = reserved::range();
+        let found = contents.keys().filter(|key| !reserved_range.contains(key));
         let found: Vec<&[u8]> = found.map(Vec::as_slice).collect();
         let left: Vec<&[u8]> = left.iter().map(|key| key.as_bytes()).collect();
         ensure!(found == left, "{range:?} leaves {found:?}");
@@ -409,21 +412,21 @@ async fn deletes_ranges(bench: &impl Bench) -> Result<()> {
     // etcd rejects a transaction that puts and deletes the same key, including the checkpoint.
     for range in [between("a", "c"), reserved::range()] {
         let both = transaction(guard, "2", vec![put("b", "2"), delete(range)]);
-        let response = refused(bench, &mut standby, &both).await?;
+        let response = refused(subject, &mut standby, &both).await?;
         ensure!(matches!(response, Err(Failure::Refused(_))), "{response:?}");
     }
     let twice = transaction(guard, "2", vec![put("b", "2"), put("b", "3")]);
-    let response = refused(bench, &mut standby, &twice).await?;
+    let response = refused(subject, &mut standby, &twice).await?;
     ensure!(matches!(response, Err(Failure::Refused(_))), "{response:?}");
     Ok(())
 }
 
 /// A planned batch never modifies the reserved keys, whatever the primary puts or deletes in that
 /// range.
-async fn leaves_reserved_keys_alone(bench: &impl Bench) -> Result<()> {
-    let (mut standby, mut guard) = claimed(bench).await?;
+async fn leaves_reserved_keys_alone(subject: &impl Subject) -> Result<()> {
+    let (mut standby, mut guard) = claimed(subject).await?;
     let other = b"-etcd-syncer-meta-/other/checkpoint";
-    bench.put(other, b"other").await?;
+    subject.put(other, b"other").await?;
     for range in [
         KeyRange::from(Bytes::from_static(&[0])),
         KeyRange::from("-".into()),
@@ -432,16 +435,16 @@ async fn leaves_reserved_keys_alone(bench: &impl Bench) -> Result<()> {
         between("-etcd-syncer-meta-/o", "a"),
     ] {
         for key in ["+", "-etcd-syncer-meta-.", "-etcd-syncer-meta-0"] {
-            bench.put(key.as_bytes(), b"1").await?;
+            subject.put(key.as_bytes(), b"1").await?;
         }
-        let before = bench.contents().await?;
+        let before = subject.contents().await?;
         let writes = planned(Change::deleting([range.clone()]))?;
         guard = applied(standby.write(&transaction(guard, "claim", writes)).await)?;
-        let after = bench.contents().await?;
-        let ours = reserved::range();
+        let after = subject.contents().await?;
+        let reserved_range = reserved::range();
         for key in before.keys() {
-            let stays = ours.contains(key) || !range.contains(key);
-            ensure!(after.contains_key(key) == stays, "{range:?}: {key:?}");
+            let is_kept = reserved_range.contains(key) || !range.contains(key);
+            ensure!(after.contains_key(key) == is_kept, "{range:?}: {key:?}");
         }
         ensure!(after[&other[..]] == before[&other[..]], "{range:?}");
     }
@@ -462,16 +465,16 @@ async fn leaves_reserved_keys_alone(bench: &impl Bench) -> Result<()> {
 }
 
 fn planned(change: Change) -> Result<Vec<Nested<Write>>> {
-    nest(change.writes(&Scope::all()).collect(), 127).context("it fits")
+    nest(change.writes(&Scope::all()).collect(), 127).context("too many operations")
 }
 
-async fn shows_foreign_keys(bench: &impl Bench) -> Result<()> {
-    let (mut standby, _) = claimed(bench).await?;
+async fn lists_foreign_keys(subject: &impl Subject) -> Result<()> {
+    let (mut standby, _) = claimed(subject).await?;
     let none: Vec<Bytes> = Vec::new();
     ensure!(standby.foreign_keys(3).await? == none, "reserved keys");
     let keys = ["!", "-etcd-syncer-meta-.", "-etcd-syncer-meta-0", "z"];
     for key in keys.iter().rev() {
-        bench.put(key.as_bytes(), b"1").await?;
+        subject.put(key.as_bytes(), b"1").await?;
     }
     for limit in 0..=5 {
         let found = standby.foreign_keys(limit).await?;
@@ -481,8 +484,8 @@ async fn shows_foreign_keys(bench: &impl Bench) -> Result<()> {
 }
 
 /// Keys that are out of scope do not block the first transaction.
-async fn looks_at_its_scope_only(bench: &impl Bench) -> Result<()> {
-    bench.clear().await?;
+async fn ignores_keys_out_of_scope(subject: &impl Subject) -> Result<()> {
+    subject.clear().await?;
     let texts = |texts: &[&str]| {
         texts
             .iter()
@@ -491,32 +494,33 @@ async fn looks_at_its_scope_only(bench: &impl Bench) -> Result<()> {
     };
     let prefixes = parse(&texts(&["a/", "c/"]), &texts(&["a/x/"]), &texts(&["c/=b/"]));
     let prefixes = prefixes.map_err(|(_, _, why)| anyhow::anyhow!(why))?;
-    let mut standby = bench.standby_for(Scope::new(prefixes)?);
+    let mut standby = subject.standby_for(Scope::new(prefixes)?);
     for key in ["a", "a/x/1", "a0", "c/1", "-etcd-syncer-meta-/o/checkpoint"] {
-        bench.put(key.as_bytes(), b"1").await?;
+        subject.put(key.as_bytes(), b"1").await?;
     }
     let none: Vec<Bytes> = Vec::new();
     ensure!(standby.foreign_keys(9).await? == none, "keys out of scope");
     let claim = transaction(Guard::EmptyScope, "claim", vec![put("z", "1")]);
     for key in ["a/", "a/w", "a/x0", "b/1"] {
-        bench.put(key.as_bytes(), b"1").await?;
+        subject.put(key.as_bytes(), b"1").await?;
         let found = standby.foreign_keys(9).await?;
         ensure!(found == [key], "{found:?} for {key}");
-        fails_guard(bench, &mut standby, &claim).await?;
-        bench.delete(key.as_bytes()).await?;
+        fails_guard(subject, &mut standby, &claim).await?;
+        subject.delete(key.as_bytes()).await?;
     }
     applied(standby.write(&claim).await)?;
     // The fake has one scope at a time, so reset it.
-    bench.standby();
+    subject.standby();
     Ok(())
 }
 
-async fn refuses_what_is_too_large(bench: &impl Bench) -> Result<()> {
-    let (mut standby, guard) = claimed(bench).await?;
+async fn rejects_oversized_requests(subject: &impl Subject) -> Result<()> {
+    let (mut standby, guard) = claimed(subject).await?;
     for bytes in [(3 << 19) + 1, 3 << 20] {
         let value = Value::Given(vec![0; bytes].into());
         let write = Nested::Op(put_value("large", value));
-        let response = refused(bench, &mut standby, &transaction(guard, "1", vec![write])).await?;
+        let response =
+            refused(subject, &mut standby, &transaction(guard, "1", vec![write])).await?;
         ensure!(
             matches!(response, Err(Failure::TooLarge(_))),
             "{response:?}"
@@ -528,7 +532,7 @@ async fn refuses_what_is_too_large(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
+async fn applies_a_chain_once_and_in_order(subject: &impl Subject) -> Result<()> {
     // The chain alternately puts and deletes one key, which etcd rejects within a single
     // transaction.
     let chain = |guard, links: usize| {
@@ -545,38 +549,42 @@ async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
         }
     };
     for is_taken in [false, true] {
-        let (standby, guard) = claimed(bench).await?;
+        let (standby, guard) = claimed(subject).await?;
         let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
         let before = writer.standby().about().await?.revision;
         // An earlier attempt is applied late, and only in part.
-        let mut earlier =
-            StreamWriter::new(bench.standby(), checkpoint_key(), guard, Default::default());
+        let mut earlier = StreamWriter::new(
+            subject.standby(),
+            checkpoint_key(),
+            guard,
+            Default::default(),
+        );
         write_chain(&mut earlier, chain(guard, 2)).await?;
         if is_taken {
-            bench.put(&checkpoint_key(), b"theirs").await?;
+            subject.put(&checkpoint_key(), b"theirs").await?;
         } else {
             let (written, count) = write_chain(&mut writer, chain(guard, 41)).await?;
             ensure!(
                 (written.revision, count) == (before + 42, 42),
                 "{written:?}"
             );
-            let keys = bench.contents().await?;
+            let keys = subject.contents().await?;
             for number in 1..=42 {
                 let (_, modified, version) = keys[format!("k{number}").as_bytes()];
                 ensure!((modified, version) == (before + number, 1), "{keys:?}");
             }
         }
-        let again = refused(bench, writer.standby(), &chain(guard, 7)).await??;
+        let again = refused(subject, writer.standby(), &chain(guard, 7)).await??;
         let is_unapplied = matches!(again, TxnOutcome::GuardFailed | TxnOutcome::Unconfirmed);
         ensure!(is_unapplied, "{again:?}");
     }
     // The chain stops before a transaction that the standby rejects.
-    let (standby, guard) = claimed(bench).await?;
+    let (standby, guard) = claimed(subject).await?;
     let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
     let mut too_long = chain(guard, 9);
     too_long.links[5].writes = (0..128).map(|key| put(format!("x{key}"), "")).collect();
     ensure!(write_chain(&mut writer, too_long).await?.1 == 6);
-    let keys = bench.contents().await?;
+    let keys = subject.contents().await?;
     ensure!(keys[&checkpoint_key()[..]].0 == b"6" && !keys.contains_key(&b"x0"[..]));
     Ok(())
 }
@@ -591,8 +599,8 @@ pub(crate) async fn write_chain<S: Standby>(
         .await
 }
 
-async fn pads_exactly(bench: &impl Bench) -> Result<()> {
-    let (mut standby, Guard::WrittenAt(at)) = claimed(bench).await? else {
+async fn pads_exactly(subject: &impl Subject) -> Result<()> {
+    let (mut standby, Guard::WrittenAt(at)) = claimed(subject).await? else {
         anyhow::bail!("no revision");
     };
     let (padding, to) = (reserved::padding_key("s"), at + 3_000);
@@ -605,34 +613,38 @@ async fn pads_exactly(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-async fn suite(bench: &impl Bench) -> Result<()> {
-    says_who_it_is(bench).await.context("about")?;
-    reads_one_key(bench).await.context("read")?;
-    guards_each_transaction(bench).await.context("guards")?;
-    applies_a_chain_once_and_in_order(bench)
+async fn suite(subject: &impl Subject) -> Result<()> {
+    reports_its_identity(subject).await.context("about")?;
+    reads_one_key(subject).await.context("read")?;
+    guards_each_transaction(subject).await.context("guards")?;
+    applies_a_chain_once_and_in_order(subject)
         .await
         .context("chain")?;
-    pads_exactly(bench).await.context("padding")?;
-    tells_an_empty_standby(bench).await.context("empty")?;
-    takes_nested_writes_whole(bench).await.context("nested")?;
-    keeps_values(bench).await.context("kept values")?;
-    deletes_ranges(bench).await.context("deletes")?;
-    leaves_reserved_keys_alone(bench)
+    pads_exactly(subject).await.context("padding")?;
+    detects_an_empty_standby(subject).await.context("empty")?;
+    applies_nested_writes_atomically(subject)
+        .await
+        .context("nested")?;
+    keeps_values(subject).await.context("kept values")?;
+    deletes_ranges(subject).await.context("deletes")?;
+    leaves_reserved_keys_alone(subject)
         .await
         .context("reserved keys")?;
-    compaction(bench).await.context("compaction")?;
-    shows_foreign_keys(bench).await.context("foreign keys")?;
-    looks_at_its_scope_only(bench).await.context("scope")?;
-    refuses_what_is_too_large(bench).await.context("too large")
+    compaction(subject).await.context("compaction")?;
+    lists_foreign_keys(subject).await.context("foreign keys")?;
+    ignores_keys_out_of_scope(subject).await.context("scope")?;
+    rejects_oversized_requests(subject)
+        .await
+        .context("too large")
 }
 
 #[tokio::test]
 async fn fake_standby_passes_the_standby_suite() -> Result<()> {
     suite(&FakeStandby::new()).await?;
     for limit in [64, 1000] {
-        let bench = FakeStandby::new().txn_ops(limit);
-        ensure!(bench.standby().txn_ops_max().await? == limit, "{limit}");
-        takes_nested_writes_whole(&bench).await?;
+        let subject = FakeStandby::new().txn_ops(limit);
+        ensure!(subject.standby().txn_ops_max().await? == limit, "{limit}");
+        applies_nested_writes_atomically(&subject).await?;
     }
     Ok(())
 }
@@ -641,12 +653,12 @@ macro_rules! real {
     ($name:ident, $version:ident) => {
         #[tokio::test]
         async fn $name() -> Result<()> {
-            let bench = Real::start(Version::$version, &[]).await?;
-            suite(&bench).await?;
-            let bench = bench.ordered();
-            applies_a_chain_once_and_in_order(&bench).await?;
-            pads_exactly(&bench).await?;
-            let status = bench.peer_port.context("no peer port")?.status();
+            let subject = Real::start(Version::$version, &[]).await?;
+            suite(&subject).await?;
+            let subject = subject.ordered();
+            applies_a_chain_once_and_in_order(&subject).await?;
+            pads_exactly(&subject).await?;
+            let status = subject.peer_port.context("no peer port")?.status();
             ensure!(
                 status.proposed > 3_000 && status.fallbacks == 0,
                 "{status:?}"
@@ -663,23 +675,25 @@ real!(etcd_3_7_is_a_standby, V3_7);
 
 #[tokio::test]
 async fn max_txn_ops_is_detected_without_a_write() -> Result<()> {
-    for limit in [128, 64, 1000, 129, 10] {
+    let check = async |limit: usize| {
         let flag = format!("--max-txn-ops={limit}");
-        let bench = Real::start(Version::V3_7, &[&flag]).await?;
-        let revision = bench.standby().about().await?.revision;
-        let found = bench.standby().txn_ops_max().await?;
+        let subject = Real::start(Version::V3_7, &[&flag]).await?;
+        let revision = subject.standby().about().await?.revision;
+        let found = subject.standby().txn_ops_max().await?;
         ensure!(found == limit, "{found} for {limit}");
-        let after = bench.standby().about().await?.revision;
-        ensure!(after == revision, "asking wrote something");
+        let after = subject.standby().about().await?.revision;
+        ensure!(after == revision, "the detection wrote a revision");
         if limit >= 64 {
-            takes_nested_writes_whole(&bench).await?;
+            applies_nested_writes_atomically(&subject).await?;
         }
-    }
+        anyhow::Ok(())
+    };
+    futures_util::future::try_join_all([128, 64, 1000, 129, 10].into_iter().map(&check)).await?;
     Ok(())
 }
 
-async fn compaction(bench: &impl Bench) -> Result<()> {
-    let (mut standby, mut guard) = claimed(bench).await?;
+async fn compaction(subject: &impl Subject) -> Result<()> {
+    let (mut standby, mut guard) = claimed(subject).await?;
     let first = standby.about().await?.revision;
     for _ in 0..4 {
         let writes = vec![put("a", "1")];
@@ -689,14 +703,20 @@ async fn compaction(bench: &impl Bench) -> Result<()> {
         anyhow::bail!("no revision");
     };
     standby.compact(first + 2).await?;
-    ensure!(bench.is_compacted(first + 1).await?, "the history is there");
-    ensure!(!bench.is_compacted(first + 2).await?, "too much is gone");
+    ensure!(
+        subject.is_compacted(first + 1).await?,
+        "the history was not compacted"
+    );
+    ensure!(
+        !subject.is_compacted(first + 2).await?,
+        "too much was compacted"
+    );
     for again in [first + 2, first + 1, 1] {
         standby.compact(again).await?;
     }
     let future = standby.compact(last + 1).await;
     ensure!(matches!(future, Err(Failure::Refused(_))), "{future:?}");
     standby.compact(last).await?;
-    ensure!(!bench.is_compacted(last).await?, "too much is gone");
+    ensure!(!subject.is_compacted(last).await?, "too much was compacted");
     Ok(())
 }

@@ -52,8 +52,8 @@ fn setup(revisions: RevisionMode) -> Setup {
     }
 }
 
-async fn live(way: &FaultyConnection, primary: &Primary, revisions: RevisionMode) {
-    let mut process = Process::begin(way.clone(), setup(revisions)).await;
+async fn live(connection: &FaultyConnection, primary: &Primary, revisions: RevisionMode) {
+    let mut process = Process::begin(connection.clone(), setup(revisions)).await;
     let entries = primary.entries(process.checkpoint().index, END + LATER);
     process.stream(entries).await;
 }
@@ -62,8 +62,8 @@ async fn live(way: &FaultyConnection, primary: &Primary, revisions: RevisionMode
 /// initial puts would exceed it.
 async fn before(primary: &Primary, revisions: RevisionMode) -> FakeStandby {
     let standby = FakeStandby::new().recording_states();
-    let way = FaultyConnection::new(standby.clone(), Counted::Writes, []);
-    let mut process = Process::begin(way, setup(revisions)).await;
+    let connection = FaultyConnection::new(standby.clone(), Counted::Writes, []);
+    let mut process = Process::begin(connection, setup(revisions)).await;
     process.stream(primary.entries(RaftIndex(0), END - 1)).await;
     standby.request_bytes(REQUEST_BYTES_MAX)
 }
@@ -92,9 +92,9 @@ fn check_moments(standby: &FakeStandby, primary: &Primary, run: &str) {
     }
 }
 
-fn check_end(way: &FaultyConnection, primary: &Primary, revisions: RevisionMode, run: &str) {
-    check_moments(&way.keys, primary, run);
-    let state = way.keys.state();
+fn check_end(connection: &FaultyConnection, primary: &Primary, revisions: RevisionMode, run: &str) {
+    check_moments(&connection.keys, primary, run);
+    let state = connection.keys.state();
     assert_eq!(content(&state.keys), primary.last().content, "{run}");
     assert!(state.leases.is_empty(), "{run}: {:?}", state.leases);
     let stored = &state.keys[&reserved::checkpoint_key(STREAM)].value;
@@ -117,17 +117,19 @@ async fn run(
 ) -> FaultyConnection {
     let name = format!("{revisions:?}, {events:?}");
     let standby = before(primary, revisions).await;
-    let way = FaultyConnection::new(standby, Counted::Writes, events.iter().copied());
+    let connection = FaultyConnection::new(standby, Counted::Writes, events.iter().copied());
     fastrand::seed(1);
-    let live = async |way: &FaultyConnection, _| Box::pin(live(way, primary, revisions)).await;
-    restart_until_done(&way, &name, live).await;
-    check_end(&way, primary, revisions, &name);
-    way
+    let live = async |connection: &FaultyConnection, _| {
+        Box::pin(live(connection, primary, revisions)).await
+    };
+    restart_until_done(&connection, &name, live).await;
+    check_end(&connection, primary, revisions, &name);
+    connection
 }
 
 /// The number of calls up to the end of the deletion.
-fn calls_of_deletion(way: &FaultyConnection) -> usize {
-    let names = way.call_names();
+fn calls_of_deletion(connection: &FaultyConnection) -> usize {
+    let names = connection.call_names();
     let revoked = names.iter().position(|name| *name == "revoke");
     revoked.expect("a lease ended") + 2
 }
@@ -170,15 +172,17 @@ async fn claim_after_a_crash_finds_all_keys_or_none() {
     for at in 0..calls {
         for is_done in [false, true] {
             let standby = before(&primary, RevisionMode::Any).await;
-            let way =
+            let connection =
                 FaultyConnection::new(standby, Counted::Writes, [(at, Event::Crash(is_done))]);
-            let dead = way.crash_token();
+            let dead = connection.crash_token();
             tokio::select! {
-                () = live(&way, &primary, RevisionMode::Any) => panic!("it goes on after {at}"),
+                () = live(&connection, &primary, RevisionMode::Any) => panic!("no crash at {at}"),
                 () = dead.cancelled() => {}
             }
-            let replica = instance::claim_standby(way.keys.clone()).await.unwrap();
-            let (index, state) = (replica.checkpoint().index, way.keys.state());
+            let replica = instance::claim_standby(connection.keys.clone())
+                .await
+                .unwrap();
+            let (index, state) = (replica.checkpoint().index, connection.keys.state());
             assert_eq!(content(&state.keys), primary.at(index).content, "{at}");
             assert_eq!(replica.state().position().index, index, "{at}");
             assert_eq!(
@@ -203,19 +207,22 @@ async fn resync_during_a_bulk_delete_revokes_the_lease() {
     let calls = calls_of_deletion(&run(&primary, RevisionMode::Any, &[]).await);
     for at in 0..calls {
         let standby = before(&primary, RevisionMode::Any).await;
-        let way = FaultyConnection::new(standby, Counted::Writes, [(at, Event::Crash(true))]);
-        let dead = way.crash_token();
+        let connection =
+            FaultyConnection::new(standby, Counted::Writes, [(at, Event::Crash(true))]);
+        let dead = connection.crash_token();
         tokio::select! {
-            () = live(&way, &primary, RevisionMode::Any) => panic!("it goes on after {at}"),
+            () = live(&connection, &primary, RevisionMode::Any) => panic!("no crash at {at}"),
             () = dead.cancelled() => {}
         }
-        resync::mark_for_resync(&mut way.keys.clone(), STREAM, None)
+        resync::mark_for_resync(&mut connection.keys.clone(), STREAM, None)
             .await
             .unwrap();
-        let replica = instance::claim_standby(way.keys.clone()).await.unwrap();
+        let replica = instance::claim_standby(connection.keys.clone())
+            .await
+            .unwrap();
         assert!(replica.checkpoint().is_by_content(), "{at}");
         assert_ne!(replica.checkpoint().phase, Phase::Streaming, "{at}");
-        let state = way.keys.state();
+        let state = connection.keys.state();
         assert!(state.leases.is_empty(), "{at}");
         let is_free = |kept: &StoredKey| kept.lease.0 == 0;
         assert!(state.keys.values().all(is_free), "{at}");

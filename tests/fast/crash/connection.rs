@@ -74,7 +74,7 @@ pub(crate) struct FaultyConnection {
 }
 
 fn lost() -> Failure {
-    Failure::Unknown("no answer".to_owned())
+    Failure::Unknown("no response".to_owned())
 }
 
 impl FaultyConnection {
@@ -156,13 +156,13 @@ impl FaultyConnection {
             None => call(&mut this).await,
             Some(Event::Lost(is_done)) => {
                 if is_done {
-                    let _nobody_hears = call(&mut this).await;
+                    let _unobserved = call(&mut this).await;
                 }
                 Err(lost())
             }
             Some(Event::Crash(is_done)) => {
                 if is_done {
-                    let _nobody_hears = call(&mut this).await;
+                    let _unobserved = call(&mut this).await;
                 }
                 self.crash_token.cancel();
                 std::future::pending().await
@@ -204,7 +204,7 @@ impl FaultyConnection {
 }
 
 fn only<T>(mut responses: Vec<Result<T, Failure>>) -> Result<T, Failure> {
-    responses.pop().expect("one answer")
+    responses.pop().expect("one response")
 }
 
 impl Standby for FaultyConnection {

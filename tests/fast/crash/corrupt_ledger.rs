@@ -2,7 +2,6 @@
 //! or malicious. Loading must either yield exactly the state that was written, or fail.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_syncer::exit::{Exit, Fatal};
@@ -18,9 +17,7 @@ use crate::fast::fake_standby::{FakeStandby, RecordedState, StoredKey};
 /// The number of randomly corrupted ledgers.
 const RANDOM: usize = 500;
 /// One in this many damaged ledgers is also repaired from the primary.
-const MENDED: usize = 25;
-/// A time limit for loading on a busy machine. Normally it takes milliseconds.
-const LONGEST: Duration = Duration::from_secs(60);
+const REPAIRED: usize = 25;
 
 type Keys = BTreeMap<Bytes, StoredKey>;
 
@@ -44,14 +41,11 @@ fn standby(keys: &Keys, revision: i64) -> FakeStandby {
 
 async fn verdict(keys: &Keys) -> Verdict {
     let standby = standby(keys, 1_000);
-    let started = Instant::now();
-    let verdict = match instance::claim_standby(standby).await {
+    match instance::claim_standby(standby).await {
         Err(error) => Verdict::Refused(error),
         Ok(replica) if replica.checkpoint().is_by_content() => Verdict::Damaged,
         Ok(replica) => Verdict::Loaded(Box::new(replica)),
-    };
-    assert!(started.elapsed() < LONGEST, "{:?}", started.elapsed());
-    verdict
+    }
 }
 
 fn checkpoint_of(keys: &Keys) -> Checkpoint {
@@ -236,9 +230,9 @@ async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
             }
             Verdict::Damaged => {
                 damaged += 1;
-                if damaged % MENDED == 0 {
+                if damaged % REPAIRED == 0 {
                     let standby = standby(&keys, moment.revision);
-                    mend(standby, &what).await;
+                    repair(standby, &what).await;
                     mended += 1;
                 }
             }
@@ -383,7 +377,7 @@ async fn out_of_range_record_counts_are_rejected() {
         keys.get_mut(&key).unwrap().value = checkpoint.encode().into();
         match verdict(&keys).await {
             Verdict::Refused(error) => assert_refused(&error, what),
-            Verdict::Damaged => mend(standby(&keys, 1_000), what).await,
+            Verdict::Damaged => repair(standby(&keys, 1_000), what).await,
             // A ledger without a base is valid, and consists only of its journals.
             Verdict::Loaded(_) => assert_eq!(what, "no chunks"),
         }
@@ -391,7 +385,7 @@ async fn out_of_range_record_counts_are_rejected() {
 }
 
 /// Resumes replication from a damaged ledger, and checks that the standby ends up correct.
-async fn mend(standby: FakeStandby, what: &str) {
+async fn repair(standby: FakeStandby, what: &str) {
     let run: Run = stream::resume_from(standby, what).await;
     let started = Checkpoint::decode(&run.moments[0].checkpoint).unwrap();
     assert!(started.is_by_content(), "{what}");

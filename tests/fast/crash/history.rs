@@ -68,14 +68,14 @@ fn random_work(random: &mut fastrand::Rng, count: usize) -> Vec<InternalRaftRequ
     (0..count).map(request).collect()
 }
 
-fn stored(way: &FaultyConnection) -> Checkpoint {
+fn stored(connection: &FaultyConnection) -> Checkpoint {
     let key = reserved::checkpoint_key(STREAM);
-    Checkpoint::decode(&way.keys.state().keys[&key].value).unwrap()
+    Checkpoint::decode(&connection.keys.state().keys[&key].value).unwrap()
 }
 
 /// Checks that each revision from `first` on has the primary's keys, values and events.
-fn assert_exact_from(way: &FaultyConnection, primary: &Primary, first: i64, run: &str) {
-    let standby = way.keys.state();
+fn assert_exact_from(connection: &FaultyConnection, primary: &Primary, first: i64, run: &str) {
+    let standby = connection.keys.state();
     let moments = standby.moments.as_ref().unwrap();
     let ours = reserved::range();
     for after in &primary.after {
@@ -115,12 +115,12 @@ async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_sn
     }
 }
 
-async fn switch(way: &FaultyConnection, primary: &Primary) -> ClientImpact {
+async fn switch(connection: &FaultyConnection, primary: &Primary) -> ClientImpact {
     let frozen = open_standby::OutgoingPrimary {
         seen_revision: primary.last().state.position().revision.0,
         can_resume: true,
     };
-    promote_after(way, frozen).await.unwrap().clients
+    promote_after(connection, frozen).await.unwrap().clients
 }
 
 /// Each seed determines the workload, the standby's limits, and the calls at which an instance
@@ -138,12 +138,12 @@ async fn readable_history_matches_the_primary_after_random_faults() {
         let faults =
             (0..random.usize(..4)).map(|_| (random.usize(..40), EVENTS[random.usize(..4)]));
         let faults: Vec<_> = faults.collect();
-        let way = FaultyConnection::new(standby, Counted::Writes, faults.clone());
+        let connection = FaultyConnection::new(standby, Counted::Writes, faults.clone());
         Box::pin(restart_until_done(
-            &way,
+            &connection,
             &run,
-            async |way: &FaultyConnection, _| {
-                let mut process = Process::begin(way.clone(), setup()).await;
+            async |connection: &FaultyConnection, _| {
+                let mut process = Process::begin(connection.clone(), setup()).await;
                 catch_up(&mut process, &primary, by_snapshot).await;
             },
         ))
@@ -153,17 +153,17 @@ async fn readable_history_matches_the_primary_after_random_faults() {
             .all(|(_, fault)| matches!(fault, Event::Lost(_)))
             && !by_snapshot
         {
-            assert_eq!(stored(&way).merged(), None, "{run}");
+            assert_eq!(stored(&connection).merged(), None, "{run}");
         }
-        let calm = FaultyConnection::new(way.keys.clone(), Counted::Writes, []);
+        let calm = FaultyConnection::new(connection.keys.clone(), Counted::Writes, []);
         let advice = switch(&calm, &primary.0).await;
-        let compacted = way.keys.state().compacted;
+        let compacted = connection.keys.state().compacted;
         let by_primary = primary.0.last().state.position().compact_revision.0.max(0);
         assert!(
             advice != ClientImpact::Same || compacted <= by_primary,
             "{run}"
         );
-        assert_exact_from(&way, &primary.0, compacted, &run);
+        assert_exact_from(&connection, &primary.0, compacted, &run);
         advices.push(advice);
     }
     assert!(advices.contains(&ClientImpact::Same) && advices.contains(&ClientImpact::Merged));
@@ -174,18 +174,26 @@ async fn foreign_write_within_a_chain_is_recorded_as_merged() {
     let primary = primary(puts(40, 5));
     for call in 3..12 {
         let standby = FakeStandby::new().recording_states();
-        let way = FaultyConnection::new(standby, Counted::Writes, [(call, Event::Lost(true))]);
-        let mut process = Process::begin(way.clone(), setup()).await;
+        let connection =
+            FaultyConnection::new(standby, Counted::Writes, [(call, Event::Lost(true))]);
+        let mut process = Process::begin(connection.clone(), setup()).await;
         let writing = async {
-            while way.events_left() > 0 {
+            while connection.events_left() > 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            way.keys.state().put(reserved::PREFIX.as_bytes(), b"");
+            connection
+                .keys
+                .state()
+                .put(reserved::PREFIX.as_bytes(), b"");
         };
         tokio::join!(catch_up(&mut process, &primary, false), writing);
-        let first = stored(&way).merged().unwrap().required_compaction().0;
+        let first = stored(&connection)
+            .merged()
+            .unwrap()
+            .required_compaction()
+            .0;
         assert!(first < 30, "{call}: {first}");
-        assert_exact_from(&way, &primary.0, first, &format!("call {call}"));
+        assert_exact_from(&connection, &primary.0, first, &format!("call {call}"));
     }
 }
 
@@ -200,15 +208,15 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
             (300, true, ClientImpact::Merged),
         ] {
             let run = format!("{by_snapshot} {limit} {is_hurried}");
-            let mut way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
-            way.delay = Duration::from_secs(1);
+            let mut connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
+            connection.delay = Duration::from_secs(1);
             if is_hurried {
-                Signal::Hurry.raise(&mut way, STREAM).await.unwrap();
+                Signal::Hurry.raise(&mut connection, STREAM).await.unwrap();
             }
             let limit = Duration::from_secs(limit);
-            let mut process = Process::begin_merging(way.clone(), setup(), limit).await;
+            let mut process = Process::begin_merging(connection.clone(), setup(), limit).await;
             catch_up(&mut process, &primary, by_snapshot).await;
-            assert_eq!(switch(&way, &primary.0).await, advice, "{run}");
+            assert_eq!(switch(&connection, &primary.0).await, advice, "{run}");
         }
     }
 }
@@ -216,9 +224,9 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
 /// A watch either gets each rewritten key in a separate revision, or is cancelled as compacted.
 #[tokio::test(start_paused = true)]
 async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
-    for (keys, is_told) in [(600, false), (1_200, true)] {
-        let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
-        let mut process = Process::begin_merging(way.clone(), setup(), Duration::ZERO).await;
+    for (keys, is_compacted) in [(600, false), (1_200, true)] {
+        let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
+        let mut process = Process::begin_merging(connection.clone(), setup(), Duration::ZERO).await;
         process.stream_last(log(puts(keys, keys))).await;
         let seen_revision = process.checkpoint().revision.0;
         let frozen = open_standby::OutgoingPrimary {
@@ -226,11 +234,11 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
             can_resume: true,
         };
         assert_eq!(
-            promote_after(&way, frozen).await.unwrap().clients,
+            promote_after(&connection, frozen).await.unwrap().clients,
             ClientImpact::Merged
         );
-        let standby = way.keys.state();
-        assert_eq!(standby.compacted > seen_revision + 1, is_told);
+        let standby = connection.keys.state();
+        assert_eq!(standby.compacted > seen_revision + 1, is_compacted);
         let theirs = standby
             .keys
             .iter()
@@ -239,7 +247,7 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
             .map(|(_, kept)| kept.modified)
             .filter(|at| *at >= standby.compacted);
         let watched: Vec<_> = watched.collect();
-        assert_eq!(watched.len() > 590, !is_told);
+        assert_eq!(watched.len() > 590, !is_compacted);
         assert_eq!(BTreeSet::from_iter(&watched).len(), watched.len());
     }
 }
@@ -251,55 +259,59 @@ async fn lock_keeps_its_lease_when_history_is_half_replayed() {
         .into_iter()
         .chain(puts(30, 3));
     let primary = primary(work.chain([revoke(1)]));
-    let way = FaultyConnection::new(
+    let connection = FaultyConnection::new(
         FakeStandby::new(),
         Counted::Writes,
         [(15, Event::Crash(true))],
     );
-    let mut process = Process::begin(way.clone(), setup()).await;
-    let dead = way.crash_token();
+    let mut process = Process::begin(connection.clone(), setup()).await;
+    let dead = connection.crash_token();
     let ended = dead
         .run_until_cancelled(Box::pin(catch_up(&mut process, &primary, true)))
         .await;
-    let checkpoint = stored(&way);
+    let checkpoint = stored(&connection);
     assert!(ended.is_none() && checkpoint.is_consistent());
     assert_eq!(checkpoint.index, RaftIndex(UNSEEN));
-    switch(&way.for_another_instance(), &primary.0).await;
-    assert_eq!(way.keys.state().keys[&b"lock"[..]].lease.0, 1);
+    switch(&connection.for_another_instance(), &primary.0).await;
+    assert_eq!(connection.keys.state().keys[&b"lock"[..]].lease.0, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn foreign_write_before_the_last_transaction_is_recorded() {
     let (primary, last) = primary(puts(2, 1));
-    let way = FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
-    let mut process = Process::begin(way.clone(), setup()).await;
+    let connection =
+        FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
+    let mut process = Process::begin(connection.clone(), setup()).await;
     process
         .stream(primary.entries(RaftIndex(0), last - 1))
         .await;
-    way.keys.state().put(reserved::PREFIX.as_bytes(), b"");
+    connection
+        .keys
+        .state()
+        .put(reserved::PREFIX.as_bytes(), b"");
     process
         .stream(primary.entries(RaftIndex(last - 1), last))
         .await;
-    assert_eq!(switch(&way, &primary).await, ClientImpact::Merged);
-    assert!(way.keys.state().compacted > process.checkpoint().revision.0 + 1);
+    assert_eq!(switch(&connection, &primary).await, ClientImpact::Merged);
+    assert!(connection.keys.state().compacted > process.checkpoint().revision.0 + 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn replay_rate_is_measured_for_each_backlog() {
     let (primary, last) = primary(puts(1_800, 20));
-    let mut way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
-    way.delay = Duration::from_secs(1);
-    let mut process = Process::begin(way.clone(), setup()).await;
-    let paid = tokio::time::sleep(Duration::from_secs(600));
+    let mut connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
+    connection.delay = Duration::from_secs(1);
+    let mut process = Process::begin(connection.clone(), setup()).await;
+    let padded = tokio::time::sleep(Duration::from_secs(600));
     process
-        .stream_until(primary.entries(RaftIndex(0), 1_200), paid)
+        .stream_until(primary.entries(RaftIndex(0), 1_200), padded)
         .await;
-    let merged = stored(&way).merged();
+    let merged = stored(&connection).merged();
     // The second backlog is already short before its replay rate has been measured.
     process
         .stream(primary.entries(RaftIndex(1_200), last))
         .await;
-    assert!(merged.is_some() && stored(&way).merged() == merged);
+    assert!(merged.is_some() && stored(&connection).merged() == merged);
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,12 +324,13 @@ async fn the_history_after_a_few_compacted_revisions_is_replayed() {
         compact(8),
     ];
     let primary = primary(gap.into_iter().chain(puts(20, 3)));
-    let way = FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
-    let mut process = Process::begin(way.clone(), setup()).await;
+    let connection =
+        FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
+    let mut process = Process::begin(connection.clone(), setup()).await;
     process
         .stream(primary.0.entries(RaftIndex(0), UNSEEN + 1))
         .await;
     catch_up(&mut process, &primary, true).await;
-    assert_eq!(stored(&way).merged().unwrap().last.0, 8);
-    assert_exact_from(&way, &primary.0, 9, "after the gap");
+    assert_eq!(stored(&connection).merged().unwrap().last.0, 8);
+    assert_exact_from(&connection, &primary.0, 9, "after the gap");
 }

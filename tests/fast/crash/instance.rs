@@ -216,7 +216,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         tokio::select! {
             biased;
             installed = self.replica.install(target, rules()) => installed.unwrap(),
-            () = tick() => unreachable!("it never ends"),
+            () = tick() => unreachable!("the clock runs forever"),
         };
     }
 }

@@ -32,13 +32,13 @@ fn primary() -> Primary {
     Primary::new(log(requests), &[])
 }
 
-async fn replicate(way: &FaultyConnection, primary: &Primary, up_to: u64) {
+async fn replicate(connection: &FaultyConnection, primary: &Primary, up_to: u64) {
     let setup = Setup {
         sizes: LedgerSizes::default(),
         at_a_time: 1_000,
         revisions: RevisionMode::Same,
     };
-    let mut process = Process::begin(way.clone(), setup).await;
+    let mut process = Process::begin(connection.clone(), setup).await;
     let entries = primary.entries(process.checkpoint().index, up_to);
     process.stream(entries).await;
 }
@@ -62,12 +62,15 @@ async fn assert_ledger(standby: &FakeStandby, primary: &Primary) -> RaftIndex {
 
 #[tokio::test(start_paused = true)]
 async fn a_chain_costs_two_records_and_ends_with_a_journal() {
-    let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
+    let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     let primary = primary();
-    replicate(&way, &primary, 120).await;
-    assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(120));
-    assert_eq!(checkpoint(&way.keys).ledger.grouped, 0);
-    let (ledger, state) = (reserved::ledger(STREAM), way.keys.state());
+    replicate(&connection, &primary, 120).await;
+    assert_eq!(
+        assert_ledger(&connection.keys, &primary).await,
+        RaftIndex(120)
+    );
+    assert_eq!(checkpoint(&connection.keys).ledger.grouped, 0);
+    let (ledger, state) = (reserved::ledger(STREAM), connection.keys.state());
     let records = state.keys.keys().filter(|key| ledger.contains(key)).count();
     // The fake standby accepts chains of 8 transactions.
     assert!(records <= 2 * 120 / 8 + 2, "{records}");
@@ -79,19 +82,29 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
     let end = primary.log.len() as u64;
     for call in (2..24).chain(145..160) {
         let standby = stream::limited(FakeStandby::new());
-        let way = FaultyConnection::new(standby, Counted::Writes, [(call, Event::Crash(true))]);
-        let first = way.for_another_instance();
+        let connection =
+            FaultyConnection::new(standby, Counted::Writes, [(call, Event::Crash(true))]);
+        let first = connection.for_another_instance();
         let dead = first.crash_token();
         dead.run_until_cancelled(replicate(&first, &primary, end))
             .await;
-        if checkpoint(&way.keys).ledger.grouped > 0 {
+        if checkpoint(&connection.keys).ledger.grouped > 0 {
             in_groups += 1;
-            assert_ledger(&way.keys, &primary).await;
+            assert_ledger(&connection.keys, &primary).await;
         }
-        let live = async |way: &FaultyConnection, _| Box::pin(replicate(way, &primary, end)).await;
-        restart_until_done(&way, &format!("call {call}"), live).await;
-        assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(end));
-        assert_eq!(checkpoint(&way.keys).ledger.grouped, 0, "call {call}");
+        let live = async |connection: &FaultyConnection, _| {
+            Box::pin(replicate(connection, &primary, end)).await
+        };
+        restart_until_done(&connection, &format!("call {call}"), live).await;
+        assert_eq!(
+            assert_ledger(&connection.keys, &primary).await,
+            RaftIndex(end)
+        );
+        assert_eq!(
+            checkpoint(&connection.keys).ledger.grouped,
+            0,
+            "call {call}"
+        );
     }
     assert!(in_groups > 15, "{in_groups}");
 }
@@ -101,24 +114,27 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
 async fn a_stored_group_is_resumed() {
     let primary = primary();
     if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
-        let way = FaultyConnection::new(
+        let connection = FaultyConnection::new(
             FakeStandby::new(),
             Counted::Writes,
             [(14, Event::Crash(true))],
         );
-        let dead = way.crash_token();
-        dead.run_until_cancelled(replicate(&way, &primary, 40))
+        let dead = connection.crash_token();
+        dead.run_until_cancelled(replicate(&connection, &primary, 40))
             .await;
         std::fs::write(
             Path::new(&directory).join("in-a-group.txt"),
-            text_of(&way.keys),
+            text_of(&connection.keys),
         )
         .unwrap();
     }
     let standby = stored("format-6", "in-a-group");
     assert!(checkpoint(&standby).ledger.grouped > 1);
     assert_ledger(&standby, &primary).await;
-    let way = FaultyConnection::new(standby, Counted::Writes, []);
-    replicate(&way, &primary, 40).await;
-    assert_eq!(assert_ledger(&way.keys, &primary).await, RaftIndex(40));
+    let connection = FaultyConnection::new(standby, Counted::Writes, []);
+    replicate(&connection, &primary, 40).await;
+    assert_eq!(
+        assert_ledger(&connection.keys, &primary).await,
+        RaftIndex(40)
+    );
 }

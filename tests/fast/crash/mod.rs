@@ -26,26 +26,26 @@ const PROCESSES_MAX: u64 = 20;
 /// Runs `live` as one instance after another until one finishes without crashing. Returns the
 /// number of instances.
 async fn restart_until_done(
-    way: &FaultyConnection,
+    connection: &FaultyConnection,
     run: &str,
     live: impl AsyncFn(&FaultyConnection, u64),
 ) -> u64 {
     for number in 1..PROCESSES_MAX {
-        let one = way.for_another_instance();
+        let one = connection.for_another_instance();
         let dead = one.crash_token();
-        let living = async {
+        let running = async {
             tokio::select! {
                 () = live(&one, number) => true,
                 () = dead.cancelled() => false,
             }
         };
-        let is_through = tokio::time::timeout(STUCK, living).await;
-        if is_through.unwrap_or_else(|_| panic!("{run}: process {number} is stuck")) {
+        let is_finished = tokio::time::timeout(STUCK, running).await;
+        if is_finished.unwrap_or_else(|_| panic!("{run}: process {number} is stuck")) {
             return number;
         }
         // Block the crashed instance's remaining tasks, and start the next instance a second later.
         dead.cancel();
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    panic!("{run}: it never ends");
+    panic!("{run}: the run does not finish");
 }

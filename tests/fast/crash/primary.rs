@@ -36,7 +36,7 @@ pub(crate) struct Primary {
     pub(crate) log: Vec<CommittedEntry>,
     /// Indexed by raft index. Element 0 is the state before the first entry.
     pub(crate) after: Vec<StateAfterEntry>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 /// etcd's stored form of a user.
@@ -85,7 +85,7 @@ impl Primary {
         let mut primary = Self {
             log: Vec::new(),
             after: vec![first],
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
         };
         let mut history = History {
             revision: 1,
@@ -132,7 +132,7 @@ impl Primary {
     }
 
     fn path(&self, index: RaftIndex) -> std::path::PathBuf {
-        self.folder.path().join(format!("{index}.db"))
+        self.directory.path().join(format!("{index}.db"))
     }
 
     fn apply(&mut self, committed: &CommittedEntry, history: &mut History) {

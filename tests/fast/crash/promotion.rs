@@ -33,13 +33,13 @@ const PRIMARY: OutgoingPrimary = OutgoingPrimary {
 
 /// A standby whose ledger has users, and leases with and without keys.
 async fn standby() -> FaultyConnection {
-    let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
+    let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     let setup = Setup {
         sizes: LedgerSizes::default(),
         at_a_time: 4,
         revisions: RevisionMode::Any,
     };
-    let mut process = Process::begin(way.clone(), setup).await;
+    let mut process = Process::begin(connection.clone(), setup).await;
     let entries = log([
         grant(1),
         grant(2),
@@ -61,25 +61,26 @@ async fn standby() -> FaultyConnection {
         enable_auth(),
     ]);
     process.stream(entries).await;
-    way
+    connection
 }
 
 async fn standby_with_events(events: &[(usize, Event)]) -> FaultyConnection {
     let before = standby().await;
-    let mut way = FaultyConnection::new(before.keys, Counted::Writes, events.iter().copied());
-    way.users = before.users;
-    way
+    let mut connection =
+        FaultyConnection::new(before.keys, Counted::Writes, events.iter().copied());
+    connection.users = before.users;
+    connection
 }
 
-pub(super) async fn promote(way: &FaultyConnection) -> Result<Opened, Fatal> {
-    promote_after(way, PRIMARY).await
+pub(super) async fn promote(connection: &FaultyConnection) -> Result<Opened, Fatal> {
+    promote_after(connection, PRIMARY).await
 }
 
 pub(super) async fn promote_after(
-    way: &FaultyConnection,
+    connection: &FaultyConnection,
     primary: OutgoingPrimary,
 ) -> Result<Opened, Fatal> {
-    let mut promoting = fence(way).await?;
+    let mut promoting = fence(connection).await?;
     open(
         &mut promoting,
         Some(SYNCER_USER),
@@ -91,9 +92,9 @@ pub(super) async fn promote_after(
 }
 
 /// Starts a promotion, or resumes an unfinished one.
-async fn fence(way: &FaultyConnection) -> Result<Promoting<FaultyConnection>, Fatal> {
-    let mut standby = way.clone();
-    if !way.users.state().model.allows_syncer() {
+async fn fence(connection: &FaultyConnection) -> Result<Promoting<FaultyConnection>, Fatal> {
+    let mut standby = connection.clone();
+    if !connection.users.state().model.allows_syncer() {
         standby.log_in_as_user(&promoted_user(SYNCER_USER));
     }
     let record = loop {
@@ -111,8 +112,8 @@ async fn fence(way: &FaultyConnection) -> Result<Promoting<FaultyConnection>, Fa
     }
 }
 
-pub(super) fn begun(way: &FaultyConnection) -> Option<Promotion> {
-    let state = way.keys.state();
+pub(super) fn started(connection: &FaultyConnection) -> Option<Promotion> {
+    let state = connection.keys.state();
     if let Some(separate) = state.keys.get(&reserved::promotion_key(STREAM)) {
         assert_eq!(state.keys.get(&reserved::checkpoint_key(STREAM)), None);
         return Some(Promotion::decode_separate(&separate.value, separate.created).unwrap());
@@ -122,9 +123,9 @@ pub(super) fn begun(way: &FaultyConnection) -> Option<Promotion> {
 }
 
 /// The client keys with their values and leases, and the promotion's current step.
-fn end(way: &FaultyConnection) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
-    let step = begun(way).unwrap().step;
-    let state = way.keys.state();
+fn end(connection: &FaultyConnection) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
+    let step = started(connection).unwrap().step;
+    let state = connection.keys.state();
     let ours = reserved::range();
     let keys = state.keys.iter().filter(|(key, _)| !ours.contains(key));
     let keys = keys.map(|(key, kept)| (key.clone(), (kept.value.clone(), kept.lease)));
@@ -134,15 +135,15 @@ fn end(way: &FaultyConnection) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionS
 /// Promotes with these faults, checks the result, and returns the names of the calls.
 async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     let name = format!("{events:?}");
-    let way = standby_with_events(events).await;
-    let live = async |way: &FaultyConnection, _| {
+    let connection = standby_with_events(events).await;
+    let live = async |connection: &FaultyConnection, _| {
         // A lost response makes the command fail, and the operator runs it again.
-        while let Err(error) = promote(way).await {
+        while let Err(error) = promote(connection).await {
             assert_eq!(error.exit, Exit::StandbyRefuses, "{name}: {error}");
         }
     };
-    restart_until_done(&way, &name, live).await;
-    let (keys, step) = end(&way);
+    restart_until_done(&connection, &name, live).await;
+    let (keys, step) = end(&connection);
     let leases: Vec<(&str, i64)> = keys
         .iter()
         .map(|(key, (_, lease))| (std::str::from_utf8(key).unwrap(), lease.0))
@@ -153,12 +154,12 @@ async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
         (&expected[..], PromotionStep::Open),
         "{name}"
     );
-    let state = way.keys.state();
+    let state = connection.keys.state();
     assert_eq!(state.leases.len(), 3, "{name}: {:?}", state.leases);
     assert!(state.compacted > PRIMARY.seen_revision + 1, "{name}");
-    let users = &way.users.state().model.users;
+    let users = &connection.users.state().model.users;
     assert!(!users.contains_key(SYNCER_USER), "{name}");
-    way.call_names()
+    connection.call_names()
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,23 +182,25 @@ async fn root_is_not_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn one_of_two_concurrent_promotions_succeeds() {
-    let way = standby().await;
-    let other = way.for_another_instance();
-    let (one, two) = tokio::join!(promote(&way), promote(&other));
+    let connection = standby().await;
+    let other = connection.for_another_instance();
+    let (one, two) = tokio::join!(promote(&connection), promote(&other));
     let opened = [one, two].into_iter().flatten();
     let advice: Vec<ClientImpact> = opened.map(|opened| opened.clients).collect();
     assert!(advice.contains(&ClientImpact::Ahead), "{advice:?}");
-    assert_eq!(end(&way).1, PromotionStep::Open);
+    assert_eq!(end(&connection).1, PromotionStep::Open);
 }
 
 #[tokio::test(start_paused = true)]
 async fn promotion_fences_the_running_instance() {
-    let way = standby().await;
-    let late = instance::claim_standby(way.clone()).await.unwrap();
-    promote(&way).await.unwrap();
+    let connection = standby().await;
+    let late = instance::claim_standby(connection.clone()).await.unwrap();
+    promote(&connection).await.unwrap();
     let refused = late.fence().await.unwrap_err();
     assert_eq!(Fatal::from(refused).exit, Exit::Fenced);
-    let again = instance::claim_standby(way.clone()).await.unwrap_err();
+    let again = instance::claim_standby(connection.clone())
+        .await
+        .unwrap_err();
     assert!(again.message.contains("promoted"), "{again}");
 }
 
@@ -205,26 +208,26 @@ async fn promotion_fences_the_running_instance() {
 #[tokio::test(start_paused = true)]
 async fn promotion_can_be_aborted_until_the_standby_accepts_clients() {
     for call in 0.. {
-        let way = standby_with_events(&[(call, Event::Crash(true))]).await;
-        let dead = way.crash_token();
+        let connection = standby_with_events(&[(call, Event::Crash(true))]).await;
+        let dead = connection.crash_token();
         let is_done = tokio::select! {
-            done = promote(&way) => done.is_ok(),
+            done = promote(&connection) => done.is_ok(),
             () = dead.cancelled() => false,
         };
-        let way = way.for_another_instance();
-        if begun(&way).is_none() {
+        let connection = connection.for_another_instance();
+        if started(&connection).is_none() {
             continue;
         }
-        if is_done || end(&way).1 == PromotionStep::Open {
+        if is_done || end(&connection).1 == PromotionStep::Open {
             assert!(call > 8, "{call}");
             return;
         }
-        while let Err(error) = take_back(&way).await {
+        while let Err(error) = abort(&connection).await {
             assert_eq!(error.exit, Exit::StandbyRefuses, "{call}: {error}");
         }
-        let replica = instance::claim_standby(way.clone()).await.unwrap();
+        let replica = instance::claim_standby(connection.clone()).await.unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{call}");
-        let state = way.keys.state();
+        let state = connection.keys.state();
         assert!(state.keys.values().all(|kept| kept.lease == LeaseId(0)));
     }
 }
@@ -232,20 +235,23 @@ async fn promotion_can_be_aborted_until_the_standby_accepts_clients() {
 /// The leases expired while the promotion was interrupted.
 #[tokio::test(start_paused = true)]
 async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
-    let way = standby().await;
-    let mut promoting = fence(&way).await.unwrap();
+    let connection = standby().await;
+    let mut promoting = fence(&connection).await.unwrap();
     promoting.grant_leases().await.unwrap();
     promoting.attach_keys().await.unwrap();
-    way.keys.clone().revoke(&[LeaseId(2)]).await.unwrap();
+    connection.keys.clone().revoke(&[LeaseId(2)]).await.unwrap();
 
     let frozen = OutgoingPrimary {
         can_resume: true,
         ..PRIMARY
     };
-    let refused = promote_after(&way, frozen).await.unwrap_err();
+    let refused = promote_after(&connection, frozen).await.unwrap_err();
     assert!(refused.message.contains("2 keys expired"), "{refused}");
-    assert_ne!(end(&way).1, PromotionStep::Open);
-    let lost = promote(&way.for_another_instance()).await.unwrap().leases;
+    assert_ne!(end(&connection).1, PromotionStep::Open);
+    let lost = promote(&connection.for_another_instance())
+        .await
+        .unwrap()
+        .leases;
     assert_eq!((lost.keys, lost.missing), (2, 2));
 }
 
@@ -253,13 +259,23 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
 /// another client, which attached a replicated key to it.
 #[tokio::test(start_paused = true)]
 async fn only_leases_without_keys_are_revoked() {
-    let way = standby().await;
+    let connection = standby().await;
     let [ahead, theirs] = [8, 9].map(LeaseId);
-    let granted = way.keys.clone().grant(&[(ahead, 60), (theirs, 60)]).await;
+    let granted = connection
+        .keys
+        .clone()
+        .grant(&[(ahead, 60), (theirs, 60)])
+        .await;
     assert_eq!(granted, [Ok(()), Ok(())]);
-    way.keys.state().keys.get_mut(&b"d"[..]).unwrap().lease = theirs;
-    promote(&way).await.unwrap();
-    let standby = way.keys.state();
+    connection
+        .keys
+        .state()
+        .keys
+        .get_mut(&b"d"[..])
+        .unwrap()
+        .lease = theirs;
+    promote(&connection).await.unwrap();
+    let standby = connection.keys.state();
     let exists = [ahead, theirs].map(|lease| standby.leases.contains_key(&lease));
     assert_eq!(exists, [false, true]);
     assert!(standby.keys.contains_key(&b"d"[..]));
@@ -269,16 +285,26 @@ async fn only_leases_without_keys_are_revoked() {
 /// it.
 #[tokio::test(start_paused = true)]
 async fn lease_in_use_by_other_clients_is_shared() {
-    let way = standby().await;
-    let shared = way.keys.clone().grant(&[(LeaseId(1), 7_777)]).await;
+    let connection = standby().await;
+    let shared = connection.keys.clone().grant(&[(LeaseId(1), 7_777)]).await;
     assert_eq!(shared, [Ok(())]);
-    way.keys.state().keys.get_mut(&b"d"[..]).unwrap().lease = LeaseId(1);
-    promote(&way).await.unwrap();
-    let (keys, _) = end(&way);
+    connection
+        .keys
+        .state()
+        .keys
+        .get_mut(&b"d"[..])
+        .unwrap()
+        .lease = LeaseId(1);
+    promote(&connection).await.unwrap();
+    let (keys, _) = end(&connection);
     let held = ["a", "b", "d"].map(|key| keys[key.as_bytes()].1);
     assert_eq!(held, [LeaseId(1); 3]);
 }
 
-async fn take_back(way: &FaultyConnection) -> Result<(), Fatal> {
-    fence(way).await?.abort(Some(SYNCER_USER)).await.map(drop)
+async fn abort(connection: &FaultyConnection) -> Result<(), Fatal> {
+    fence(connection)
+        .await?
+        .abort(Some(SYNCER_USER))
+        .await
+        .map(drop)
 }

@@ -44,10 +44,10 @@ fn old_primary(events: &[(usize, Event)], promotion: bool) -> FaultyConnection {
 }
 
 /// The old primary's keys as read from its snapshot, which still contains the expired key.
-fn held(way: &FaultyConnection) -> PrimaryState {
+fn held(connection: &FaultyConnection) -> PrimaryState {
     let settings = instance::settings(DigestKey::new(&[7; 32]), 1);
     let mut held = PrimaryState::new(settings, Position::START);
-    let kept = way.keys.state().keys.clone();
+    let kept = connection.keys.state().keys.clone();
     let theirs = kept
         .iter()
         .filter(|(key, _)| !reserved::range().contains(key));
@@ -65,14 +65,14 @@ fn held(way: &FaultyConnection) -> PrimaryState {
     held
 }
 
-fn checkpoint(way: &FaultyConnection) -> Option<Checkpoint> {
-    let state = way.keys.state();
+fn checkpoint(connection: &FaultyConnection) -> Option<Checkpoint> {
+    let state = connection.keys.state();
     let stored = state.keys.get(&reserved::checkpoint_key(STREAM))?;
     Some(Checkpoint::decode(&stored.value).unwrap())
 }
 
-async fn rejoin(way: &FaultyConnection) -> Result<(), Fatal> {
-    if checkpoint(way).is_some_and(|found| !found.is_by_content()) {
+async fn rejoin(connection: &FaultyConnection) -> Result<(), Fatal> {
+    if checkpoint(connection).is_some_and(|found| !found.is_by_content()) {
         return Ok(());
     }
     let beginning = Checkpoint::initial(PRIMARY, [7; 32], Prefixes::default());
@@ -85,11 +85,11 @@ async fn rejoin(way: &FaultyConnection) -> Result<(), Fatal> {
         },
         ..beginning
     };
-    let mut state = held(way);
-    let leased = way.keys.state().keys.clone().into_iter();
+    let mut state = held(connection);
+    let leased = connection.keys.state().keys.clone().into_iter();
     let leased = leased.filter(|(_, kept)| kept.lease != LeaseId(0));
     let leased = leased.map(|(key, _)| key).chain([GONE.into()]).collect();
-    let mut rejoining = Rejoining::begin(way.clone(), STREAM, wanted).await?;
+    let mut rejoining = Rejoining::begin(connection.clone(), STREAM, wanted).await?;
     let gone = rejoining.detach(leased).await?;
     assert_eq!(gone, [GONE]);
     state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
@@ -99,12 +99,12 @@ async fn rejoin(way: &FaultyConnection) -> Result<(), Fatal> {
 /// Rejoins with these faults, checks the result, and returns the number of calls.
 async fn run(events: &[(usize, Event)], promotion: bool) -> usize {
     let name = format!("{events:?}");
-    let way = old_primary(events, promotion);
-    let live = async |way: &FaultyConnection, _| rejoin(way).await.unwrap();
-    restart_until_done(&way, &name, live).await;
-    let calls = way.call_names().len();
-    let replica = instance::claim_standby(way.clone()).await.unwrap();
-    let state = way.keys.state();
+    let connection = old_primary(events, promotion);
+    let live = async |connection: &FaultyConnection, _| rejoin(connection).await.unwrap();
+    restart_until_done(&connection, &name, live).await;
+    let calls = connection.call_names().len();
+    let replica = instance::claim_standby(connection.clone()).await.unwrap();
+    let state = connection.keys.state();
     assert_eq!(state.keys.get(&reserved::promotion_key(STREAM)), None);
     let theirs = state.keys.iter();
     let theirs = theirs.filter(|(key, _)| !reserved::range().contains(key));

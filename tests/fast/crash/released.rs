@@ -37,14 +37,14 @@ fn bytes(hex: &str) -> Bytes {
     bytes.collect::<Result<Vec<u8>, _>>().unwrap().into()
 }
 
-fn folder(release: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
-    folder.join(release)
+fn directory(release: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
+    directory.join(release)
 }
 
 /// Loads a fake standby from a release's fixture. The fixture's README describes the format.
 pub(super) fn stored(release: &str, phase: &str) -> FakeStandby {
-    let text = std::fs::read_to_string(folder(release).join(format!("{phase}.txt"))).unwrap();
+    let text = std::fs::read_to_string(directory(release).join(format!("{phase}.txt"))).unwrap();
     let standby = stream::limited(FakeStandby::new().recording_states());
     let mut state = standby.state();
     for line in text.lines() {
@@ -131,8 +131,8 @@ async fn old_leases_are_revoked_but_not_those_of_a_switchover() {
         at_a_time: 1,
         revisions: RevisionMode::Any,
     };
-    let way = FaultyConnection::new(standby.clone(), Counted::Writes, []);
-    let mut process = Process::begin(way, setup).await;
+    let connection = FaultyConnection::new(standby.clone(), Counted::Writes, []);
+    let mut process = Process::begin(connection, setup).await;
     process
         .stream_until(Vec::new(), sleep(Duration::from_secs(1)))
         .await;
@@ -206,19 +206,19 @@ async fn an_aligned_standby_stays_aligned() {
         ("installing-by-revisions", DATABASE, DATABASE + 40),
         ("merged", STORED_UP_TO, END),
     ] {
-        let way = FaultyConnection::new(stored(LEASELESS, phase), Counted::Writes, []);
+        let connection = FaultyConnection::new(stored(LEASELESS, phase), Counted::Writes, []);
         let setup = Setup {
             sizes: LedgerSizes::default(),
             at_a_time: 4,
             revisions: RevisionMode::Same,
         };
-        let mut process = Process::begin(way.clone(), setup).await;
+        let mut process = Process::begin(connection.clone(), setup).await;
         if from == DATABASE {
             process.install(primary.database(DATABASE)).await;
         }
         process.stream(primary.entries(RaftIndex(from), to)).await;
         assert!(process.checkpoint().is_aligned(), "{phase}");
-        let (standby, expected) = (way.keys.state(), primary.at(RaftIndex(to)));
+        let (standby, expected) = (connection.keys.state(), primary.at(RaftIndex(to)));
         for (key, meta) in expected.state.keys() {
             let kept = &standby.keys[key];
             assert_eq!(kept.value, expected.content[key], "{phase}");
@@ -238,10 +238,10 @@ async fn a_promotion_is_finished_from_every_step() {
         (LEASELESS, "promotion-attached"),
         (LEASELESS, "promotion-open"),
     ] {
-        let way = FaultyConnection::new(stored(release, phase), Counted::Writes, []);
-        promotion::promote(&way).await.unwrap();
+        let connection = FaultyConnection::new(stored(release, phase), Counted::Writes, []);
+        promotion::promote(&connection).await.unwrap();
         let opened = stored(LEASELESS, "promotion-open");
-        let standby = way.keys.state();
+        let standby = connection.keys.state();
         assert_eq!(standby.leases, opened.state().leases, "{phase}");
         let leases = ["a", "b", "c", "i"].map(|key| standby.keys[key.as_bytes()].lease.0);
         assert_eq!(leases, [2, 2, 1, 0], "{phase}");
@@ -249,7 +249,7 @@ async fn a_promotion_is_finished_from_every_step() {
         assert_eq!(is_separate, phase == "promotion-open", "{phase}");
         drop(standby);
         assert_eq!(
-            promotion::started(&way).unwrap().step,
+            promotion::started(&connection).unwrap().step,
             PromotionStep::Open,
             "{phase}"
         );
@@ -260,13 +260,13 @@ async fn a_promotion_is_finished_from_every_step() {
 /// there.
 #[tokio::test(start_paused = true)]
 async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
-    let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
+    let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     let setup = Setup {
         sizes: LedgerSizes::default(),
         at_a_time: 4,
         revisions: RevisionMode::Same,
     };
-    let mut process = Process::begin_merging(way.clone(), setup, Duration::ZERO).await;
+    let mut process = Process::begin_merging(connection.clone(), setup, Duration::ZERO).await;
     process
         .stream_last(log(
             (0..510).map(|number| put(&(number % 30).to_string(), "v", 0))
@@ -277,15 +277,15 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
         can_resume: true,
     };
     for phase in ["merged", "promotion-open"] {
-        if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
-            let file = Path::new(&folder).join(format!("{phase}.txt"));
-            std::fs::write(file, text_of(&way.keys)).unwrap();
+        if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
+            let file = Path::new(&directory).join(format!("{phase}.txt"));
+            std::fs::write(file, text_of(&connection.keys)).unwrap();
         }
         let [five, six] = [EXACT, ONE_RECORD]
             .map(|format| FaultyConnection::new(stored(format, phase), Counted::Writes, []));
-        for way in [&way, &five, &six] {
-            promotion::promote_after(way, frozen).await.unwrap();
-            let record = promotion::started(way).unwrap();
+        for connection in [&connection, &five, &six] {
+            promotion::promote_after(connection, frozen).await.unwrap();
+            let record = promotion::started(connection).unwrap();
             let merged = record.checkpoint.merged().unwrap();
             assert_eq!(
                 (merged.first.0, merged.last.0, record.rewritten_keys),
@@ -321,7 +321,7 @@ async fn stored_watch_and_zookeeper_streams_load_completely() {
 #[tokio::test(start_paused = true)]
 async fn a_captured_log_is_replayed() {
     for (release, log) in [(WITH_LEASES, "captured.log"), (LEASELESS, "captured")] {
-        let dir = MemberDir::open(&folder(release).join(log)).unwrap();
+        let dir = MemberDir::open(&directory(release).join(log)).unwrap();
         let cluster = dir.cluster();
         let recovery = Recovery::of(vec![dir]).unwrap();
         recovery.check_members().unwrap();
@@ -330,20 +330,20 @@ async fn a_captured_log_is_replayed() {
         let entries = recovery.entries_after(&beginning).unwrap();
         let entries: Vec<_> = entries.collect::<Result<_, _>>().unwrap();
 
-        let way = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
+        let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
         let setup = Setup {
             sizes: LedgerSizes::default(),
             at_a_time: 4,
             revisions: RevisionMode::Any,
         };
-        let mut process = Process::begin(way.clone(), setup).await;
+        let mut process = Process::begin(connection.clone(), setup).await;
         process.stream(entries).await;
         let state = process.replica.state();
         let ours = reserved::range();
-        let standby = way.keys.state();
+        let standby = connection.keys.state();
         let held = standby.keys.iter().filter(|(key, _)| !ours.contains(key));
         let held = held.map(|(key, kept)| (key.clone(), kept.value.clone(), lease(state, key)));
-        let text = std::fs::read_to_string(folder(release).join("captured-keys.txt")).unwrap();
+        let text = std::fs::read_to_string(directory(release).join("captured-keys.txt")).unwrap();
         let expected = text.lines().map(|line| {
             let fields: Vec<&str> = line.split(' ').collect();
             let lease = LeaseId(fields[2].parse().unwrap());

@@ -34,7 +34,7 @@ const SIZES: LedgerSizes = LedgerSizes {
     chunk_bytes: 700,
     journals_deleted: 4,
 };
-/// The number of random fault pairs for each `Course`.
+/// The number of random fault pairs for each `Scenario`.
 const PAIRS: usize = 40;
 
 /// The entries after this index are compacted, and arrive only as a snapshot.
@@ -48,17 +48,17 @@ const SECOND_DATABASE: u64 = 42;
 
 /// How entries and snapshots are delivered in a run.
 #[derive(Clone, Copy, Debug)]
-struct Course {
+struct Scenario {
     at_a_time: usize,
     /// The snapshot that is sent when the first installation has been interrupted.
     database: u64,
     revisions: RevisionMode,
 }
 
-const ONE_BY_ONE: Course = at_a_time(1);
+const ONE_BY_ONE: Scenario = at_a_time(1);
 
-const fn at_a_time(at_a_time: usize) -> Course {
-    Course {
+const fn at_a_time(at_a_time: usize) -> Scenario {
+    Scenario {
         at_a_time,
         database: FIRST_DATABASE,
         revisions: RevisionMode::Any,
@@ -74,11 +74,11 @@ enum Offer {
     Nothing,
 }
 
-fn offer(primary: &Primary, checkpoint: &Checkpoint, course: Course) -> Offer {
+fn offer(primary: &Primary, checkpoint: &Checkpoint, scenario: Scenario) -> Offer {
     let index = checkpoint.index.0;
     let end = primary.log.len() as u64;
     match checkpoint.phase {
-        Phase::Installing { .. } if index < FIRST_DATABASE => Offer::Database(course.database),
+        Phase::Installing { .. } if index < FIRST_DATABASE => Offer::Database(scenario.database),
         Phase::Installing { .. } => Offer::Database(SECOND_DATABASE),
         Phase::Streaming if index < FIRST_CUT => Offer::Entries(FIRST_CUT),
         Phase::Streaming if index < FIRST_DATABASE => Offer::Database(FIRST_DATABASE),
@@ -186,15 +186,15 @@ fn primary() -> Primary {
 }
 
 /// Runs one instance until it has replicated everything.
-async fn live(way: &FaultyConnection, primary: &Primary, course: Course) {
+async fn live(connection: &FaultyConnection, primary: &Primary, scenario: Scenario) {
     let setup = Setup {
         sizes: SIZES,
-        at_a_time: course.at_a_time,
-        revisions: course.revisions,
+        at_a_time: scenario.at_a_time,
+        revisions: scenario.revisions,
     };
-    let mut process = Process::begin(way.clone(), setup).await;
+    let mut process = Process::begin(connection.clone(), setup).await;
     loop {
-        match offer(primary, process.checkpoint(), course) {
+        match offer(primary, process.checkpoint(), scenario) {
             Offer::Entries(up_to) => {
                 let entries = primary.entries(process.checkpoint().index, up_to);
                 process.stream(entries).await;
@@ -202,11 +202,11 @@ async fn live(way: &FaultyConnection, primary: &Primary, course: Course) {
             Offer::Database(index) => process.install(primary.database(index)).await,
             Offer::Resync => {
                 drop(process);
-                while resync::mark_for_resync(&mut way.clone(), STREAM, None)
+                while resync::mark_for_resync(&mut connection.clone(), STREAM, None)
                     .await
                     .is_err()
                 {}
-                process = Process::begin(way.clone(), setup).await;
+                process = Process::begin(connection.clone(), setup).await;
             }
             Offer::Nothing => break,
         }
@@ -216,7 +216,7 @@ async fn live(way: &FaultyConnection, primary: &Primary, course: Course) {
 /// The record of a finished run.
 pub(crate) struct Run {
     name: String,
-    way: FaultyConnection,
+    connection: FaultyConnection,
     pub(crate) moments: Vec<RecordedState>,
     processes: u64,
 }
@@ -228,22 +228,29 @@ pub(crate) fn limited(standby: FakeStandby) -> FakeStandby {
         .txn_ops(TXN_OPS_MAX)
 }
 
-async fn run(primary: &Primary, events: &[(usize, Event)], course: Course) -> Run {
-    let name = format!("{events:?}, {course:?}");
+async fn run(primary: &Primary, events: &[(usize, Event)], scenario: Scenario) -> Run {
+    let name = format!("{events:?}, {scenario:?}");
     let keys = limited(FakeStandby::new().recording_states());
-    let way = FaultyConnection::new(keys, Counted::Writes, events.iter().copied());
+    let connection = FaultyConnection::new(keys, Counted::Writes, events.iter().copied());
     // Make the instances' random choices the same in every run.
     fastrand::seed(1);
-    run_on(primary, way, name, course).await
+    run_on(primary, connection, name, scenario).await
 }
 
-async fn run_on(primary: &Primary, way: FaultyConnection, name: String, course: Course) -> Run {
-    let live = async |way: &FaultyConnection, _| Box::pin(live(way, primary, course)).await;
-    let processes = restart_until_done(&way, &name, live).await;
-    let moments = way.keys.state().moments.take().unwrap();
+async fn run_on(
+    primary: &Primary,
+    connection: FaultyConnection,
+    name: String,
+    scenario: Scenario,
+) -> Run {
+    let live = async |connection: &FaultyConnection, _| {
+        Box::pin(live(connection, primary, scenario)).await
+    };
+    let processes = restart_until_done(&connection, &name, live).await;
+    let moments = connection.keys.state().moments.take().unwrap();
     Run {
         name,
-        way,
+        connection,
         moments,
         processes,
     }
@@ -256,9 +263,9 @@ pub(crate) async fn undisturbed() -> Run {
 
 /// A run that resumes from an existing standby.
 pub(crate) async fn resume_from(standby: FakeStandby, name: &str) -> Run {
-    let way = FaultyConnection::new(standby, Counted::Writes, []);
+    let connection = FaultyConnection::new(standby, Counted::Writes, []);
     fastrand::seed(2);
-    run_on(&primary(), way, name.to_owned(), ONE_BY_ONE).await
+    run_on(&primary(), connection, name.to_owned(), ONE_BY_ONE).await
 }
 
 /// Checks the final state of a run against the primary.
@@ -313,7 +320,7 @@ impl Run {
         self.check_compaction(&checkpoint);
         self.check_content(primary, &checkpoint);
         let run = &self.name;
-        let replica = instance::claim_standby(self.way.keys.clone())
+        let replica = instance::claim_standby(self.connection.keys.clone())
             .await
             .unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{run}");
@@ -322,10 +329,15 @@ impl Run {
 
     fn check_content(&self, primary: &Primary, _checkpoint: &Checkpoint) {
         let run = &self.name;
-        let state = self.way.keys.state();
+        let state = self.connection.keys.state();
         let after = primary.last();
         assert_eq!(of_primary(&state.keys), after.content, "{run}");
-        let left = self.way.users.state().model.differences(after.state.auth());
+        let left = self
+            .connection
+            .users
+            .state()
+            .model
+            .differences(after.state.auth());
         assert!(left.is_empty(), "{run}: {left:?}");
         // Obsolete ledger records may remain, because later batches delete them.
         let ours = reserved::range();
@@ -362,7 +374,7 @@ impl Run {
     fn check_checkpoint(&self, primary: &Primary) -> Checkpoint {
         let run = &self.name;
         let key = reserved::checkpoint_key(STREAM);
-        let stored = self.way.keys.state().keys[&key].value.clone();
+        let stored = self.connection.keys.state().keys[&key].value.clone();
         let found = Checkpoint::decode(&stored).unwrap();
         let after = primary.last();
         let position = after.state.position();
@@ -386,10 +398,10 @@ impl Run {
     /// Checks that the standby has not compacted any state that is still readable on the primary.
     fn check_compaction(&self, checkpoint: &Checkpoint) {
         let run = &self.name;
-        let compacted = self.way.keys.state().compacted;
-        let given_up = self.moments.iter().rev();
-        let mut given_up = given_up.filter(|moment| moment.revision <= compacted);
-        if let Some(moment) = given_up.next() {
+        let compacted = self.connection.keys.state().compacted;
+        let discarded = self.moments.iter().rev();
+        let mut discarded = discarded.filter(|moment| moment.revision <= compacted);
+        if let Some(moment) = discarded.next() {
             let at = Checkpoint::decode(&moment.checkpoint).unwrap();
             assert!(at.revision <= checkpoint.compact_revision, "{run}");
         }
@@ -438,7 +450,7 @@ fn known(auth: &AuthState, loaded: &PrimaryState) -> (bool, u64, Vec<KnownUser>,
 
 /// Checks that the run exercises every phase. Otherwise the fault tests would prove little.
 fn assert_covers(undisturbed: &Run) {
-    let names = undisturbed.way.call_names();
+    let names = undisturbed.connection.call_names();
     let count = |name: &str| names.iter().filter(|one| **one == name).count();
     let shown: Vec<_> = ["transaction", "users", "compact"]
         .map(|name| (name, count(name)))
@@ -462,20 +474,24 @@ fn assert_covers(undisturbed: &Run) {
 }
 
 /// Runs once for each write, with `event` injected at that write.
-async fn at_every_write(event: Event, course: Course) {
+async fn at_every_write(event: Event, scenario: Scenario) {
     let primary = primary();
-    let undisturbed = run(&primary, &[], course).await;
+    let undisturbed = run(&primary, &[], scenario).await;
     undisturbed.check(&primary).await;
     let expected = histories(&undisturbed.moments);
     for at in 0.. {
-        let run = run(&primary, &[(at, event)], course).await;
-        if run.way.events_left() > 0 {
-            assert!(at >= undisturbed.way.call_names().len(), "{}", run.name);
+        let run = run(&primary, &[(at, event)], scenario).await;
+        if run.connection.events_left() > 0 {
+            assert!(
+                at >= undisturbed.connection.call_names().len(),
+                "{}",
+                run.name
+            );
             break;
         }
         run.check(&primary).await;
         // Which revisions an aligned standby merges depends on the faults.
-        if course.database == FIRST_DATABASE && course.revisions == RevisionMode::Any {
+        if scenario.database == FIRST_DATABASE && scenario.revisions == RevisionMode::Any {
             assert_eq!(histories(&run.moments), expected, "{}", run.name);
         }
         let crashes = matches!(event, Event::Crash(_));
@@ -520,18 +536,18 @@ async fn stream_with_a_backlog_survives_a_crash_after_any_write() {
 #[tokio::test(start_paused = true)]
 async fn newer_snapshot_is_installed_after_a_crash() {
     let database = NEWER_DATABASE;
-    let course = Course {
+    let scenario = Scenario {
         database,
         ..ONE_BY_ONE
     };
-    at_every_write(Event::Crash(true), course).await;
+    at_every_write(Event::Crash(true), scenario).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn aligned_stream_survives_a_fault_at_any_write() {
-    let aligned = |course| Course {
+    let aligned = |scenario| Scenario {
         revisions: RevisionMode::Same,
-        ..course
+        ..scenario
     };
     for event in EVENTS {
         at_every_write(event, aligned(at_a_time(100))).await;
@@ -543,16 +559,16 @@ async fn aligned_stream_survives_a_fault_at_any_write() {
 async fn stream_survives_random_pairs_of_faults() {
     let primary = primary();
     let mut rng = fastrand::Rng::with_seed(11);
-    for course in [1, 3, 100].map(at_a_time) {
-        let undisturbed = run(&primary, &[], course).await;
+    for scenario in [1, 3, 100].map(at_a_time) {
+        let undisturbed = run(&primary, &[], scenario).await;
         undisturbed.check(&primary).await;
         let expected = histories(&undisturbed.moments);
-        let writes = undisturbed.way.call_names().len();
+        let writes = undisturbed.connection.call_names().len();
         for _ in 0..PAIRS {
             let first = rng.usize(0..writes);
             let second = first + 1 + rng.usize(0..40);
             let events = [first, second].map(|at| (at, EVENTS[rng.usize(0..EVENTS.len())]));
-            let run = run(&primary, &events, course).await;
+            let run = run(&primary, &events, scenario).await;
             run.check(&primary).await;
             assert_eq!(histories(&run.moments), expected, "{}", run.name);
         }

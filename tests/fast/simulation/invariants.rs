@@ -11,17 +11,17 @@ use crate::fast::crash::instance::claim_standby;
 use crate::fast::crash::primary::{Primary, StateAfterEntry};
 use crate::fast::fake_standby::RecordedState;
 
-fn stored(way: &FaultyConnection) -> Result<Checkpoint> {
-    let standby = way.keys.state();
+fn stored(connection: &FaultyConnection) -> Result<Checkpoint> {
+    let standby = connection.keys.state();
     Ok(Checkpoint::decode(
         standby.history.last().context("no checkpoint")?,
     )?)
 }
 
 /// Checks that the learner acknowledges only entries that are durable in the standby.
-pub(super) fn check_answer(response: &Message, way: &FaultyConnection) -> Result<()> {
+pub(super) fn check_response(response: &Message, connection: &FaultyConnection) -> Result<()> {
     if !response.reject && response.index > 0 {
-        let held = stored(way)?.index.0;
+        let held = stored(connection)?.index.0;
         ensure!(
             response.index <= held,
             "acknowledged {}, with {held} in the standby",
@@ -33,9 +33,17 @@ pub(super) fn check_answer(response: &Message, way: &FaultyConnection) -> Result
 
 /// Compares the standby's history and ledger with the committed log. Returns the number of
 /// revisions that had to match exactly.
-pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &FaultyConnection) -> Result<u64> {
-    let (primary, last) = (Primary::new(log, &[]), stored(way)?);
-    let moments = way.keys.state().moments.take().context("no history")?;
+pub(super) async fn check_standby(
+    log: Vec<CommittedEntry>,
+    connection: &FaultyConnection,
+) -> Result<u64> {
+    let (primary, last) = (Primary::new(log, &[]), stored(connection)?);
+    let moments = connection
+        .keys
+        .state()
+        .moments
+        .take()
+        .context("no history")?;
     for moment in &moments {
         let index = Checkpoint::decode(&moment.checkpoint)?.index;
         ensure!(
@@ -64,7 +72,12 @@ pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &FaultyConnecti
             exact += 1;
         }
     }
-    let next = claim_standby(FaultyConnection::new(way.keys.clone(), Counted::Writes, [])).await?;
+    let next = claim_standby(FaultyConnection::new(
+        connection.keys.clone(),
+        Counted::Writes,
+        [],
+    ))
+    .await?;
     let (found, wanted) = (ledger(next.state()), ledger(&primary.at(last.index).state));
     ensure!(
         found == wanted,

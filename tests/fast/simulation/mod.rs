@@ -65,12 +65,12 @@ impl Simulation {
         fastrand::seed(seed);
         let mut rng = Rng::with_seed(seed);
         let faults = (0..rng.u8(..6)).map(|_| (rng.usize(..30), rng.choice(EVENTS).unwrap()));
-        let mut way = FaultyConnection::new(
+        let mut connection = FaultyConnection::new(
             FakeStandby::new().recording_states(),
             Counted::Writes,
             faults,
         );
-        way.delay = Duration::from_millis([0, 30, 450][rng.usize(..3)]);
+        connection.delay = Duration::from_millis([0, 30, 450][rng.usize(..3)]);
         let simulation = Self {
             seed,
             voters: Voters::new(rng.fork()),
@@ -88,7 +88,7 @@ impl Simulation {
             receive_bytes_max: [3_000, 1 << 20][rng.usize(..2)],
             rng,
         };
-        (simulation, way)
+        (simulation, connection)
     }
 
     fn drive_primary(&mut self) {
@@ -109,8 +109,8 @@ impl Simulation {
     }
 
     /// Runs one instance from the stored checkpoint until the standby has caught up.
-    async fn run_process(&mut self, way: &FaultyConnection) {
-        let mut process = Process::begin(way.clone(), self.setup).await;
+    async fn run_process(&mut self, connection: &FaultyConnection) {
+        let mut process = Process::begin(connection.clone(), self.setup).await;
         let (seed, checkpoint) = (self.seed, process.checkpoint());
         let cut = LogStart {
             index: checkpoint.index,
@@ -140,9 +140,9 @@ impl Simulation {
                     learner.handle_message(now, message)?;
                 }
                 learner.handle_timeout(now)?;
-                while let Some(answer) = learner.node.poll_message() {
-                    invariants::check_answer(&answer, way)?;
-                    self.voters.answer(&answer);
+                while let Some(response) = learner.node.poll_message() {
+                    invariants::check_response(&response, connection)?;
+                    self.voters.response(&response);
                 }
                 while let Some(entry) = learner.node.poll_committed() {
                     deliveries.send(vec![entry])?;
@@ -162,9 +162,9 @@ impl Simulation {
     async fn run(&mut self, standby: &FaultyConnection) -> u64 {
         let mut crashes = 0;
         loop {
-            let way = standby.for_another_instance();
-            let running = Box::pin(self.run_process(&way));
-            if way
+            let connection = standby.for_another_instance();
+            let running = Box::pin(self.run_process(&connection));
+            if connection
                 .crash_token()
                 .run_until_cancelled(running)
                 .await
@@ -187,11 +187,11 @@ async fn standby_contains_only_committed_states_and_catches_up() {
     let schedules = schedules.map_or(SCHEDULES, |count| count.parse().unwrap());
     let (mut crashes, mut terms, mut exact) = (0, 0, 0);
     for seed in 0..schedules {
-        let (mut simulation, way) = Simulation::draw(seed);
-        crashes += simulation.run(&way).await;
+        let (mut simulation, connection) = Simulation::draw(seed);
+        crashes += simulation.run(&connection).await;
         let log = simulation.voters.committed;
         terms += log.last().unwrap().entry.term.0;
-        let checked = Box::pin(invariants::check_standby(log, &way)).await;
+        let checked = Box::pin(invariants::check_standby(log, &connection)).await;
         exact += checked.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
     assert!(

@@ -26,7 +26,7 @@ pub(super) struct Voters {
     rng: Rng,
     tick: u32,
     /// Messages in flight, each with its arrival tick.
-    under_way: Vec<(u32, Message)>,
+    in_flight: Vec<(u32, Message)>,
     /// Partitioned pairs of sender and receiver.
     cut: BTreeSet<(u64, u64)>,
     /// The percentage of messages that are dropped. The same share is duplicated, and delayed.
@@ -62,7 +62,7 @@ impl Voters {
             noise: [0, 3, 10][rng.usize(..3)],
             rng,
             tick: 0,
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             cut: BTreeSet::new(),
             committed: Vec::new(),
         }
@@ -117,16 +117,16 @@ impl Voters {
     }
 
     /// Sends a message from the learner.
-    pub(super) fn answer(&mut self, answer: &raftpb::Message) {
+    pub(super) fn response(&mut self, response: &raftpb::Message) {
         self.send(Message {
-            msg_type: MessageType::from_i32(answer.r#type.cast_signed()).unwrap(),
-            from: answer.from,
-            to: answer.to,
-            term: answer.term,
-            log_term: answer.log_term,
-            index: answer.index,
-            reject: answer.reject,
-            reject_hint: answer.reject_hint,
+            msg_type: MessageType::from_i32(response.r#type.cast_signed()).unwrap(),
+            from: response.from,
+            to: response.to,
+            term: response.term,
+            log_term: response.log_term,
+            index: response.index,
+            reject: response.reject,
+            reject_hint: response.reject_hint,
             ..Message::default()
         });
     }
@@ -135,7 +135,7 @@ impl Voters {
     pub(super) fn tick(&mut self) -> Vec<raftpb::Message> {
         self.tick += 1;
         let mut received = Vec::new();
-        for (_, message) in self.under_way.extract_if(.., |(due, _)| *due <= self.tick) {
+        for (_, message) in self.in_flight.extract_if(.., |(due, _)| *due <= self.tick) {
             match self
                 .nodes
                 .iter_mut()
@@ -179,9 +179,9 @@ impl Voters {
         }
         let later = self.tick + self.rng.u32(2..8);
         if is_repeated {
-            self.under_way.push((later, message.clone()));
+            self.in_flight.push((later, message.clone()));
         }
-        self.under_way
+        self.in_flight
             .push((if is_late { later } else { self.tick }, message));
     }
 }

@@ -3,8 +3,8 @@
 
 use std::io;
 
-use etcd_syncer::snapshot::bbolt::{Database, PageSource};
-use etcd_syncer::snapshot::read;
+use etcd_syncer::snapshot::bbolt::{BboltError, Database, PageCorruption, PageSource};
+use etcd_syncer::snapshot::{DatabaseError, read};
 use fastrand::Rng;
 
 use super::build::{Bucket, Built, Meta, Page, Shape, build};
@@ -15,7 +15,7 @@ use super::layouts::Counted;
 use super::seed;
 
 /// A valid database in which bucket `key` has two levels of branches and some overflow pages.
-fn sound() -> Built {
+fn valid() -> Built {
     let mut history = History::random(&mut Rng::with_seed(7), 60, 30, 60);
     history.revision += 1;
     history.put(b"long", vec![b'v'; 5000], 0, &mut 0);
@@ -28,18 +28,30 @@ fn sound() -> Built {
     build(&shape, &history.buckets())
 }
 
-/// Asserts that a valid file, after `change`, is rejected with an error that contains `reason`.
-fn refused(reason: &str, change: impl FnOnce(&mut Built)) {
-    let mut built = sound();
+/// A predicate that matches one variant of [`PageCorruption`].
+macro_rules! flaw {
+    ($($pattern:tt)+) => {
+        |flaw| matches!(flaw, PageCorruption::$($pattern)+)
+    };
+}
+
+/// The corruption that `error` reports in a page.
+#[track_caller]
+pub(super) fn page_flaw(error: impl Into<DatabaseError>) -> PageCorruption {
+    match error.into() {
+        DatabaseError::Bbolt(BboltError::Page { flaw, .. }) => flaw,
+        other => panic!("{other}"),
+    }
+}
+
+/// Asserts that the changed database is rejected for the expected corruption.
+#[track_caller]
+fn refused(is_expected: fn(PageCorruption) -> bool, change: impl FnOnce(&mut Built)) {
+    let mut built = valid();
     assert!(read(built.file.as_slice()).is_ok());
     change(&mut built);
-    match read(built.file.as_slice()) {
-        Ok(_) => panic!("read, instead of: {reason}"),
-        Err(error) => {
-            let shown = error.to_string();
-            assert!(shown.contains(reason), "{shown} instead of: {reason}");
-        }
-    }
+    let flaw = page_flaw(read(built.file.as_slice()).map(drop).unwrap_err());
+    assert!(is_expected(flaw), "{flaw}");
 }
 
 impl Built {
@@ -71,28 +83,28 @@ impl Built {
 fn headers_are_checked() {
     for is_leaf in [true, false] {
         let at = move |built: &Built| built.at(&built.page(is_leaf));
-        refused("its header has page id 1", |b| b.set(at(b), &[1, 0, 0, 0]));
+        refused(flaw!(WrongId(1)), |b| b.set(at(b), &[1, 0, 0, 0]));
         for flags in [0_u8, 3, 4, 0x10, 0x82] {
-            refused("neither branch nor leaf", |b| b.set(at(b) + 8, &[flags]));
+            refused(flaw!(WrongKind(_)), |b| b.set(at(b) + 8, &[flags]));
         }
-        refused("neither branch nor leaf", |b| b.set(at(b) + 9, &[1]));
+        refused(flaw!(WrongKind(_)), |b| b.set(at(b) + 9, &[1]));
         for overflow in [1 << 16, u32::MAX] {
             let overflow = overflow.to_le_bytes();
-            refused("past the end of the database", |b| {
+            refused(flaw!(OverflowOutOfFile(_)), |b| {
                 b.set(at(b) + 12, &overflow)
             });
         }
-        refused("elements do not fit in", |b| b.set(at(b) + 10, &[200, 0]));
-        refused("elements do not fit in", |b| {
+        refused(flaw!(TooManyElements(_)), |b| b.set(at(b) + 10, &[200, 0]));
+        refused(flaw!(TooManyElements(_)), |b| {
             b.set(at(b) + 10, &[0xff, 0xff])
         });
         // The claimed overflow pages are already in use.
-        refused("it is referenced twice", |b| b.set(at(b) + 12, &[9]));
+        refused(flaw!(ReachedTwice), |b| b.set(at(b) + 12, &[9]));
     }
-    refused("a branch without children", |b| {
+    refused(flaw!(NoChildren), |b| {
         b.set(b.at(&b.page(false)) + 10, &[0])
     });
-    refused("mixes leaf and branch", |b| {
+    refused(flaw!(Uneven), |b| {
         let last = b
             .pages
             .iter()
@@ -100,7 +112,7 @@ fn headers_are_checked() {
             .unwrap();
         b.set(b.at(last) + 8, &[1]);
     });
-    refused("mixes leaf and branch", |b| {
+    refused(flaw!(Uneven), |b| {
         let branches = b
             .pages
             .iter()
@@ -115,21 +127,21 @@ fn elements_are_checked() {
     for (is_leaf, pos, key, value) in [(true, 4, 8, Some(12)), (false, 0, 4, None)] {
         let second = move |b: &Built| b.element_at(&b.page(is_leaf), 1);
         for step in [1_u32, u32::MAX, 1 << 30] {
-            refused("element 1 does not start where", |b| {
+            refused(flaw!(ElementMisplaced(1)), |b| {
                 let at = second(b) + pos;
                 b.set(at, &b.get(at).wrapping_add(step).to_le_bytes());
             });
         }
         for length in [0_u32, 32_769, u32::MAX] {
-            refused("the key of element 1 has", |b| {
+            refused(flaw!(KeyLength(1, _)), |b| {
                 b.set(second(b) + key, &length.to_le_bytes())
             });
         }
-        refused("element 1 ends past the page", |b| {
+        refused(flaw!(ElementOutOfPage(1)), |b| {
             b.set(second(b) + key, &[0, 0x10])
         });
         if !is_leaf {
-            refused("element 2 does not start where", |b| {
+            refused(flaw!(ElementMisplaced(2)), |b| {
                 let at = second(b) + key;
                 b.set(at, &(b.get(at) + 1).to_le_bytes());
             });
@@ -137,31 +149,27 @@ fn elements_are_checked() {
         if let Some(value) = value {
             for length in [1_u32 << 12, u32::MAX] {
                 let length = length.to_le_bytes();
-                refused("element 1 ends past the page", |b| {
+                refused(flaw!(ElementOutOfPage(1)), |b| {
                     b.set(second(b) + value, &length)
                 });
             }
-            refused("the flags of element 1 are 0x2", |b| b.set(second(b), &[2]));
-            refused("the flags of element 1 are 0x1000001", |b| {
+            refused(flaw!(ElementFlags(1, 2)), |b| b.set(second(b), &[2]));
+            refused(flaw!(ElementFlags(1, 0x0100_0001)), |b| {
                 b.set(second(b), &[1, 0, 0, 1])
             });
-            refused("is a nested bucket", |b| b.set(second(b), &[1]));
+            refused(flaw!(NestedBucket(_)), |b| b.set(second(b), &[1]));
         }
         let third = move |b: &Built| b.key_at(b.element_at(&b.page(is_leaf), 2), pos);
         let first = move |b: &Built| b.key_at(b.element_at(&b.page(is_leaf), 0), pos);
-        refused("the key of element 2 is not greater", |b| {
-            b.set(third(b), &[0; 8])
-        });
-        refused("outside the parent page's range", |b| {
-            b.set(first(b), &[0; 8])
-        });
-        refused("outside the parent page's range", |b| {
+        refused(flaw!(KeyOrder(2)), |b| b.set(third(b), &[0; 8]));
+        refused(flaw!(KeyOutOfRange(_)), |b| b.set(first(b), &[0; 8]));
+        refused(flaw!(KeyOutOfRange(_)), |b| {
             let page = b.page(is_leaf);
             let last = b.element_at(&page, page.count - 1);
             b.set(b.key_at(last, pos), &[0x7f; 8]);
         });
     }
-    refused("is outside any bucket", |b| {
+    refused(flaw!(NotInBucket(_)), |b| {
         // The root bucket's tree is laid out last.
         let leaf = b.pages.iter().rfind(|page| page.is_leaf).unwrap();
         b.set(b.element_at(leaf, 0), &[0]);
@@ -172,30 +180,26 @@ fn elements_are_checked() {
 fn children_are_checked() {
     let child = |b: &Built| b.element_at(&b.page(false), 1) + 8;
     for id in [0, 1, 10_000, u64::MAX] {
-        refused("the page does not exist", |b| {
-            b.set(child(b), &id.to_le_bytes())
-        });
+        refused(flaw!(NoSuchPage), |b| b.set(child(b), &id.to_le_bytes()));
     }
-    refused("the page does not exist", |b| {
+    refused(flaw!(NoSuchPage), |b| {
         b.set(child(b), &b.high_water.to_le_bytes())
     });
-    refused("it is referenced twice", |b| {
+    refused(flaw!(ReachedTwice), |b| {
         let root = b.pages[b.root].id as u64;
         b.set(child(b), &root.to_le_bytes());
     });
-    refused("it is referenced twice", |b| {
+    refused(flaw!(ReachedTwice), |b| {
         let other = b.file[child(b) + 16..][..8].to_vec();
         b.set(child(b), &other);
     });
     // Page 2 is free and was never written.
-    refused("its header has page id 0", |b| {
-        b.set(child(b), &2_u64.to_le_bytes())
-    });
+    refused(flaw!(WrongId(0)), |b| b.set(child(b), &2_u64.to_le_bytes()));
 }
 
 /// A database whose root is a chain of branches.
 fn chain(levels: usize) -> Vec<u8> {
-    let mut built = sound();
+    let mut built = valid();
     let page_bytes = built.page_bytes;
     let first = built.high_water;
     let high_water = first + levels as u64;
@@ -227,12 +231,11 @@ fn trees_deeper_than_32_levels_are_rejected() {
         let file = chain(levels);
         let database = Database::open(file.as_slice()).unwrap();
         let buckets = database.buckets().map(|(_, buckets)| buckets.len());
-        buckets.map_err(|error| error.to_string())
+        buckets.map_err(page_flaw)
     };
     assert_eq!(opened(1), Ok(0));
     assert_eq!(opened(32), Ok(0));
-    let error = opened(33).unwrap_err();
-    assert!(error.contains("more than 32 levels deep"), "{error}");
+    assert_eq!(opened(33), Err(PageCorruption::TooDeep));
     assert!(opened(5000).is_err());
 }
 
@@ -255,7 +258,7 @@ impl PageSource for Sparse {
 
 #[test]
 fn a_page_that_claims_to_be_huge_is_not_loaded() {
-    let mut built = sound();
+    let mut built = valid();
     let pages = 1_u64 << 40;
     let root = built.pages[built.root].clone();
     let meta = Meta {
@@ -265,13 +268,8 @@ fn a_page_that_claims_to_be_huge_is_not_loaded() {
     };
     built.write_meta(0, meta);
     built.set(built.at(&root) + 12, &(1_u32 << 31).to_le_bytes());
-    let error = read(Sparse(built.file, pages << 10))
-        .unwrap_err()
-        .to_string();
-    assert!(
-        error.contains("2199023256576 bytes, more than the limit of 536870912"),
-        "{error}"
-    );
+    let error = read(Sparse(built.file, pages << 10)).unwrap_err();
+    assert_eq!(page_flaw(error), PageCorruption::TooLong(2_199_023_256_576));
 }
 
 /// Reads a database whose buckets were modified by `change`.
@@ -449,7 +447,7 @@ fn fixture(name: &str, page_bytes: usize) -> Built {
 #[test]
 fn mutated_files_are_rejected_or_match_the_reference_reader() {
     let bases = [
-        sound(),
+        valid(),
         fixture("1k-freelist.db", 1024),
         fixture("4k-freelist.db", 4096),
     ];
@@ -476,9 +474,9 @@ fn mutated_files_are_rejected_or_match_the_reference_reader() {
         };
         let meta = contents.database;
         let [page_bytes, root] = [meta.page_bytes, meta.root].map(|n| usize::try_from(n).unwrap());
-        let judge = ReferenceReader::read_from(&built.file, page_bytes, root);
-        assert_eq!(elements(&built.file), judge, "seed {seed}");
-        assert_equal(&contents, &built.file, &judge.keyspace());
+        let reference = ReferenceReader::read_from(&built.file, page_bytes, root);
+        assert_eq!(elements(&built.file), reference, "seed {seed}");
+        assert_equal(&contents, &built.file, &reference.keyspace());
         seed::check(&built.file, &contents);
         read_rightly += 1;
     }

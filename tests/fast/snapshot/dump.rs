@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::build::{Bucket, Shape, build};
 use super::history::{History, bucket_key};
+use crate::harness::error_id;
 
 const HASH: &str = "$2a$10$hash-of-alice";
 const VALUE: &str = "value-of-a";
@@ -65,9 +66,9 @@ fn set(buckets: &mut [Bucket], bucket: &str, key: &[u8], value: &[&[u8]]) {
     elements.sort();
 }
 
-struct Folder(tempfile::TempDir);
+struct Scratch(tempfile::TempDir);
 
-impl Folder {
+impl Scratch {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -103,11 +104,11 @@ fn objects(text: &str) -> Vec<Value> {
 
 #[test]
 fn a_database_is_shown_without_values_and_hashes() {
-    let directory = Folder::new();
+    let directory = Scratch::new();
     let path = directory.write("db", &buckets());
-    let (code, shown, said) = dump("snapshot", &[&path], &[]);
-    assert_eq!((code, said.as_str()), (Some(0), ""));
-    let lines: Vec<&str> = shown.lines().collect();
+    let (code, stdout, stderr) = dump("snapshot", &[&path], &[]);
+    assert_eq!((code, stderr.as_str()), (Some(0), ""));
+    let lines: Vec<&str> = stdout.lines().collect();
     let file = format!(
         "file    page_bytes=4096 pages=4 path=\"{}\" sha256=\"none\" transaction=7",
         path.display()
@@ -131,65 +132,69 @@ fn a_database_is_shown_without_values_and_hashes() {
     ];
     assert_eq!(lines, expected);
 
-    let (_, shown, _) = dump("snapshot", &[&path], &["--show-values"]);
-    assert!(shown.contains(VALUE) && !shown.contains(HASH), "{shown}");
-    let (_, shown, _) = dump("snapshot", &[&path], &["--show-secrets"]);
-    assert!(shown.contains(HASH) && !shown.contains(VALUE), "{shown}");
-    let (_, shown, _) = dump("snapshot", &[&path], &["--json"]);
-    assert!(!shown.contains(HASH) && !shown.contains(VALUE), "{shown}");
-    let shown = objects(&shown);
-    assert_eq!(shown.len(), expected.len());
+    let (_, stdout, _) = dump("snapshot", &[&path], &["--show-values"]);
+    assert!(stdout.contains(VALUE) && !stdout.contains(HASH), "{stdout}");
+    let (_, stdout, _) = dump("snapshot", &[&path], &["--show-secrets"]);
+    assert!(stdout.contains(HASH) && !stdout.contains(VALUE), "{stdout}");
+    let (_, stdout, _) = dump("snapshot", &[&path], &["--json"]);
+    assert!(
+        !stdout.contains(HASH) && !stdout.contains(VALUE),
+        "{stdout}"
+    );
+    let stdout = objects(&stdout);
+    assert_eq!(stdout.len(), expected.len());
     let b = json!({
         "kind": "key", "id": "b\\n\\xff", "created": 3, "modified": 3, "version": 1,
         "lease": "7", "value_bytes": 1,
     });
-    assert_eq!(shown[11], b);
-    assert_eq!(shown[1]["revision"], 6);
+    assert_eq!(stdout[11], b);
+    assert_eq!(stdout[1]["revision"], 6);
 }
 
 #[test]
 fn unreadable_files_are_reported_with_the_cause() {
-    let directory = Folder::new();
+    let directory = Scratch::new();
     let missing = directory.0.path().join("missing");
-    let (code, _, said) = dump("snapshot", &[&missing], &[]);
+    let (code, _, stderr) = dump("snapshot", &[&missing], &[]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("missing: No such file"), "{said}");
-    let (code, _, said) = dump("snapshot", &[directory.0.path()], &[]);
+    assert!(stderr.contains("missing: No such file"), "{stderr}");
+    let (code, _, stderr) = dump("snapshot", &[directory.0.path()], &[]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("member/snap/db"), "{said}");
+    assert!(stderr.contains("member/snap/db"), "{stderr}");
 
     let path = directory.write("db", &buckets());
     let locked = File::options().read(true).open(&path).unwrap();
     locked.lock().unwrap();
-    let (code, shown, said) = dump("snapshot", &[&path], &[]);
-    assert_eq!((code, shown.as_str()), (Some(1), ""));
+    let (code, stdout, stderr) = dump("snapshot", &[&path], &[]);
+    assert_eq!((code, stdout.as_str()), (Some(1), ""));
     assert!(
-        said.contains("in use by a running etcd") && said.contains("snapshot save"),
-        "{said}"
+        error_id(&stderr) == Some("database-in-use") && stderr.contains("snapshot save"),
+        "{stderr}"
     );
     drop(locked);
 
     let mut saved = std::fs::read(&path).unwrap();
     saved.extend([0; 32]);
     std::fs::write(&path, &saved).unwrap();
-    let (code, shown, said) = dump("snapshot", &[&path], &[]);
-    assert_eq!((code, shown.as_str()), (Some(1), ""));
-    assert!(said.contains("SHA-256"), "{said}");
-    let (code, shown, _) = dump("snapshot", &[&path], &["--skip-hash-check"]);
+    let (code, stdout, stderr) = dump("snapshot", &[&path], &[]);
+    assert_eq!((code, stdout.as_str()), (Some(1), ""));
+    assert!(stderr.contains("SHA-256"), "{stderr}");
+    let (code, stdout, _) = dump("snapshot", &[&path], &["--skip-hash-check"]);
     assert_eq!(code, Some(0));
-    assert!(shown.contains("sha256=\"not checked\""), "{shown}");
+    assert!(stdout.contains("sha256=\"not checked\""), "{stdout}");
     std::fs::write(&path, &saved[..saved.len() - 4128]).unwrap();
-    let (code, _, said) = dump("snapshot", &[&path], &[]);
+    let (code, _, stderr) = dump("snapshot", &[&path], &[]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("db: the file is truncated"), "{said}");
-    let (code, _, said) = dump("diff", &[&path, &path], &[]);
+    assert_eq!(error_id(&stderr), Some("database-truncated"), "{stderr}");
+    assert!(stderr.contains("/db: "), "{stderr}");
+    let (code, _, stderr) = dump("diff", &[&path, &path], &[]);
     assert_eq!(code, Some(2));
-    assert!(said.contains("truncated"), "{said}");
+    assert_eq!(error_id(&stderr), Some("database-truncated"), "{stderr}");
 }
 
 #[test]
 fn equal_databases_do_not_differ() {
-    let directory = Folder::new();
+    let directory = Scratch::new();
     let history = History::random(&mut Rng::with_seed(3), 200, 50, 100);
     let first = directory.write("first", &history.buckets());
     let shape = Shape {
@@ -201,9 +206,9 @@ fn equal_databases_do_not_differ() {
     std::fs::write(&second, build(&shape, &history.buckets()).file).unwrap();
     let equal = (Some(0), "no difference\n".to_owned(), String::new());
     assert_eq!(dump("diff", &[&first, &second], &[]), equal);
-    let (code, shown, _) = dump("diff", &[&first, &second], &["--json"]);
+    let (code, stdout, _) = dump("diff", &[&first, &second], &["--json"]);
     assert_eq!(
-        (code, objects(&shown)),
+        (code, objects(&stdout)),
         (Some(0), vec![json!({"differences": {}})])
     );
 }
@@ -253,11 +258,11 @@ fn changed() -> Vec<Bucket> {
 
 #[test]
 fn diff_lists_differences_without_values_and_hashes() {
-    let directory = Folder::new();
+    let directory = Scratch::new();
     let first = directory.write("first", &buckets());
     let second = directory.write("second", &changed());
-    let (code, shown, said) = dump("diff", &[&first, &second], &[]);
-    assert_eq!((code, said.as_str()), (Some(1), ""));
+    let (code, stdout, stderr) = dump("diff", &[&first, &second], &[]);
+    assert_eq!((code, stderr.as_str()), (Some(1), ""));
     let expected = [
         "- lease 7 keys=1 ttl=60",
         "! state keys=3 -> 4 leases=1 -> 0 records=6 -> 7 revision=6 -> 7 users=2 -> 3",
@@ -268,36 +273,36 @@ fn diff_lists_differences_without_values_and_hashes() {
         "+ key d created=7 modified=7 value=\"(hidden)\" value_bytes=0 version=1",
         "differences: key 3, lease 1, state 1, user 2",
     ];
-    assert_eq!(shown.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(stdout.lines().collect::<Vec<_>>(), expected);
 
-    let (code, shown, _) = dump(
+    let (code, stdout, _) = dump(
         "diff",
         &[&second, &first],
         &["--show-values", "--show-secrets"],
     );
     assert_eq!(code, Some(1));
-    assert!(shown.contains("! user alice password=\"other\" -> \"$2a$10$hash-of-alice\""));
+    assert!(stdout.contains("! user alice password=\"other\" -> \"$2a$10$hash-of-alice\""));
     assert!(
-        shown.contains("! key a value=\"VALUE-of-a\" -> \"value-of-a\""),
-        "{shown}"
+        stdout.contains("! key a value=\"VALUE-of-a\" -> \"value-of-a\""),
+        "{stdout}"
     );
     assert!(
-        shown.contains("- key d ") && shown.contains("+ lease 7 "),
-        "{shown}"
+        stdout.contains("- key d ") && stdout.contains("+ lease 7 "),
+        "{stdout}"
     );
 
-    let (_, shown, _) = dump("diff", &[&first, &second], &["--json"]);
-    let shown = objects(&shown);
+    let (_, stdout, _) = dump("diff", &[&first, &second], &["--json"]);
+    let stdout = objects(&stdout);
     let b = json!({"kind": "key", "id": "b\\n\\xff", "first": {"lease": "7"}, "second": {}});
-    assert_eq!(shown[5], b);
-    assert_eq!(shown[0]["second"], Value::Null);
+    assert_eq!(stdout[5], b);
+    assert_eq!(stdout[0]["second"], Value::Null);
     let totals = json!({"differences": {"key": 3, "lease": 1, "state": 1, "user": 2}});
-    assert_eq!(shown[7], totals);
+    assert_eq!(stdout[7], totals);
 }
 
 #[test]
 fn closed_stdout_pipe_is_not_an_error() {
-    let directory = Folder::new();
+    let directory = Scratch::new();
     let history = History::random(&mut Rng::with_seed(3), 3000, 3000, 10);
     let path = directory.write("db", &history.buckets());
     let mut child = Command::new(crate::harness::binary())

@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use etcd_syncer::snapshot::bbolt::PageCorruption;
 use etcd_syncer::snapshot::read;
 
 use super::compare::{assert_equal, elements};
+use super::corruption::page_flaw;
 use super::judge::ReferenceReader;
 
 pub(super) fn file(name: &str) -> Vec<u8> {
@@ -61,6 +63,6 @@ fn the_second_meta_page_is_found_without_the_first() {
 
 #[test]
 fn a_bucket_inside_a_bucket_is_refused() {
-    let error = read(file("nested.db").as_slice()).unwrap_err().to_string();
-    assert!(error.contains("is a nested bucket"), "{error}");
+    let flaw = page_flaw(read(file("nested.db").as_slice()).unwrap_err());
+    assert!(matches!(flaw, PageCorruption::NestedBucket(_)), "{flaw}");
 }

@@ -97,21 +97,21 @@ impl History {
             }
         }
         let kept: BTreeSet<Vec<u8>> = newest.into_values().collect();
-        let doomed: Vec<Vec<u8>> = self.records.keys().cloned().collect();
-        let doomed = doomed.into_iter().filter(|key| {
+        let deleted: Vec<Vec<u8>> = self.records.keys().cloned().collect();
+        let deleted = deleted.into_iter().filter(|key| {
             let main = i64::from_be_bytes(key[..8].try_into().unwrap());
             main <= at && (key.len() == 18 || !kept.contains(key))
         });
-        let doomed: Vec<Vec<u8>> = doomed.collect();
+        let deleted: Vec<Vec<u8>> = deleted.collect();
         let done = if rng.bool() {
-            doomed.len()
+            deleted.len()
         } else {
-            rng.usize(0..=doomed.len())
+            rng.usize(0..=deleted.len())
         };
-        for key in &doomed[..done] {
+        for key in &deleted[..done] {
             self.records.remove(key);
         }
-        if done == doomed.len() {
+        if done == deleted.len() {
             self.finished = Some(at);
         }
     }

@@ -73,7 +73,7 @@ impl ReferenceReader {
 
     /// Reads a file with the given page size and root page, ignoring its meta pages.
     pub(crate) fn read_from(file: &[u8], page_bytes: usize, root: usize) -> Self {
-        let mut judge = Self::default();
+        let mut reference = Self::default();
         let mut roots = Vec::new();
         walk(file, page_bytes, &file[root * page_bytes..], &mut roots);
         for (name, value) in roots {
@@ -82,9 +82,9 @@ impl ReferenceReader {
                 0 => walk(file, page_bytes, &value[16..], &mut elements),
                 root => walk(file, page_bytes, &file[root * page_bytes..], &mut elements),
             }
-            judge.buckets.insert(name, elements);
+            reference.buckets.insert(name, elements);
         }
-        judge
+        reference
     }
 
     pub(crate) fn bucket(&self, name: &str) -> &[Pair] {

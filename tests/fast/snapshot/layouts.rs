@@ -73,9 +73,9 @@ impl PageSource for Counted<'_> {
 
 fn check(shape: &Shape, history: &History, rng: &mut Rng) {
     let built = build(shape, &history.buckets());
-    let judge = ReferenceReader::read(&built.file);
-    let space = judge.keyspace();
-    assert_eq!(elements(&built.file), judge);
+    let reference = ReferenceReader::read(&built.file);
+    let space = reference.keyspace();
+    assert_eq!(elements(&built.file), reference);
     assert_eq!(
         space.revision,
         history.revision.max(history.scheduled.unwrap_or(0))
