@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use crate::etcd::command_hints::Connections;
-use crate::text::{Message, ToMessage, with_detail};
+use crate::text::{Message, ToMessage};
 
 /// The reason why the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +94,12 @@ impl Fatal {
         }
     }
 
+    /// See [`Message::with_id`].
+    #[must_use]
+    pub fn with_id(self, id: &'static str) -> Self {
+        Self::new(self.exit, self.message.with_id(id))
+    }
+
     #[must_use]
     pub fn panicked() -> Self {
         Self::new(Exit::Failed, "a task panicked; hint: see the log")
@@ -105,7 +111,7 @@ impl Fatal {
             "{option} {address}: {error}; hint: free the address (is another etcd-syncer \
              running?), or specify a different one"
         );
-        Self::new(Exit::Listen, message)
+        Self::new(Exit::Listen, message).with_id("cannot-listen")
     }
 
     /// Adds connection options to the commands that the message suggests.
@@ -118,7 +124,7 @@ impl Fatal {
     /// this only on an error that is about to be printed.
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
-        Self::new(self.exit, with_detail(&self.message, detail))
+        Self::new(self.exit, self.message.with_detail(detail))
     }
 
     /// Appends text to the message.

@@ -7,7 +7,7 @@ fn main() -> ExitCode {
     let exit = match etcd_syncer::cli::main() {
         Ok(exit) => exit,
         Err(fatal) => {
-            let message = etcd_syncer::text::with_hint_lines(&fatal.message);
+            let message = fatal.message.to_lines();
             // If standard error is closed, there is nowhere left to report that.
             let _ = writeln!(std::io::stderr(), "etcd-syncer: {message}");
             fatal.exit

@@ -1,12 +1,16 @@
 //! Sets up signal handling and logging for the subcommands.
 
+use std::fmt;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use tracing::field::{Field, Visit as _};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::{RecordFields, VisitOutput as _};
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::format::{DefaultVisitor, FormatFields, Writer};
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -53,6 +57,7 @@ pub(super) fn stop_on_signals(
 pub(super) fn start_minimal_log() {
     let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
     let words = tracing_subscriber::fmt::layer()
+        .fmt_fields(WithoutEventId)
         .with_ansi(false)
         .with_level(false)
         .with_target(false)
@@ -60,6 +65,21 @@ pub(super) fn start_minimal_log() {
         .with_writer(std::io::stderr);
     let registry = tracing_subscriber::registry().with(words.with_filter(chosen));
     let _has_log = registry.try_init();
+}
+
+/// The default format of fields, without the event's identifier, which is for scripts.
+struct WithoutEventId;
+
+impl<'w> FormatFields<'w> for WithoutEventId {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut visitor = DefaultVisitor::new(writer, true);
+        fields.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            if field.name() != "event" {
+                visitor.record_debug(field, value);
+            }
+        });
+        visitor.finish()
+    }
 }
 
 /// The retired options that were passed. They are logged later, because logging starts only after

@@ -5,7 +5,7 @@ use super::{Cluster, Role};
 use crate::text::{Command, Escape as _, Message, Side, message};
 
 impl Cluster {
-    pub(super) fn login_rejected_message(&self, what: &str) -> String {
+    pub(super) fn login_rejected_message(&self, what: &str) -> Message {
         let Role { name, options, .. } = self.options.role;
         let user = self.session.credentials().map(|user| user.name.as_str());
         let user = user.unwrap_or_default().in_quotes();
@@ -23,7 +23,7 @@ impl Cluster {
         if self.options.role == Role::STANDBY {
             text += "; hint: check whether the standby was promoted, which removes this user";
         }
-        text
+        Message::plain(text).with_id("login-rejected")
     }
 
     /// The warning for a primary that rejected the password, but accepts the client certificate.
@@ -62,6 +62,7 @@ impl Cluster {
                 let grant = Command::etcdctl(self.options.role.side, "user grant-role");
                 let (grant, user) = (grant.as_root().names([&user, "root"]), user.in_quotes());
                 message!["{what}: user {user} needs role root; hint: run ", grant]
+                    .with_id("root-role-missing")
             }
             None => self.missing_login_message(what).into(),
         }

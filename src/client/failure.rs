@@ -175,24 +175,29 @@ impl ToMessage for Failure {
                 "the standby is out of space ({what}); hint: compact and defragment it or raise \
                  --quota-backend-bytes, then clear the alarm with ",
                 Command::etcdctl(Side::Standby, "alarm disarm")
-            ],
+            ]
+            .with_id("standby-out-of-space"),
             Self::Diverged(what) => message![
                 "the standby is missing data that this stream wrote ({what}): another client \
                  writes to the standby; hint: stop that client, then run ",
                 Command::syncer("resync")
-            ],
+            ]
+            .with_id("standby-diverged"),
             Self::LeaseNotFound(what) => message![
                 "the standby is missing a lease that this stream granted ({what}): the lease \
                  expired or was revoked there, which deleted its keys; hint: to restore the \
                  keys, run ",
                 Command::syncer("resync")
-            ],
-            Self::Refused(what) => message!["the standby rejected the request: ", what],
-            Self::NotApplied(_)
-            | Self::Unknown(_)
-            | Self::TooLarge(_)
-            | Self::TooManyOps(_)
-            | Self::AlreadyDone(_) => Message::plain(self),
+            ]
+            .with_id("standby-lease-missing"),
+            Self::Refused(what) => {
+                message!["the standby rejected the request: ", what].or_id("standby-rejected")
+            }
+            Self::NotApplied(_) => Message::plain(self).with_id("request-not-applied"),
+            Self::Unknown(_) => Message::plain(self).with_id("no-response"),
+            Self::TooLarge(_) => Message::plain(self).with_id("request-too-large"),
+            Self::TooManyOps(_) => Message::plain(self).with_id("too-many-operations"),
+            Self::AlreadyDone(_) => Message::plain(self).with_id("already-done"),
         }
     }
 }

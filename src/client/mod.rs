@@ -366,7 +366,7 @@ impl Cluster {
         {
             // Send the request anyway, with the old token or as the client certificate's user.
             match self.rejected_password_warning() {
-                Some(warning) => tracing::warn!("{warning}"),
+                Some(warning) => tracing::warn!(event = "primary-password-rejected", "{warning}"),
                 None => tracing::debug!(%failure, "cannot log in"),
             }
         }
@@ -415,9 +415,7 @@ impl Cluster {
                     Failure::Unknown(what) | Failure::NotApplied(what) => {
                         Failure::NotApplied(self.annotate_with_endpoint(&what))
                     }
-                    Failure::Refused(what) => {
-                        Failure::Refused(self.login_rejected_message(&what).into())
-                    }
+                    Failure::Refused(what) => Failure::Refused(self.login_rejected_message(&what)),
                     same @ (Failure::NoSpace(_)
                     | Failure::TooLarge(_)
                     | Failure::TooManyOps(_)

@@ -66,7 +66,7 @@ impl ActiveInstance {
         if !primary.sees_all_revisions {
             options.revisions = RevisionMode::Any;
         }
-        let publish = |step: &str| cx.contacting(step);
+        let publish = |step| cx.contacting(step);
         let expected = (primary.cluster, primary.rules);
         let searching = Claimable::inspect(cx.standby(), options, expected, &cx.stop, publish);
         Box::pin(searching).await?.ok_or(Stop::Cancelled)
@@ -124,7 +124,8 @@ impl ActiveInstance {
                     "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, \
                      another endpoint to {standby}; hint: specify endpoints of one cluster only"
                 );
-                return Err(Fatal::new(Exit::ClusterMismatch, message));
+                return Err(Fatal::new(Exit::ClusterMismatch, message)
+                    .with_id("standby-endpoints-of-two-clusters"));
             }
         }
         Ok(())
@@ -155,7 +156,8 @@ impl ActiveInstance {
                     "--primary-endpoints belong to cluster {cluster} ({endpoint}), but {others} \
                      to {primary}; hint: specify URLs of one cluster only"
                 );
-                return Err(Fatal::new(Exit::ClusterMismatch, message));
+                return Err(Fatal::new(Exit::ClusterMismatch, message)
+                    .with_id("primary-endpoints-of-another-cluster"));
             }
         }
         Ok(())

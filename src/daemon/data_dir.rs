@@ -50,7 +50,8 @@ impl DataDir {
                      that instance, or specify another directory",
                     path.display()
                 ),
-            )),
+            )
+            .with_id("data-dir-in-use")),
             Err(TryLockError::Error(error)) => Err(failed("lock", &error)),
         }
     }

@@ -41,7 +41,7 @@ impl ActiveInstance {
         };
         // The halt determines the exit code.
         if let Err(error) = dump(replica.as_deref()) {
-            tracing::error!(%error, "cannot write --dump-state");
+            tracing::error!(event = "dump-state-failed", %error, "cannot write --dump-state");
         }
         if let Some(cause) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
             return Ok(Some(Outcome::Exit(self.halt(cause).await)));
@@ -106,17 +106,18 @@ impl ActiveInstance {
 
     /// Publishes the halt, and waits for shutdown unless the halt ends the process by itself.
     async fn halt(&self, mut halt: Halt) -> Exit {
+        let event = halt.reason.id();
         if halt.exit == Exit::TakenOver {
-            tracing::warn!("{}", halt.reason);
+            tracing::warn!(event, "{}", halt.reason);
             return halt.exit;
         }
         halt.reason = self.cx.board.connections.complete(&halt.reason);
         // The guard finds out whether the cause is a promotion, which is not an error.
         if halt.exit == Exit::Fenced {
-            tracing::info!(reason = %halt.reason, "replication has stopped");
+            tracing::info!(event, reason = %halt.reason, "replication has stopped");
             return halt.exit;
         }
-        tracing::error!(reason = %halt.reason, "replication has halted");
+        tracing::error!(event, reason = %halt.reason, "replication has halted");
         let (exit, waits) = (halt.exit, !halt.ends_process());
         self.cx.board.phase.send_replace(Phase::Halted(halt));
         if waits {

@@ -44,7 +44,7 @@ impl Instance {
         let standby = config.standby_client(None);
         let publish = |reason| {
             board.phase.send_replace(match reason {
-                WaitsFor::Standby(reason) => Phase::Contacting(reason.into()),
+                WaitsFor::Standby(reason) => Phase::Contacting(reason),
                 WaitsFor::Holder(reason) => Phase::Waiting(reason.into()),
             });
         };
@@ -129,7 +129,11 @@ impl Instance {
             {
                 return lost;
             }
-            tracing::warn!(reason = %lost, "the lock has expired, reacquiring it");
+            tracing::warn!(
+                event = "lock-expired",
+                reason = %lost,
+                "the lock has expired, reacquiring it"
+            );
             loop {
                 let is_regained = lock.try_reacquire().await;
                 if self.has_successor(lock).await {
@@ -140,7 +144,7 @@ impl Instance {
                 }
                 sleep(CHECK_EVERY).await;
             }
-            tracing::info!("reacquired the lock");
+            tracing::info!(event = "lock-reacquired", "reacquired the lock");
         }
     }
 

@@ -56,7 +56,7 @@ pub async fn run(
              --standby-endpoints both contain {url}; hint: specify a separate cluster as the \
              standby"
         );
-        return Err(Fatal::new(Exit::SameCluster, message));
+        return Err(Fatal::new(Exit::SameCluster, message).with_id("same-endpoint"));
     }
     let registry = prometheus::Registry::new();
     let metrics = Metrics::register(&registry)

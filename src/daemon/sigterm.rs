@@ -35,6 +35,7 @@ async fn until_backlog_is_safe(board: &Board) {
         if signalled.elapsed() > HEARD_WITHIN && !board.replica.is_shutting_down.send_replace(true)
         {
             tracing::warn!(
+                event = "writing-backlog-before-shutdown",
                 "no contact with the primary: writing the backlog before shutdown, for at most \
                  {WRITTEN_WITHIN:?}"
             );

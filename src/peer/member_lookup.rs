@@ -74,7 +74,13 @@ pub enum JoinError {
 impl ToMessage for JoinError {
     fn to_message(&self) -> Message {
         let Self::Voter { url, found } = self else {
-            return Message::plain(self);
+            let text = Message::plain(self);
+            return match self {
+                Self::NoAnswer(_) => text.with_id("primary-unreachable"),
+                Self::DifferentClusters { .. } => text.with_id("peer-urls-of-two-clusters"),
+                Self::RunningMember { .. } => text.with_id("peer-url-of-running-member"),
+                Self::NoUrls | Self::Voter { .. } | Self::Ambiguous { .. } => text,
+            };
         };
         let us = found.identity.us;
         message![
@@ -82,6 +88,7 @@ impl ToMessage for JoinError {
             Command::etcdctl(Side::Primary, "member remove").arg(us),
             ", and add it again with --learner"
         ]
+        .with_id("learner-is-voter")
     }
 }
 

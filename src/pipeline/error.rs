@@ -51,11 +51,11 @@ impl ToMessage for PipelineError {
                 "querying the primary did not determine the outcome ({why}): ",
                 error
             ],
-            Self::Plan(_)
-            | Self::Version(_)
-            | Self::OutOfScope { .. }
-            | Self::BeyondLastRevision { .. }
-            | Self::Gap { .. } => Message::plain(self),
+            Self::Plan(_) => Message::plain(self).with_id("revision-too-large"),
+            Self::OutOfScope { .. } => Message::plain(self).with_id("value-out-of-scope"),
+            Self::Version(_) | Self::BeyondLastRevision { .. } | Self::Gap { .. } => {
+                Message::plain(self)
+            }
         }
     }
 }

@@ -274,7 +274,7 @@ impl AuthReconciler {
         if *call == AuthCall::Enable {
             tracing::info!("enabled auth on the standby");
         } else if *call == AuthCall::Disable {
-            tracing::info!("disabled auth on the standby");
+            tracing::info!(event = "auth-disabled", "disabled auth on the standby");
         } else if let AuthCall::AddUser { name, .. } = call
             && *name == self.own_user
         {

@@ -27,6 +27,7 @@ use crate::pipeline::plan::auth::KnownPasswords;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::standby::{Guard, Leases, Standby};
+use crate::text::Message;
 
 /// A standby that this stream may write, with its loaded state. Nothing has been written yet.
 #[derive(Debug)]
@@ -46,7 +47,7 @@ impl<S: Standby> Claimable<S> {
         options: ReplicaOptions,
         (primary, rules): (ClusterId, Rules),
         stop: &CancellationToken,
-        mut show: impl FnMut(&str),
+        mut show: impl FnMut(Message),
     ) -> Result<Option<Self>, Fatal> {
         let claim = Claim {
             stream: &options.stream,
@@ -60,7 +61,7 @@ impl<S: Standby> Claimable<S> {
         if let (Some(checkpoint), Guard::WrittenAt(at)) = (&mut contact.checkpoint, contact.guard) {
             checkpoint.note_committed_at(at);
         }
-        show("loading the ledger from the standby");
+        show("loading the ledger from the standby".into());
         let stored = contact.checkpoint.as_ref();
         let resyncing = stored.filter(|stored| stored.resync && options.obeys_resync);
         let loaded = match resyncing {
@@ -264,10 +265,10 @@ async fn contact<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
     stop: &CancellationToken,
-    show: &mut impl FnMut(&str),
+    show: &mut impl FnMut(Message),
 ) -> Result<Option<Contact>, Fatal> {
     let mut retry = StandbyRetry::default();
-    show("contacting the standby");
+    show("contacting the standby".into());
     loop {
         let request = first_contact(standby, claim);
         let Some(response) = stop.run_until_cancelled(request).await else {

@@ -36,7 +36,11 @@ impl<S: Standby + Leases> Replica<S> {
                 Ok(written) => all.add(written),
                 Err(failure) => match batch.split_first() {
                     Some(first) => {
-                        tracing::debug!(%failure, "splitting a transaction");
+                        tracing::debug!(
+                            event = "transaction-split",
+                            %failure,
+                            "splitting a transaction"
+                        );
                         batches.extend([batch, first]);
                     }
                     // The batch may only be too large because it carries the journal of an

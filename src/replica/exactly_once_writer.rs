@@ -74,10 +74,10 @@ impl ToMessage for WriteError {
     fn to_message(&self) -> Message {
         match self {
             Self::Refused(failure) => failure.to_message(),
-            Self::Fenced { .. }
-            | Self::Promoted
-            | Self::Emptied { .. }
-            | Self::TakenOver { .. } => Message::plain(self),
+            Self::Fenced { .. } => Message::plain(self).with_id("checkpoint-fenced"),
+            Self::Promoted => Message::plain(self).with_id("standby-promoted"),
+            Self::Emptied { .. } => Message::plain(self).with_id("standby-emptied"),
+            Self::TakenOver { .. } => Message::plain(self).with_id("taken-over"),
         }
     }
 }

@@ -75,11 +75,10 @@ impl ToMessage for FollowEnd {
         match self {
             Self::Pipeline(error) => error.to_message(),
             Self::Write(error) => error.to_message(),
-            Self::Stopped
-            | Self::StoppedInFlight
-            | Self::Closed
-            | Self::Version(_)
-            | Self::TooLarge { .. } => Message::plain(self),
+            Self::TooLarge { .. } => Message::plain(self).with_id("entry-too-large"),
+            Self::Stopped | Self::StoppedInFlight | Self::Closed | Self::Version(_) => {
+                Message::plain(self)
+            }
         }
     }
 }

@@ -106,6 +106,7 @@ impl ToMessage for RevisionMismatch {
             Command::syncer("resync"),
             ", then restart etcd-syncer"
         ]
+        .with_id("revision-mismatch")
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::bbolt::PageSource;
 use super::hash_trailer::FileForm;
+use crate::text::{Message, message};
 
 /// A database file, opened read-only, that no etcd is writing to.
 #[derive(Debug)]
@@ -37,6 +38,18 @@ pub enum FileError {
         #[source]
         source: io::Error,
     },
+}
+
+impl FileError {
+    /// The error, followed by the operating system's.
+    #[must_use]
+    pub fn describe(&self) -> Message {
+        match self {
+            Self::Open { source, .. } | Self::Lock { source, .. } => message!["{self}: {source}"],
+            Self::NoFile(_) => Message::plain(self),
+            Self::InUse(_) => Message::plain(self).with_id("database-in-use"),
+        }
+    }
 }
 
 impl DbFile {

@@ -44,7 +44,7 @@ impl Context {
     }
 
     /// Publishes a start-up step that waits for the standby.
-    pub fn contacting(&self, step: &str) {
+    pub fn contacting(&self, step: impl Into<Message>) {
         let phase = Phase::Contacting(step.into());
         self.board.phase.send_replace(phase);
     }

@@ -109,10 +109,12 @@ impl Page {
             scope_keys: scope_keys.without_stale_zero(apply.has_scope_keys),
             phase: name,
             waiting_for,
+            waiting_for_id: None,
             halted,
             promotion: None,
             not_ready: board.takeover_blocker.borrow().clone(),
             not_in_sync: None,
+            not_in_sync_id: None,
             proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
             primary_login_error: board.primary_login_error.borrow().clone(),
             certificates: board.tls_configs.iter().map(CertificatesPage::of).collect(),
@@ -147,6 +149,7 @@ impl Page {
             snapshot: SnapshotPage::of(peer_transport, &board.replica, now),
             transport: transport(peer_transport, &learner),
             standby_trouble: board.replica.write_error.borrow().clone(),
+            standby_trouble_id: None,
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
             commands: Vec::new(),
@@ -176,6 +179,10 @@ impl Page {
         }
         self.leases = LeasesPage::of(self);
         self.complete_commands(&board.connections);
+        let id = |reason: &Option<Message>| reason.as_ref()?.id().map(str::to_owned);
+        self.waiting_for_id = id(&self.waiting_for);
+        self.not_in_sync_id = id(&self.not_in_sync);
+        self.standby_trouble_id = id(&self.standby_trouble);
     }
 
     fn derive_raft_health(
@@ -259,6 +266,7 @@ fn phase_fields(phase: Phase) -> (PhaseName, Option<Message>, Option<HaltedPage>
                 PhaseName::Halted,
                 None,
                 Some(HaltedPage {
+                    id: halt.reason.id().map(str::to_owned),
                     reason: halt.reason,
                     exit_code,
                 }),

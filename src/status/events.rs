@@ -109,10 +109,11 @@ impl Visit for Line {
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Writing to a `String` cannot fail.
-        let _ = if field.name() == "message" {
-            write!(self.message, "{value:?}")
-        } else {
-            write!(self.fields, " {}={value:?}", field.name())
+        let _ = match field.name() {
+            "message" => write!(self.message, "{value:?}"),
+            // The identifier is for scripts that read the log.
+            "event" => Ok(()),
+            name => write!(self.fields, " {name}={value:?}"),
         };
     }
 }
@@ -127,7 +128,7 @@ mod tests {
         let events = Events::default();
         let log = tracing_subscriber::registry().with(events.clone());
         tracing::subscriber::with_default(log, || {
-            tracing::info!(index = 7, name = "a b", "installed");
+            tracing::info!(event = "installed", index = 7, name = "a b", "installed");
             tracing::debug!("a detail");
             tracing::info!(target: "h2", "of a library");
             for _ in 0..3 {

@@ -33,6 +33,9 @@ pub struct Page {
     pub phase: PhaseName,
     /// The reason for the delay while waiting, joining or contacting.
     pub waiting_for: Option<Message>,
+    /// The stable identifier of `waiting_for`.
+    #[serde(default)]
+    pub waiting_for_id: Option<String>,
     pub halted: Option<HaltedPage>,
     /// Set in the phases `promoting` and `promoted`.
     #[serde(default)]
@@ -41,6 +44,9 @@ pub struct Page {
     pub not_ready: Option<Message>,
     /// Why the standby is not verified to be in sync; `None` if it is.
     pub not_in_sync: Option<Message>,
+    /// The stable identifier of `not_in_sync`.
+    #[serde(default)]
+    pub not_in_sync_id: Option<String>,
     /// The last successful comparison of revisions, if the primary's client URLs are known.
     pub proof: Option<ProofPage>,
     /// The primary's error message, while it rejects the login of that comparison.
@@ -105,6 +111,9 @@ pub struct Page {
     pub transport: TransportPage,
     /// Why writes to the standby are failing, if they are.
     pub standby_trouble: Option<Message>,
+    /// The stable identifier of `standby_trouble`.
+    #[serde(default)]
+    pub standby_trouble_id: Option<String>,
     /// `None` without `--standby-peer-urls`.
     #[serde(default)]
     pub ordered_writes: Option<OrderedStatus>,
@@ -180,6 +189,9 @@ pub struct CheckPage {
 pub struct HaltedPage {
     /// The error, where it occurred, and the remedy.
     pub reason: Message,
+    /// The stable identifier of `reason`.
+    #[serde(default)]
+    pub id: Option<String>,
     pub exit_code: u8,
 }
 

@@ -18,10 +18,13 @@ impl Page {
                 false => "delete them, so that this stream writes its own",
             };
             let stream = stream.in_quotes();
-            self.not_in_sync.get_or_insert(message![
-                "stream {stream} has no running instance, and its keys shadow keys of this \
-                 stream; hint: start that stream, or {remedy}"
-            ]);
+            self.not_in_sync.get_or_insert(
+                message![
+                    "stream {stream} has no running instance, and its keys shadow keys of this \
+                     stream; hint: start that stream, or {remedy}"
+                ]
+                .with_id("keys-shadowed-by-stopped-stream"),
+            );
         }
         for (name, keys, place) in [
             ("foreign", foreign, "besides"),

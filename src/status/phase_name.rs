@@ -35,6 +35,14 @@ impl PhaseName {
 
     #[must_use]
     pub fn as_str(&self) -> &str {
+        if let Self::Other(name) = self {
+            return name;
+        }
+        self.id()
+    }
+
+    /// The identifier of a reason that has no more specific cause than this phase.
+    pub(super) fn id(&self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
             Self::Joining => "joining",
@@ -44,7 +52,7 @@ impl PhaseName {
             Self::Halted => "halted",
             Self::Promoting => "promoting",
             Self::Promoted => "promoted",
-            Self::Other(name) => name,
+            Self::Other(_) => "other",
         }
     }
 }

@@ -61,18 +61,19 @@ impl Page {
     /// Sets readiness, sync state, lag and loss for the phases `promoting` and `promoted`. Such an
     /// instance is ready, as restarting it would not help.
     pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) {
-        let why = match self.phase == PhaseName::Promoted {
+        let why = Message::plain(match self.phase == PhaseName::Promoted {
             true => "the standby was promoted, so replication has ended",
             false => {
                 "the standby is being promoted; hint: if the promotion was interrupted, run the \
                  same command again, or abort it with --abort"
             }
-        };
+        });
+        let why = why.with_id(self.phase.id());
         self.not_ready = None;
-        self.not_in_sync = Some(why.into());
-        self.lag = Some(self.lag_of(0, None, Some(why.into())));
+        self.not_in_sync = Some(why.clone());
+        self.lag = Some(self.lag_of(0, None, Some(why.clone())));
         self.loss = LossPage {
-            unknown: Some(why.into()),
+            unknown: Some(why),
             ..LossPage::default()
         };
         (self.check_every_seconds, self.ordered_writes) = (None, None);
@@ -116,10 +117,12 @@ impl Page {
         if let Some(snapshot) = self.needed_snapshot()
             && let Some(why) = &snapshot.error
         {
-            return Some(message![
-                "the standby needs a snapshot of the primary, and the transfer \
-                failed: {why}"
-            ]);
+            return Some(
+                message![
+                    "the standby needs a snapshot of the primary, and the transfer failed: {why}"
+                ]
+                .with_id("snapshot-transfer-failed"),
+            );
         }
         // The standby is inconsistent during an installation.
         let installing = || {
@@ -131,30 +134,41 @@ impl Page {
 
     pub(super) fn why_stopped(&self) -> Option<Message> {
         if let Some(halted) = &self.halted {
-            return Some(message!["halted: ", halted.reason]);
+            return Some(message!["halted: ", halted.reason].or_id("halted"));
         }
         if let Some(what) = &self.waiting_for {
-            return Some(message![self.phase.as_str(), ": ", what]);
+            return Some(message![self.phase.as_str(), ": ", what].or_id(self.phase.id()));
         }
         self.standby_trouble.clone()
     }
 
     fn why_no_leader_contact(&self) -> Option<Message> {
         let is_login_rejected = self.primary_login_error.is_some();
-        match self.raft.last_heard_seconds {
-            Some(seconds) if seconds <= LEADER_LOST_AFTER.as_secs_f64() => None,
+        let (id, why) = match self.raft.last_heard_seconds {
+            Some(seconds) if seconds <= LEADER_LOST_AFTER.as_secs_f64() => return None,
             // A primary that rejects a login is running, so a failover would cause a split brain.
-            Some(seconds) if is_login_rejected => Some(message![
-                "no contact with the primary's leader for {seconds:.0} s, although the primary \
-                 responds at --primary-endpoints; hint: check the connection to its peer URLs"
-            ]),
-            Some(seconds) => Some(message![
-                "no contact with the primary's leader for {seconds:.0} s; hint: if the primary is \
-                 lost, fail over with ",
-                Command::syncer("promote")
-            ]),
-            None => Some("no contact with the primary's leader yet".into()),
-        }
+            Some(seconds) if is_login_rejected => (
+                "no-leader-contact-primary-responds",
+                message![
+                    "no contact with the primary's leader for {seconds:.0} s, although the \
+                     primary responds at --primary-endpoints; hint: check the connection to its \
+                     peer URLs"
+                ],
+            ),
+            Some(seconds) => (
+                "no-leader-contact",
+                message![
+                    "no contact with the primary's leader for {seconds:.0} s; hint: if the \
+                     primary is lost, fail over with ",
+                    Command::syncer("promote")
+                ],
+            ),
+            None => (
+                "no-leader-contact-yet",
+                "no contact with the primary's leader yet".into(),
+            ),
+        };
+        Some(why.with_id(id))
     }
 
     /// Why the standby is not verified to be in sync.
@@ -189,6 +203,7 @@ impl Page {
                 Command::add_learner(),
                 " and restart etcd-syncer"
             ]
+            .with_id("learner-is-voter")
         })
     }
 
@@ -203,6 +218,7 @@ impl Page {
                 "another client changed {keys} in the standby, not repaired yet; hint: make sure \
                  that --primary-endpoints is set and reachable, since the repair reads the primary"
             ]
+            .with_id("keys-not-repaired")
         })
     }
 
@@ -217,13 +233,19 @@ impl Page {
                 ..
             } = snapshot;
             let keys = pluralize(keys, "key");
-            return Some(message![
-                "the standby needs a snapshot of the primary ({stage}, \
-                 {received_bytes} bytes, {keys_compared} of {keys})"
-            ]);
+            return Some(
+                message![
+                    "the standby needs a snapshot of the primary ({stage}, {received_bytes} bytes, \
+                     {keys_compared} of {keys})"
+                ]
+                .with_id("snapshot-needed"),
+            );
         }
-        let nothing =
-            || (self.raft.durable == 0).then(|| "the primary has sent no entries yet".into());
+        let nothing = || {
+            (self.raft.durable == 0).then(|| {
+                Message::plain("the primary has sent no entries yet").with_id("no-entries-yet")
+            })
+        };
         self.why_not_streaming()
             .or_else(|| self.why_no_leader_contact())
             .or_else(nothing)
@@ -233,16 +255,19 @@ impl Page {
         if self.phase != PhaseName::Streaming {
             let what = self.waiting_for.clone();
             let what = what.unwrap_or_else(|| "replication is paused".into());
-            return Some(message![self.phase.as_str(), ": ", what]);
+            return Some(message![self.phase.as_str(), ": ", what].or_id(self.phase.id()));
         }
         if self.is_frozen {
-            return Some(message![
-                "the primary is frozen for a switchover and accepts no writes; hint: if the \
-                 switchover was interrupted, finish it with ",
-                Command::syncer("switch"),
-                " or abort it with ",
-                Command::syncer("switch --abort")
-            ]);
+            return Some(
+                message![
+                    "the primary is frozen for a switchover and accepts no writes; hint: if the \
+                     switchover was interrupted, finish it with ",
+                    Command::syncer("switch"),
+                    " or abort it with ",
+                    Command::syncer("switch --abort")
+                ]
+                .with_id("primary-frozen"),
+            );
         }
         None
     }
@@ -254,7 +279,7 @@ impl Page {
 
     fn why_not_proven(&self, proof: &RevisionVerifier) -> Option<Message> {
         if let Some(why) = proof.unverified_reason() {
-            return Some(why.into());
+            return Some(Message::plain(why).with_id("revision-mismatch"));
         }
         let last = self.proof.as_ref().map(|last| last.seconds_ago);
         if last.is_some_and(|seconds| seconds <= PROVEN_FOR.as_secs_f64()) {
@@ -262,30 +287,37 @@ impl Page {
         }
         if let Some(why) = &self.primary_login_error {
             // The error ends with its own hint.
-            return Some(message![
-                "cannot log in to the primary to verify its revision: {why}"
-            ]);
+            return Some(
+                message!["cannot log in to the primary to verify its revision: {why}"]
+                    .with_id("primary-login-rejected"),
+            );
         }
         let durable = self.raft.durable;
         Some(match proof.committed {
-            None if !proof.has_queried => "the primary's revision has not been verified yet".into(),
+            None if !proof.has_queried => {
+                Message::plain("the primary's revision has not been verified yet")
+                    .with_id("revision-not-verified-yet")
+            }
             None => message![
                 "no member of the primary responds at --primary-endpoints, so its revision cannot \
                  be verified; hint: check these URLs, and --primary-user if auth is enabled; \
                  hint: if the primary is lost, fail over with ",
                 Command::syncer("promote")
-            ],
+            ]
+            .with_id("primary-endpoints-unreachable"),
             Some(committed) if committed.0 < durable => message![
                 "the members at --primary-endpoints have no entry after index {committed}, but \
                  the standby is at index {durable}; hint: if the primary was restored from a \
                  backup, run ",
                 Command::syncer("resync"),
                 " and restart etcd-syncer"
-            ],
+            ]
+            .with_id("primary-behind-standby"),
             Some(committed) => message![
                 "the standby is at index {durable} of {committed}; its revision is verified once \
                  it has caught up"
-            ],
+            ]
+            .with_id("catching-up"),
         })
     }
 }
@@ -293,25 +325,32 @@ impl Page {
 fn why_stray(strays: &StrayStatus) -> Option<Message> {
     let keys = pluralize(strays.unrepaired_keys, "key");
     let what = match &strays.save_error {
-        Some(error) => format!(
+        Some(error) => message![
             "{keys} not repaired, because the writes cannot be saved to {error}; hint: move that \
              file away, or make it writable"
-        ),
-        None if strays.unrepaired_keys > 0 => format!(
+        ]
+        .with_id("stray-writes-not-saved"),
+        None if strays.unrepaired_keys > 0 => message![
             "{keys} not repaired yet; hint: set --primary-endpoints, which is needed for values \
              that are no longer in the standby's history"
-        ),
-        None if strays.is_comparing => "comparing all keys to find them".to_owned(),
+        ]
+        .with_id("stray-writes-not-repaired"),
+        None if strays.is_comparing => {
+            message!["comparing all keys to find them"].with_id("stray-writes-comparing")
+        }
         None => return None,
     };
-    Some(message!["stray writes in the standby: {what}"])
+    Some(message!["stray writes in the standby: ", what])
 }
 
 /// Why the leader's messages alone do not show that the standby is in sync.
 fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
     let known_after = COMMIT_INDEX_KNOWN_AFTER.as_secs_f64();
     if followed < known_after {
-        return Some("the leader has not reported its commit index yet".into());
+        return Some(
+            Message::plain("the leader has not reported its commit index yet")
+                .with_id("commit-index-unknown"),
+        );
     }
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were already missing at the start may be much older than `behind`.
@@ -321,7 +360,7 @@ fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Opt
 
 fn lag_message(missing: u64) -> Message {
     let missing = pluralize(missing, "entry");
-    message!["the standby is {missing} behind the primary"]
+    message!["the standby is {missing} behind the primary"].with_id("standby-behind")
 }
 
 #[cfg(test)]
@@ -469,6 +508,29 @@ mod tests {
         );
         assert!(why(0, true, None).unwrap().contains("comparing all keys"));
         assert_eq!(why(0, false, None), None);
+    }
+
+    #[test]
+    fn the_identifier_of_a_cause_reaches_every_reason_that_repeats_it() {
+        let now = Instant::now();
+        let board = board(now);
+        let ids = |phase| {
+            board.phase.send_replace(phase);
+            let page = Page::of(&board, now);
+            let halted = page.halted.and_then(|halted| halted.id);
+            let trouble = page.standby_trouble_id;
+            [page.not_in_sync_id, page.waiting_for_id, halted, trouble]
+                .map(Option::unwrap_or_default)
+        };
+        let cause = Message::plain("text").with_id("x");
+        assert_eq!(ids(Phase::Streaming), ["", "", "", ""]);
+        assert_eq!(ids(Phase::Joining(cause.clone())), ["x", "x", "", ""]);
+        assert_eq!(ids(Phase::Joining("text".into())), ["joining", "", "", ""]);
+        let halt = Halt::new(Exit::Halted, &cause);
+        assert_eq!(ids(Phase::Halted(halt)), ["x", "", "x", ""]);
+        board.replica.write_error.send_replace(Some(cause));
+        assert_eq!(ids(Phase::Streaming), ["x", "", "", "x"]);
+        assert!(Page::of(&board, now).not_ready.is_some());
     }
 
     #[test]

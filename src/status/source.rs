@@ -20,7 +20,7 @@ pub struct SourceView {
     pub missing: u64,
     pub behind_since: Option<Instant>,
     /// Why the source cannot replicate now. Makes the instance unready and the lag unknown.
-    pub error: Option<String>,
+    pub error: Option<Message>,
     /// Why the standby is not in sync although the source is replicating.
     pub not_in_sync: Option<Message>,
     /// The explanation that is printed after "in sync: yes".

@@ -30,7 +30,7 @@ impl Page {
         let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
         let late = is_late.then(|| {
             let missing = pluralize(view.missing, "update");
-            message!["the standby is {missing} behind the primary"]
+            message!["the standby is {missing} behind the primary"].with_id("standby-behind")
         });
         let reasons = [
             self.not_ready.clone(),
@@ -58,11 +58,16 @@ impl Page {
     fn why_not_following(&self, view: &SourceView) -> Option<Message> {
         let silent = match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= IN_SYNC_WITHIN.as_secs_f64() => None,
-            Some(seconds) => Some(message!["no contact with the primary for {seconds:.0} s"]),
-            None => Some("no contact with the primary yet".into()),
+            Some(seconds) => Some(
+                message!["no contact with the primary for {seconds:.0} s"]
+                    .with_id("no-primary-contact"),
+            ),
+            None => Some(
+                Message::plain("no contact with the primary yet").with_id("no-primary-contact-yet"),
+            ),
         };
         self.why_not_streaming()
-            .or_else(|| view.error.as_deref().map(Message::from))
+            .or_else(|| Some(view.error.clone()?.or_id("source-error")))
             .or(silent)
     }
 }

@@ -7,12 +7,13 @@ use std::ops::{Deref, Range};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::command::Command;
+use super::hint::{with_detail, with_hint_lines};
 
 /// Builds a message from format strings and [`ToMessage`] values: `message!["entry {index} is lost:
 /// run ", Command::syncer("resync")]`.
 ///
-/// A message or an error interpolated in a format string becomes plain text and loses its commands,
-/// so pass it as a separate value.
+/// A message or an error interpolated in a format string becomes plain text and loses its commands
+/// and its identifier, so pass it as a separate value.
 macro_rules! message {
     (@into $message:ident;) => {};
     (@into $message:ident; $text:literal $(, $($rest:tt)*)?) => {
@@ -38,6 +39,8 @@ pub struct Message {
     text: String,
     /// The commands in order, each with its byte range in the text.
     commands: Vec<(Range<usize>, Command)>,
+    /// A stable name for the cause, which scripts can match while the wording changes.
+    id: Option<&'static str>,
 }
 
 /// Implemented by every error that suggests a command or wraps such an error. For those variants,
@@ -51,16 +54,56 @@ impl Message {
     pub fn plain(text: impl ToString) -> Self {
         Self {
             text: text.to_string(),
-            commands: Vec::new(),
+            ..Self::default()
         }
     }
 
+    #[must_use]
+    pub fn id(&self) -> Option<&'static str> {
+        self.id
+    }
+
+    /// Names the cause: lower-case words joined by dashes, such as `lock-expired`.
+    #[must_use]
+    pub fn with_id(mut self, id: &'static str) -> Self {
+        self.id = Some(id);
+        self
+    }
+
+    /// Like `with_id`, but keeps the identifier of a more specific cause that the message contains.
+    #[must_use]
+    pub fn or_id(mut self, id: &'static str) -> Self {
+        self.id.get_or_insert(id);
+        self
+    }
+
+    /// Inserts text between the cause and its hints. Suggested commands become plain text.
+    #[must_use]
+    pub fn with_detail(&self, detail: &str) -> Self {
+        Self {
+            id: self.id,
+            ..Self::plain(with_detail(&self.text, detail))
+        }
+    }
+
+    /// The form in which a command prints an error: the cause and its identifier, then each hint on
+    /// its own line.
+    #[must_use]
+    pub fn to_lines(&self) -> String {
+        let id = self.id.map(|id| format!(" [{id}]")).unwrap_or_default();
+        let lines = with_hint_lines(&self.text);
+        let (cause, rest) = lines.split_at(lines.find('\n').unwrap_or(lines.len()));
+        format!("{cause}{id}{rest}")
+    }
+
+    /// Appends text. The first identifier is kept, so a cause passes its own to the text around it.
     pub fn push(&mut self, more: &(impl ToMessage + ?Sized)) {
         let (more, offset) = (more.to_message(), self.text.len());
         let moved = more.commands.into_iter();
         let moved = moved.map(|(at, command)| (at.start + offset..at.end + offset, command));
         self.commands.extend(moved);
         self.text += &more.text;
+        self.id = self.id.or(more.id);
     }
 
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
@@ -76,6 +119,7 @@ impl Message {
             copied = at.end;
         }
         changed.push(&self.text[copied..]);
+        changed.id = self.id;
         changed
     }
 }
@@ -129,7 +173,11 @@ impl ToMessage for Command {
     fn to_message(&self) -> Message {
         let text = format!("`{self}`");
         let commands = vec![(0..text.len(), self.clone())];
-        Message { text, commands }
+        Message {
+            text,
+            commands,
+            id: None,
+        }
     }
 }
 
@@ -160,6 +208,19 @@ impl<T: ToMessage + ?Sized> ToMessage for &T {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_identifier_of_the_cause_survives_every_change() {
+        let cause = message!["full; hint: run ", Command::syncer("resync")].with_id("full");
+        let outer = message!["halted: ", cause, Message::plain(".").with_id("later")];
+        let changed = outer.or_id("halted").map_commands(|command| command);
+        assert_eq!(
+            changed.with_detail(" (a)").to_lines(),
+            "halted: full (a) [full]\n  hint: run `etcd-syncer resync`."
+        );
+        assert_eq!(Message::plain("a").or_id("b").to_lines(), "a [b]");
+        assert_eq!(Message::plain("a").to_lines(), "a");
+    }
 
     #[test]
     fn only_commands_are_changed_and_listed() {

@@ -171,7 +171,10 @@ impl HttpServer {
         if compared.len() < REFUSALS_MAX && compared.insert(seen) {
             tokio::spawn(async move {
                 if let Err(why) = comparing.await {
-                    tracing::warn!("{why}: accepted because --peer-verify-client-san is not set");
+                    tracing::warn!(
+                        event = "peer-san-unverified",
+                        "{why}: accepted because --peer-verify-client-san is not set"
+                    );
                 }
             });
         }

@@ -115,7 +115,7 @@ impl<'a> Side<'a> {
         let digests = snapshot::digests(&opened.file, &opened.contents.keys, key);
         Ok(Self {
             opened,
-            digests: digests.map_err(|error| Stop::CannotTell(error.to_string()))?,
+            digests: digests.map_err(|error| Stop::CannotTell(error.to_string().into()))?,
         })
     }
 
@@ -127,7 +127,7 @@ impl<'a> Side<'a> {
         let mut shown = items::key(&key);
         let value = if show.values {
             let value = snapshot::value(&self.opened.file, key.value);
-            items::text(&value.map_err(|error| Stop::CannotTell(error.to_string()))?)
+            items::text(&value.map_err(|error| Stop::CannotTell(error.to_string().into()))?)
         } else {
             HIDDEN.to_owned()
         };

@@ -11,8 +11,9 @@ use crate::etcd::member::Member;
 use crate::etcd::secret::Secret;
 use crate::exit::with_causes;
 use crate::pipeline::resolve::{Login, Password, Permission, User};
+use crate::snapshot::bbolt::BboltError;
 use crate::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message};
 
 /// What may be shown.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -51,15 +52,20 @@ pub(super) struct Database {
 
 impl Database {
     /// Opens and reads a database. `path` is a file or a member's data directory.
-    pub(super) fn read(path: &Path, skip_hash_check: bool) -> Result<Self, String> {
+    pub(super) fn read(path: &Path, skip_hash_check: bool) -> Result<Self, Message> {
         let path = if path.is_dir() {
             path.join("member/snap/db")
         } else {
             path.to_owned()
         };
-        let file = DbFile::open(&path).map_err(|error| with_causes(&error))?;
-        let failed =
-            |error: snapshot::DatabaseError| format!("{}: {}", path.display(), with_causes(&error));
+        let file = DbFile::open(&path).map_err(|error| error.describe())?;
+        let failed = |error: snapshot::DatabaseError| {
+            let text = Message::plain(format!("{}: {}", path.display(), with_causes(&error)));
+            if let snapshot::DatabaseError::Bbolt(BboltError::Truncated { .. }) = error {
+                return text.with_id("database-truncated");
+            }
+            text
+        };
         let form = FileForm::of(snapshot::bbolt::PageSource::size(&file)).map_err(failed)?;
         // Read before checking the hash: this error says which part of a truncated file is missing.
         let contents = snapshot::read(&file).map_err(failed)?;

@@ -11,6 +11,7 @@ mod wal_entries;
 use std::io::{BufWriter, Write};
 
 use crate::exit::{Exit, Fatal};
+use crate::text::Message;
 
 /// What to dump.
 #[derive(Debug, clap::Subcommand)]
@@ -51,20 +52,20 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
 #[derive(Debug)]
 enum Stop {
     /// The input is invalid.
-    Input(String),
+    Input(Message),
     /// The compared databases differ; the differences were printed.
     Differs,
     /// An input of the comparison cannot be read.
-    CannotTell(String),
+    CannotTell(Message),
     /// The options are inconsistent.
-    Usage(String),
+    Usage(Message),
     /// Writing the output failed.
     Output(std::io::Error),
 }
 
 impl Stop {
     fn input(error: impl ToString) -> Self {
-        Self::Input(error.to_string())
+        Self::Input(Message::plain(error))
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
         let mut shown = items::key(&key);
         if args.show.values {
             let value = snapshot::value(&opened.file, key.value);
-            let value = value.map_err(|error| Stop::Input(error.to_string()))?;
+            let value = value.map_err(Stop::input)?;
             shown.insert("value".to_owned(), items::text(&value).into());
         }
         print("key", &items::text(key.key), shown)?;

@@ -17,6 +17,7 @@ use crate::pipeline::resolve::{
 use crate::snapshot;
 use crate::source::files::offline::{self, ComparedKeys, OfflineResolver, committed};
 use crate::source::raft::learner::{Membership, conf_state_to_raft};
+use crate::text::{Message, message};
 
 /// Options of `dump wal`.
 #[derive(Debug, clap::Args)]
@@ -38,7 +39,12 @@ pub(in crate::cli) struct Args {
 
 pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let wal = wal::locate(&args.dir).and_then(Wal::open);
-    let wal = wal.map_err(Stop::input)?;
+    let wal = wal.map_err(|error| {
+        if let wal::WalError::NoFiles { .. } = error {
+            return Stop::Input(Message::plain(error).with_id("no-wal"));
+        }
+        Stop::input(error)
+    })?;
     if args.listing.json {
         writeln!(out, "{}", json!({ "wal": Value::from_iter(summary(&wal)) }))?;
     } else {
@@ -51,7 +57,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let effects = match release {
         Some(release) => effects(&wal, args, rules(release)?)?,
         None if args.state.is_some() => {
-            return Err(Stop::Usage("--state needs --etcd-version".to_owned()));
+            return Err(Stop::Usage("--state needs --etcd-version".into()));
         }
         None => None,
     };
@@ -69,11 +75,14 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     lines.finish()?;
     match wal.end() {
         WalEnd::Clean | WalEnd::Torn { .. } => Ok(()),
-        WalEnd::Suspect { .. } => Err(Stop::Input(format!(
-            "{}: cannot read the log after the last entry shown: {}",
-            args.dir.display(),
-            end(wal.end())
-        ))),
+        WalEnd::Suspect { .. } => Err(Stop::Input(
+            format!(
+                "{}: cannot read the log after the last entry shown: {}",
+                args.dir.display(),
+                end(wal.end())
+            )
+            .into(),
+        )),
     }
 }
 
@@ -82,7 +91,7 @@ fn parse_version(text: &str) -> Result<Version, String> {
 }
 
 fn rules(release: Version) -> Result<Rules, Stop> {
-    Rules::of(release).map_err(|error| Stop::Usage(error.to_string()))
+    Rules::of(release).map_err(|error| Stop::Usage(Message::plain(error)))
 }
 
 /// The membership before the first entry, as far as the log records it.
@@ -103,10 +112,11 @@ fn effects(
     let first = wal.first();
     let restored = offline::restored_at(wal).map_err(Stop::input)?;
     if let (None, Some(restored)) = (&args.state, restored) {
-        return Err(Stop::Usage(format!(
+        let why = message![
             "the member was restored from a snapshot, whose data is not in the log before entry \
              {restored}; hint: pass that snapshot or the member's database with --state"
-        )));
+        ];
+        return Err(Stop::Usage(why.with_id("restored-member-needs-state")));
     }
     let mut compared = ComparedKeys::default();
     for entry in wal.all_entries() {
@@ -126,18 +136,20 @@ fn effects(
         if args.etcd_version.is_none() {
             return Ok(None);
         }
-        return Err(Stop::Usage(format!(
+        let why = format!(
             "the log starts at entry {first}, so the effects of its entries cannot be evaluated; \
              hint: pass a database that reaches that entry with --state"
-        )));
+        );
+        return Err(Stop::Usage(why.into()));
     };
     let effects = from_database(path, settings, compared).map_err(Stop::Input)?;
     let held = effects.state().position().index;
     if held.next() < first {
-        return Err(Stop::Usage(format!(
+        let why = format!(
             "--state {}: the database ends at entry {held}, but the log starts at entry {first}",
             path.display()
-        )));
+        );
+        return Err(Stop::Usage(why.into()));
     }
     Ok(Some(effects))
 }
@@ -146,7 +158,7 @@ fn from_database(
     path: &Path,
     mut settings: ResolverSettings,
     compared: ComparedKeys,
-) -> Result<OfflineResolver, String> {
+) -> Result<OfflineResolver, Message> {
     let Database { file, contents, .. } = Database::read(path, false)?;
     let failed = |error: snapshot::bbolt::BboltError| format!("{}: {error}", path.display());
     settings.voters = match &contents.raft.conf_state {

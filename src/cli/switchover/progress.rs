@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::time::Instant;
 
 use crate::command::switchover::step_timings::{FinishedStep, StepKind};
-use crate::text::{Escape as _, with_hint_lines};
+use crate::text::{Escape as _, Message, with_hint_lines};
 
 /// An internal step is printed if nothing was printed for this many seconds. A slow step logs
 /// after 3 s, so a series of steps is never silent for more than 5 s.
@@ -34,10 +34,11 @@ impl Progress {
             StepKind::Detail | StepKind::Progress => "",
             StepKind::Warning => "WARNING: ",
         };
-        let (seconds, what) = (
-            std::mem::take(&mut self.seconds),
-            with_hint_lines(&step.what),
-        );
+        let what = match self.is_verbose {
+            true => Message::plain(&step.what).with_id(step.id).to_lines(),
+            false => with_hint_lines(&step.what),
+        };
+        let seconds = std::mem::take(&mut self.seconds);
         writeln!(out, "{seconds:>7.2} s  {prefix}{what}")
     }
 }

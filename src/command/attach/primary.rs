@@ -236,7 +236,7 @@ impl PrimaryConnection {
         primary: &PrimaryMembers,
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
-        let client = client(config, primary, report)?;
+        let client = client(config, primary, report).map_err(|check| *check)?;
         let members = MemberClients::new(client.endpoints.clone(), &client.session);
         for (endpoint, cluster) in members.clusters(RESPONSE_TIMEOUT).await {
             if cluster != primary.cluster {
@@ -340,7 +340,7 @@ fn client(
     config: &Config,
     primary: &PrimaryMembers,
     report: &mut Checklist<'_>,
-) -> Result<ClusterConfig, Check> {
+) -> Result<ClusterConfig, Box<Check>> {
     if let Some(client) = &config.primary {
         return Ok(client.clone());
     }
@@ -353,7 +353,7 @@ fn client(
     if endpoints.is_empty() || endpoints.iter().any(|url| !url.starts_with("http:")) {
         let found = "the primary's client URLs are not known, but are needed to add a member";
         let remedy = format!("set {given}, with --primary-cacert");
-        return Err(Check::error("client URLs", found, Some(remedy.into())));
+        return Err(Check::error("client URLs", found, Some(remedy.into())).into());
     }
     let found =
         "--primary-endpoints is missing, so the standby cannot be verified against the primary";

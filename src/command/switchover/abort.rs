@@ -128,9 +128,13 @@ async fn roll_back(
 ) -> Result<(), Fatal> {
     let promoting = Box::pin(Promoting::resume(standby, &clusters.stream, record)).await?;
     let needs_snapshot = promoting.abort(clusters.user()).await?;
-    steps.progress("restored the checkpoint: replication resumes if etcd-syncer is running");
+    steps.progress(
+        "checkpoint-restored",
+        "restored the checkpoint: replication resumes if etcd-syncer is running",
+    );
     if needs_snapshot {
         steps.warning(
+            "keys-expired",
             "some keys expired with their leases; hint: remove the learner from the primary and \
              add it again, so that a snapshot restores them",
         );
@@ -149,11 +153,14 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
     if !others.is_empty() {
         return Err(Clusters::frozen_for_another());
     }
-    steps.progress(if ours.is_empty() {
-        "the primary was not frozen".to_owned()
+    if ours.is_empty() {
+        steps.progress("primary-was-not-frozen", "the primary was not frozen");
     } else {
-        "the primary accepts writes again; hint: check that etcd-syncer is still running".to_owned()
-    });
+        steps.progress(
+            "primary-unfrozen",
+            "the primary accepts writes again; hint: check that etcd-syncer is still running",
+        );
+    }
     Ok(())
 }
 

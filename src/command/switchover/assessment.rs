@@ -70,6 +70,7 @@ pub(crate) fn diverged_history_message() -> Message {
          discard those writes with ",
         Command::syncer("resync")
     ]
+    .with_id("history-diverged")
 }
 
 /// The warning for a standby that is promoted with a half-installed snapshot.

@@ -123,7 +123,7 @@ impl Clusters {
              the standby's client URLs with --standby-endpoints",
             self.stream
         );
-        Fatal::new(Exit::Failed, message)
+        Fatal::new(Exit::Failed, message).with_id("no-such-stream")
     }
 
     /// Reads the checkpoint and the mod revision of its key.

@@ -86,6 +86,7 @@ pub async fn drill(
         }
     };
     show(&FinishedStep {
+        id: "standby-copied",
         what: format!("copied the standby ({bytes} bytes)"),
         seconds: began.elapsed().as_secs_f64(),
         kind: StepKind::Progress,

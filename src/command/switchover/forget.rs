@@ -44,10 +44,13 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&FinishedStep)) ->
         .connect(Role::STANDBY.with_name("promoted cluster"))
         .await?;
     let count = delete_records(clusters, &cluster, guard).await?;
-    steps.progress(format!(
-        "deleted {} of replication metadata",
-        pluralize(count, "key")
-    ));
+    steps.progress(
+        "metadata-deleted",
+        format!(
+            "deleted {} of replication metadata",
+            pluralize(count, "key")
+        ),
+    );
     if is_login {
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }
@@ -148,7 +151,10 @@ async fn remove_user(
     match standby.change_auth(&[remove]).await.pop() {
         Some(Err(failure)) => Err(failure.into()),
         Some(Ok(())) | None => {
-            steps.progress(format!("removed etcd-syncer's user {}", name.in_quotes()));
+            steps.progress(
+                "user-removed",
+                format!("removed etcd-syncer's user {}", name.in_quotes()),
+            );
             Ok(())
         }
     }

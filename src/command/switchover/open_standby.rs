@@ -51,7 +51,7 @@ pub async fn open<S: Standby + Auth + Leases>(
         None => None,
     };
     if let Some(user) = user.as_ref().filter(|_| !was_replaced) {
-        steps.detail(replaced(user));
+        steps.detail("user-replaced", replaced(user));
     }
     let mut leases = Attached::default();
     let (seen, mut before_opening) = (primary.seen_revision, None);
@@ -67,38 +67,38 @@ pub async fn open<S: Standby + Auth + Leases>(
             raise_revision(promoting, seen, steps).await?;
         }
         let count = log_if_slow("granting leases", promoting.grant_leases()).await?;
-        steps.detail(format!("granted {}", pluralize(count, "lease")));
+        let count = pluralize(count, "lease");
+        steps.detail("leases-granted", format!("granted {count}"));
         leases = log_if_slow("attaching keys to their leases", promoting.attach_keys()).await?;
         let Attached { keys, missing, .. } = leases;
-        steps.detail(format!(
-            "attached {} to leases, {missing} missing",
-            pluralize(keys, "key")
-        ));
+        let keys = pluralize(keys, "key");
+        let what = format!("attached {keys} to leases, {missing} missing");
+        steps.detail("keys-attached", what);
         if missing > 0 && primary.can_resume {
             return Err(expired_keys_error(missing));
         }
         // Compact only now: etcd compacts in the background, which would slow down attaching.
         if let Some(revision) = log_if_slow("compacting", promoting.compact_merged()).await? {
-            steps.detail(format!(
-                "compacted at revision {revision}, past the merged revisions"
-            ));
+            let what = format!("compacted at revision {revision}, past the merged revisions");
+            steps.detail("merged-revisions-compacted", what);
         }
         let gone = log_if_slow("renewing leases", promoting.renew_leases()).await?;
         match gone {
-            0 => steps.detail("renewed the leases"),
-            _ => steps.warning(format!(
-                "renewed the leases, but {gone} had already expired"
-            )),
+            0 => steps.detail("leases-renewed", "renewed the leases"),
+            _ => steps.warning(
+                "leases-expired-before-renewal",
+                format!("renewed the leases, but {gone} had already expired"),
+            ),
         }
         log_if_slow("checking that the primary accepts no writes", primary_check).await?;
         before_opening = promoting.stray_reading().await?;
         promoting.open().await?;
     }
-    steps.progress("opened the standby for writes");
+    steps.progress("standby-opened", "opened the standby for writes");
     if let Some(until) = before_opening
-        && let Some(late) = refuse_stray_writes::late_step(promoting, &until).await
+        && let Some((id, late)) = refuse_stray_writes::late_step(promoting, &until).await
     {
-        steps.warning(late);
+        steps.warning(id, late);
     }
     let clients = client_impact(promoting.record(), is_whole);
     Ok(Opened {
@@ -116,10 +116,16 @@ async fn raise_revision<S: Standby>(
 ) -> Result<(), Fatal> {
     let raising = promoting.raise_revision(seen);
     let raised = log_if_slow("raising the revision", raising).await?;
-    steps.detail(match raised {
-        Some(revision) => format!("raised the revision to {revision} and compacted there"),
-        None => format!("did not raise the revision, which is too far below the primary's {seen}"),
-    });
+    match raised {
+        Some(revision) => steps.detail(
+            "revision-raised",
+            format!("raised the revision to {revision} and compacted there"),
+        ),
+        None => steps.detail(
+            "revision-not-raised",
+            format!("did not raise the revision, which is too far below the primary's {seen}"),
+        ),
+    }
     Ok(())
 }
 
@@ -137,12 +143,13 @@ async fn pad_and_rewrite_merged<S: Standby>(
 ) -> Result<(), Fatal> {
     let rewriting = promoting.rewrite_merged_keys(seen);
     let count = log_if_slow("padding the revision", rewriting).await?;
-    steps.detail(format!(
+    let what = format!(
         "padded the revision and rewrote {} from merged revisions; leased keys with a different \
          create revision: {}",
         pluralize(count, "key"),
         promoting.record().strayed_keys
-    ));
+    );
+    steps.detail("revision-padded", what);
     Ok(())
 }
 

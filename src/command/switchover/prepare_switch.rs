@@ -10,7 +10,7 @@ use super::assessment::{Assessment, diverged_history_message};
 use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
 use super::promote::raise_index;
-use super::step_timings::Steps;
+use super::step_timings::{Outcome, Steps};
 use super::{refuse_stray_writes, wait_for_instance};
 use crate::client::{Cluster, log_if_slow};
 use crate::command::wait_for_stream;
@@ -293,21 +293,24 @@ async fn prepare_at(
     let leases = leases_of(&mut standby, &clusters.stream).await?;
     let granting = keeper.grant(&mut standby, &leases);
     log_if_slow("granting leases", granting).await?;
-    steps.detail(format!(
-        "granted {}, without keys",
-        pluralize(leases.len(), "lease")
-    ));
-    steps.detail("started raising the revision and raft index; clients can still write");
+    steps.detail(
+        "leases-granted-early",
+        format!("granted {}, without keys", pluralize(leases.len(), "lease")),
+    );
+    steps.detail(
+        "raising-started",
+        "started raising the revision and raft index; clients can still write",
+    );
     let raising = raise_index(clusters, index, INDEX_RAISED_MAX);
     let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
-    let (raised, revision) = log_if_slow(
+    let ((id, raised), revision) = log_if_slow(
         "raising the revision and raft index",
         futures_util::future::join(raising, revision),
     )
     .await;
-    steps.detail(raised);
-    if let Some(revision) = revision? {
-        steps.detail(revision);
+    steps.detail(id, raised);
+    if let Some((id, revision)) = revision? {
+        steps.detail(id, revision);
     }
     Ok(())
 }
@@ -317,7 +320,7 @@ async fn raise_revision(
     clusters: &Clusters,
     primary: &Cluster,
     standby: &mut EtcdStandby,
-) -> Result<Option<String>, Fatal> {
+) -> Result<Option<Outcome>, Fatal> {
     if clusters.checkpoint(standby).await?.0.is_aligned() {
         return Ok(None);
     }
@@ -326,11 +329,12 @@ async fn raise_revision(
     let now = standby.about().await?.revision;
     if revision - now > RAISED_MAX {
         let what = format!("left the standby's revision at {now}, far below {revision}");
-        return Ok(Some(what));
+        return Ok(Some(("revision-not-raised-early", what)));
     }
     let raised = standby.raise_revision(&padding, None, revision + MARGIN);
     let raised = raised.await?;
-    Ok(Some(format!("raised the standby's revision to {raised}")))
+    let what = format!("raised the standby's revision to {raised}");
+    Ok(Some(("revision-raised-early", what)))
 }
 
 /// Fails if the primary has an alarm, because it cannot be frozen then.

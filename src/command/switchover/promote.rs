@@ -17,7 +17,7 @@ use super::open_in_step::{enable_auth_in_step, open_in_step};
 use super::recover_entries::recover_entries;
 use super::refuse_live_primary::check_primary_is_lost;
 use super::report::PromotionReport;
-use super::step_timings::{FinishedStep, Steps};
+use super::step_timings::{FinishedStep, Outcome, Steps};
 use super::thaw_lock::{require_no_writes, wait_for_thaw};
 use super::{open_standby, refuse_stray_writes, wait_for_instance};
 use crate::client::log_if_slow;
@@ -93,7 +93,7 @@ pub(super) async fn run_promotion(
         Some(record) => {
             let resuming = Promoting::resume(standby, &clusters.stream, record.clone());
             let promoting = Box::pin(resuming).await?;
-            steps.progress("resumed the earlier promotion");
+            steps.progress("promotion-resumed", "resumed the earlier promotion");
             promoting
         }
         None => {
@@ -110,7 +110,7 @@ pub(super) async fn run_promotion(
                 }
             };
             let promoting = Box::pin(replica.fence()).await?;
-            steps.progress(FENCED);
+            steps.progress("standby-fenced", FENCED);
             promoting
         }
     };
@@ -118,7 +118,7 @@ pub(super) async fn run_promotion(
     wait_for_thaw(clusters).await?;
     if clusters.handover.fences_primary {
         if !promoting.fence_primary().await? {
-            steps.warning(NOT_GUARDED);
+            steps.warning("fence-primary-ignored", NOT_GUARDED);
         } else if assessment.primary.accepts_writes() {
             Box::pin(freeze_primary(clusters, assessment, &mut steps)).await;
         }
@@ -155,10 +155,14 @@ async fn freeze_primary(clusters: &Clusters, assessment: &Assessment, steps: &mu
         primary.freeze_again(member).await
     });
     match log_if_slow("freezing the primary", freezing).await {
-        Ok(()) => steps.progress("froze the primary: it no longer accepts writes"),
-        Err(error) => steps.warning(format!(
-            "COULD NOT FREEZE THE PRIMARY: {error}; hint: stop its members"
-        )),
+        Ok(()) => steps.progress(
+            "primary-frozen",
+            "froze the primary: it no longer accepts writes",
+        ),
+        Err(error) => steps.warning(
+            "primary-not-frozen",
+            format!("COULD NOT FREEZE THE PRIMARY: {error}; hint: stop its members"),
+        ),
     }
 }
 
@@ -181,7 +185,10 @@ async fn recover_and_take_stream(
         clusters.force,
     );
     let index = log_if_slow("waiting for replication to stop", waiting).await?;
-    steps.progress(format!("replication has stopped at index {index}"));
+    steps.progress(
+        "replication-stopped",
+        format!("replication has stopped at index {index}"),
+    );
     let recovering = Box::pin(recover_entries(clusters, assessment, steps));
     let recovered = log_if_slow(
         "recovering unreplicated entries from the primary",
@@ -193,7 +200,7 @@ async fn recover_and_take_stream(
     // Record how far the primary was: its members may be gone at a second attempt.
     replica.record_backlog_to(Revision(assessment.primary.revision().unwrap_or_default()));
     if let Some(step) = watch::unknown_ttls(&replica) {
-        steps.warning(step);
+        steps.warning("lease-ttls-unknown", step);
     }
     Ok((replica, recovered))
 }
@@ -201,18 +208,25 @@ async fn recover_and_take_stream(
 /// Raises the standby's raft index beyond the primary's, if that takes at most `most` entries. An
 /// etcd simple token contains the raft index of its login, and a member blocks requests with that
 /// token until it has reached that index.
-pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64) -> String {
+pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64) -> Outcome {
     let to = RaftIndex(index.0 + INDEX_MARGIN);
     let raising = async {
         let (mut standby, _) = clusters.standby().await?;
         standby.raise_index(to, most).await
     };
     match Box::pin(raising).await {
-        Ok(now) if now >= to => {
-            format!("the standby's raft index is {now}, beyond the primary's")
-        }
-        Ok(now) => format!("left the standby's raft index at {now}, far below the primary's"),
-        Err(error) => format!("could not raise the standby's raft index: {error}"),
+        Ok(now) if now >= to => (
+            "raft-index-raised",
+            format!("the standby's raft index is {now}, beyond the primary's"),
+        ),
+        Ok(now) => (
+            "raft-index-not-raised",
+            format!("left the standby's raft index at {now}, far below the primary's"),
+        ),
+        Err(error) => (
+            "raft-index-raise-failed",
+            format!("could not raise the standby's raft index: {error}"),
+        ),
     }
 }
 
@@ -229,14 +243,17 @@ pub(super) async fn take_stream(
         if !clusters.recovery.accepts_loss {
             return Err(half_installed(replica.checkpoint(), clusters));
         }
-        steps.warning(HALF_INSTALLED_WARNING);
+        steps.warning("half-installed-snapshot-accepted", HALF_INSTALLED_WARNING);
     }
     let state = replica.state();
-    steps.detail(format!(
-        "loaded the replication metadata: {}, {}",
-        pluralize(state.keys().len(), "key"),
-        pluralize(state.leases().len(), "lease")
-    ));
+    steps.detail(
+        "metadata-loaded",
+        format!(
+            "loaded the replication metadata: {}, {}",
+            pluralize(state.keys().len(), "key"),
+            pluralize(state.leases().len(), "lease")
+        ),
+    );
     Ok(replica)
 }
 
@@ -317,7 +334,8 @@ pub(super) async fn finish(
     let wants_auth = promoting.state().auth().is_enabled();
     // Raise it now if auth is about to be enabled: without a login, that would fail afterwards.
     if let Some(raising) = raising.take_if(|_| wants_auth && !has_auth) {
-        steps.detail(log_if_slow("raising the raft index", raising).await);
+        let (id, raised) = log_if_slow("raising the raft index", raising).await;
+        steps.detail(id, raised);
     }
     let renewing = renew_in_background(clusters, promoting.lease_keeper());
     let opened = open_in_step(clusters, promoting, primary, primary_check, &mut steps);
@@ -332,11 +350,11 @@ pub(super) async fn finish(
     let raising = log_if_slow("raising the raft index", OptionFuture::from(raising));
     let (on_open, raised) = future::join(moving, Box::pin(raising)).await;
     drop(renewing);
-    raised.into_iter().for_each(|raised| steps.detail(raised));
+    raised.into_iter().for_each(|it| steps.detail(it.0, it.1));
     let (auth, config) = (promoting.state().auth(), &clusters.standby);
     let has_users = !checkpoint.scope.mode.is_shared();
     if has_users && has_auth && !wants_auth && auth.is_used() {
-        steps.warning(AUTH_KEPT);
+        steps.warning("auth-kept", AUTH_KEPT);
     }
     Ok(PromotionReport {
         stream: clusters.stream.clone(),
@@ -368,7 +386,7 @@ pub(super) async fn finish(
     })
 }
 
-async fn raise_index_in_turn(clusters: &Clusters, index: RaftIndex) -> String {
+async fn raise_index_in_turn(clusters: &Clusters, index: RaftIndex) -> Outcome {
     let _turn = clusters.group.turn().await;
     raise_index(clusters, index, INDEX_RAISED_MAX).await
 }

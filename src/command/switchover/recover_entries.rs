@@ -46,7 +46,10 @@ pub(super) async fn recover_entries(
     if !clusters.recovery.data_dirs.is_empty() {
         let from = files::ReplayFrom::DataDirs(clusters.recovery.data_dirs.clone());
         let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
-        steps.progress(describe("the data directories", &checkpoint, &report));
+        steps.progress(
+            "recovered-from-data-dirs",
+            describe("the data directories", &checkpoint, &report),
+        );
         recovered = entries(&checkpoint, &report);
         checkpoint = clusters.checkpoint(&mut standby).await?.0;
     }
@@ -65,9 +68,10 @@ pub(super) async fn recover_entries(
         && missing == 0
         && checkpoint.is_consistent()
     {
-        steps.warning(format!(
-            "users and leases without keys are as of the last poll: {error}"
-        ));
+        steps.warning(
+            "last-poll-failed",
+            format!("users and leases without keys are as of the last poll: {error}"),
+        );
         return Ok(recovered);
     }
     let fetched = fetched.map_err(|error| {
@@ -80,10 +84,13 @@ pub(super) async fn recover_entries(
         let (standby, _) = clusters.standby().await?;
         let replica = Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default()));
         Box::pin(watch::install_saved(replica.await?, fetched.path())).await?;
-        steps.progress(format!(
-            "recovered users, leases and {} from {endpoint}",
-            pluralize(missing, "revision")
-        ));
+        steps.progress(
+            "recovered-by-watch",
+            format!(
+                "recovered users, leases and {} from {endpoint}",
+                pluralize(missing, "revision")
+            ),
+        );
         return Ok(missing);
     }
     let from = files::ReplayFrom::Snapshot {
@@ -91,7 +98,10 @@ pub(super) async fn recover_entries(
         wal: None,
     };
     let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
-    steps.progress(describe(endpoint, &checkpoint, &report));
+    steps.progress(
+        "recovered-from-member",
+        describe(endpoint, &checkpoint, &report),
+    );
     Ok(recovered + entries(&checkpoint, &report))
 }
 

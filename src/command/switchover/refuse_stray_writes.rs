@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
-use super::step_timings::Steps;
+use super::step_timings::{Outcome, Steps};
 use crate::client::{MemberClients, log_if_slow};
 use crate::exit::{Exit, Fatal};
 use crate::replica::{
@@ -94,9 +94,10 @@ pub(super) async fn repair(
     let (repaired, left) = (report.repaired.iter(), report.left.iter());
     let (repaired, left, file) = (KeySample::of(repaired), KeySample::of(left), path.display());
     if repaired.count > 0 {
-        steps.warning(format!(
-            "repaired stray writes to {repaired}; they are saved in {file}"
-        ));
+        steps.warning(
+            "stray-writes-repaired",
+            format!("repaired stray writes to {repaired}; they are saved in {file}"),
+        );
     }
     if left.count == 0 {
         return Ok(());
@@ -108,9 +109,9 @@ pub(super) async fn repair(
     let message = format!("STRAY WRITES ARE NOT REPAIRED in {left}: {why}");
     let is_frozen = promoting.record().checkpoint.frozen.is_some();
     if is_frozen && primary.is_some() && !clusters.recovery.accepts_loss {
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Exit::Failed, message).with_id("stray-writes-not-repaired"));
     }
-    steps.warning(message);
+    steps.warning("stray-writes-not-repaired", message);
     Ok(())
 }
 
@@ -139,21 +140,24 @@ pub(super) async fn repair_or_explain(
 pub(super) async fn late_step<S: Standby>(
     promoting: &mut Promoting<S>,
     until: &WatermarkReading,
-) -> Option<String> {
+) -> Option<Outcome> {
     let naming = tokio::time::timeout(LISTING_TIMEOUT, Box::pin(promoting.late_strays(until)));
     let why = match naming.await {
         Ok(Ok(Some(keys))) => {
             let keys = KeySample::of(keys.iter());
             return (keys.count > 0).then(|| {
-                format!("STRAY WRITES WERE KEPT: {keys} changed before the standby was open")
+                let what =
+                    format!("STRAY WRITES WERE KEPT: {keys} changed before the standby was open");
+                ("stray-writes-kept", what)
             });
         }
         Ok(Ok(None)) => "its history is compacted".to_owned(),
         Ok(Err(failure)) => failure.reason().to_owned(),
         Err(_) => format!("no result within {LISTING_TIMEOUT:?}"),
     };
-    Some(format!(
+    let what = format!(
         "other clients or streams wrote to the standby during the promotion, and it is unknown \
          whether they changed replicated keys: {why}"
-    ))
+    );
+    Some(("stray-writes-unknown", what))
 }

@@ -15,11 +15,16 @@ pub enum StepKind {
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct FinishedStep {
+    /// A stable name for the fact that `what` states.
+    pub id: &'static str,
     pub what: String,
     pub seconds: f64,
     #[serde(skip)]
     pub kind: StepKind,
 }
+
+/// The identifier and the text of a step that has several possible outcomes.
+pub(super) type Outcome = (&'static str, String);
 
 /// Collects finished steps and times each one from the end of the previous step.
 pub struct Steps<'a> {
@@ -39,22 +44,23 @@ impl<'a> Steps<'a> {
         }
     }
 
-    pub(super) fn detail(&mut self, what: impl Into<String>) {
-        self.record(StepKind::Detail, what.into());
+    pub(super) fn detail(&mut self, id: &'static str, what: impl Into<String>) {
+        self.record(StepKind::Detail, id, what.into());
     }
 
-    pub(super) fn progress(&mut self, what: impl Into<String>) {
-        self.record(StepKind::Progress, what.into());
+    pub(super) fn progress(&mut self, id: &'static str, what: impl Into<String>) {
+        self.record(StepKind::Progress, id, what.into());
     }
 
-    pub(super) fn warning(&mut self, what: impl Into<String>) {
-        self.record(StepKind::Warning, what.into());
+    pub(super) fn warning(&mut self, id: &'static str, what: impl Into<String>) {
+        self.record(StepKind::Warning, id, what.into());
     }
 
-    fn record(&mut self, kind: StepKind, what: String) {
+    fn record(&mut self, kind: StepKind, id: &'static str, what: String) {
         let seconds = self.since.elapsed().as_secs_f64();
         self.since = Instant::now();
         let done = FinishedStep {
+            id,
             what,
             seconds,
             kind,

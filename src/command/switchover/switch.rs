@@ -73,7 +73,8 @@ pub async fn switch(
     let mut steps = Steps::new(&mut show);
     let index = RaftIndex(report.index);
     let _turn = clusters.group.turn().await;
-    steps.detail(raise_index(clusters, index, INDEX_RAISED_MAX).await);
+    let (id, raised) = raise_index(clusters, index, INDEX_RAISED_MAX).await;
+    steps.detail(id, raised);
     report.steps.extend(steps.into_done());
     Ok(report)
 }
@@ -156,7 +157,7 @@ async fn freeze_and_open(
     let fenced = fencing.map_err(|_| stays_frozen(no_response_error(FROZEN_MAX)))?;
     let mut promoting = fenced.map_err(stays_frozen)?;
     promoting.set_lease_keeper(keeper);
-    steps.detail(FENCED);
+    steps.detail("standby-fenced", FENCED);
     let frozen_by = async {
         wait_for_thaw(clusters).await?;
         clusters.connect_primary().await?.frozen_by().await
@@ -220,7 +221,10 @@ async fn freeze(
     let (mut standby, _) = clusters.standby().await?;
     let once = &clusters.group.freeze;
     once.get_or_try_init(|| primary.freeze(own)).await?;
-    steps.progress("froze the primary: it no longer accepts writes");
+    steps.progress(
+        "primary-frozen",
+        "froze the primary: it no longer accepts writes",
+    );
     let began = Instant::now();
     let (revision, _) = primary.revision_and_key_count().await?;
     let mut request = CheckpointRequest::new(&clusters.stream);
@@ -254,9 +258,10 @@ async fn freeze(
         );
         return Err(Fatal::new(Exit::Failed, message));
     }
-    steps.detail(format!(
-        "the standby has replicated every write, up to revision {revision}"
-    ));
+    steps.detail(
+        "standby-caught-up",
+        format!("the standby has replicated every write, up to revision {revision}"),
+    );
     match last_poll {
         Some(poll) => Box::pin(finish_last_poll(clusters, poll, own, steps)).await,
         None => Box::pin(take_stream(clusters, standby, steps)).await,
@@ -294,7 +299,7 @@ async fn finish_last_poll(
         taken = Box::pin(take_stream(clusters, clusters.standby().await?.0, steps)).await;
     }
     let (replica, step) = Box::pin(poll.finish(taken?, frozen)).await?;
-    steps.progress(step);
+    steps.progress("last-poll-recorded", step);
     Ok(replica)
 }
 

@@ -30,6 +30,7 @@ impl ToMessage for EntryError {
             ", and restart; hint: for etcd 3.4, use resync instead, once the leader has compacted \
              its raft log past the entry"
         ]
+        .with_id("nested-too-deeply")
     }
 }
 

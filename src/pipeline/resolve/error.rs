@@ -35,9 +35,13 @@ impl ToMessage for ResolveError {
     fn to_message(&self) -> Message {
         let (index, kind, problem) = (self.index, self.kind, &self.problem);
         let cause = message!["cannot evaluate entry {index} ({kind}): {problem}"];
-        if !self.is_version_ambiguity() {
+        let ResolveProblem::VersionsDiffer { one, .. } = problem else {
             return cause;
-        }
+        };
+        let id = match one.is_beyond_known() {
+            true => "etcd-version-too-new",
+            false => "etcd-version-ambiguous",
+        };
         message![
             cause,
             "; hint: run ",
@@ -46,6 +50,7 @@ impl ToMessage for ResolveError {
              entry in its log and sends it again, install a snapshot with ",
             Command::syncer("replay --snapshot FILE --primary-cluster-id ID")
         ]
+        .with_id(id)
     }
 }
 

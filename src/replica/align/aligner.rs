@@ -149,6 +149,7 @@ impl Aligner {
         if !self.is_merge_logged && before.merged() != Some(merged) {
             self.is_merge_logged = true;
             tracing::info!(
+                event = "merging-revisions",
                 after = %before.revision,
                 "merging revisions: a promotion will compact the standby past them"
             );

@@ -234,6 +234,7 @@ impl Auditor {
             || previous.finished.is_none()
         {
             tracing::info!(
+                event = "audit-finished",
                 keys = found.keys,
                 differed = found.differed,
                 left = found.left,

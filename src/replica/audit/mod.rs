@@ -158,6 +158,7 @@ impl<S: Standby + Leases> Replica<S> {
             return Ok(());
         }
         tracing::error!(
+            event = "keys-differ",
             keys = count,
             first = differences.first().map(|it| it.name.escaped()),
             "stray writes: another client changed keys in the standby"

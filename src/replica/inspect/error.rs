@@ -148,9 +148,10 @@ impl ContactError {
 impl ToMessage for ContactError {
     fn to_message(&self) -> Message {
         match self {
-            Self::Unreachable(failure) | Self::Refused(failure) => {
-                message!["cannot query the standby: ", failure]
+            Self::Unreachable(failure) => {
+                message!["cannot query the standby: ", failure].with_id("standby-unreachable")
             }
+            Self::Refused(failure) => message!["cannot query the standby: ", failure],
             Self::OtherStream {
                 stream,
                 other,
@@ -168,6 +169,7 @@ impl ToMessage for ContactError {
                      records: ",
                     delete
                 ]
+                .with_id("stream-overlaps")
             }
             Self::UnreadableScope { stream, why } => {
                 let name = stream.escaped();
@@ -178,14 +180,16 @@ impl ToMessage for ContactError {
                     delete_records(stream)
                 ]
             }
-            Self::SameCluster(_)
-            | Self::NotEmpty { .. }
-            | Self::Promoted { .. }
-            | Self::TakenByCommand(_)
-            | Self::OtherPrimary { .. }
-            | Self::OtherScope { .. }
-            | Self::TooManyRanges { .. }
-            | Self::Unreadable { .. } => Message::plain(self),
+            Self::SameCluster(_) => Message::plain(self).with_id("same-cluster"),
+            Self::NotEmpty { .. } => Message::plain(self).with_id("standby-not-empty"),
+            Self::Promoted { .. } => Message::plain(self).with_id("standby-promoted"),
+            Self::TakenByCommand(_) => Message::plain(self).with_id("taken-over-by-command"),
+            Self::OtherPrimary { .. } => {
+                Message::plain(self).with_id("checkpoint-of-another-primary")
+            }
+            Self::OtherScope { .. } => Message::plain(self).with_id("scope-changed"),
+            Self::TooManyRanges { .. } => Message::plain(self).with_id("too-many-ranges"),
+            Self::Unreadable { .. } => Message::plain(self).with_id("checkpoint-unreadable"),
         }
     }
 }

@@ -82,6 +82,7 @@ async fn load_existing<S: Standby>(
         match loaded {
             Ok(stored) => {
                 tracing::info!(
+                    event = "resuming",
                     index = %checkpoint.index,
                     revision = %checkpoint.revision,
                     keys = stored.state.keys().len(),
@@ -94,6 +95,7 @@ async fn load_existing<S: Standby>(
             }
             Err(LoadError::Damaged(damaged)) => {
                 tracing::error!(
+                    event = "ledger-damaged",
                     error = %damaged,
                     "the ledger is damaged: the standby's keys will be compared with a snapshot \
                      of the primary"

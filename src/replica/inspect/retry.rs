@@ -6,6 +6,7 @@ use super::error::ContactError;
 use crate::etcd::backoff::Backoff;
 use crate::exit::Fatal;
 use crate::standby::Standby;
+use crate::text::{Message, message};
 
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
@@ -32,18 +33,19 @@ impl StandbyRetry {
         &mut self,
         error: ContactError,
         standby: &mut S,
-        mut show: impl FnMut(&str),
+        mut show: impl FnMut(Message),
     ) -> Result<Duration, Fatal> {
         if let Some(exit) = error.exit() {
             return Err(Fatal::new(exit, error));
         }
-        let what = format!(
-            "{error}; hint: check that the standby is running and reachable at --standby-endpoints"
-        );
+        let what = message![
+            error,
+            "; hint: check that the standby is running and reachable at --standby-endpoints"
+        ];
         if self.is_new_message(&what) {
             tracing::warn!("{what}");
         }
-        show(&what);
+        show(what);
         standby.try_another_endpoint();
         Ok(self.backoff.next_wait())
     }

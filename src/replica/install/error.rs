@@ -90,7 +90,8 @@ impl ToMessage for InstallError {
                  revision {held}: the primary was restored from a backup, or lost entries; hint: \
                  to overwrite the standby with the primary's current state, run ",
                 Command::syncer("resync")
-            ],
+            ]
+            .with_id("history-lower-revision"),
             Self::Rewritten {
                 key,
                 revision,
@@ -102,7 +103,8 @@ impl ToMessage for InstallError {
                  have the only copy of the lost writes; hint: to overwrite the standby with the \
                  primary's new history, run ",
                 Command::syncer("resync")
-            ],
+            ]
+            .with_id("history-snapshot-differs"),
             Self::Write(error) => error.to_message(),
             Self::Open(_)
             | Self::Read(_)

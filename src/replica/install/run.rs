@@ -127,7 +127,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if revision < self.checkpoint.revision {
             self.checkpoint.numbering = Numbering::Own;
         }
-        tracing::info!(%revision, keys, "read the snapshot, writing the differences");
+        tracing::info!(
+            event = "writing-differences",
+            %revision, keys,
+            "read the snapshot, writing the differences"
+        );
         self.checkpoint.phase = Phase::Installing {
             index: target.index,
             term: target.term,
@@ -265,6 +269,7 @@ fn report(progress: &Progress) {
     let Progress { tally, .. } = progress;
     let read = progress.read.unwrap_or(progress.began);
     tracing::info!(
+        event = "snapshot-installed",
         index = %progress.index,
         bytes = progress.bytes,
         keys = tally.compared,

@@ -27,6 +27,7 @@ use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
 use crate::standby::{EtcdStandby, Failure, Leases, Standby, lock_lease_id};
+use crate::text::Message;
 use port_probe::PortProbe;
 use state::{HeldLock, LockWaiter, WaiterAction, has_missed_renewal};
 
@@ -65,7 +66,7 @@ pub enum EarlyTakeover {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitsFor {
     /// A response from the standby.
-    Standby(String),
+    Standby(Message),
     /// The current holder to release the lock, or to exit.
     Holder(String),
 }
@@ -107,7 +108,7 @@ impl<S: Standby + Leases> Lock<S> {
                     // Do not log an uncontended reacquisition: an instance that waits for the
                     // primary acquires the lock repeatedly.
                     if is_news {
-                        tracing::info!("acquired the lock");
+                        tracing::info!(event = "lock-acquired", "acquired the lock");
                     }
                     return Ok(Some(Self {
                         standby,
@@ -130,7 +131,7 @@ impl<S: Standby + Leases> Lock<S> {
                     POLL_INTERVAL
                 }
                 Err(error) => {
-                    let show = |what: &str| show(WaitsFor::Standby(what.to_owned()));
+                    let show = |what| show(WaitsFor::Standby(what));
                     patience.after(error, &mut standby, show)?
                 }
             };

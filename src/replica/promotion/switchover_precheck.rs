@@ -109,7 +109,8 @@ async fn check_count(
         let message = message![
             "the standby is missing {missing} that another client deleted there; hint: first run ",
             Command::syncer("check --repair")
-        ];
+        ]
+        .with_id("standby-keys-deleted");
         return Err(Fatal::new(Exit::Failed, message));
     }
     Ok(())

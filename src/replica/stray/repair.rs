@@ -78,6 +78,7 @@ impl Strays {
     async fn record(&mut self, writes: Vec<StrayWrite>) {
         for write in writes.iter().take(LOGGED_MAX) {
             tracing::error!(
+                event = "stray-write",
                 key = %write.key.escaped(),
                 operation = write.operation(),
                 revision = write.revision,

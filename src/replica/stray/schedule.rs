@@ -232,6 +232,7 @@ impl StrayRepair {
         let is_due = self.comparison == Comparison::Needed && self.next_comparison <= now;
         if is_due {
             tracing::warn!(
+                event = "comparing-all-keys",
                 "another client wrote to the standby, and the standby's history does not show all \
                  affected keys: comparing all keys with the ledger"
             );

@@ -41,6 +41,7 @@ impl ActiveLearner<'_> {
         let voters = found.members.iter().filter(|member| !member.is_learner);
         let urls = voters.flat_map(|member| member.peer_urls.first());
         tracing::warn!(
+            event = "primary-peer-urls-outdated",
             members = itertools::join(urls, ","),
             "--primary-peer-urls is outdated: no member responds there; hint: set it to the peer \
              URLs of the current members"

@@ -226,7 +226,7 @@ impl DatabaseOrigin {
             "an etcd 3.4 database does not record the term of its last entry (index {index}); \
              hint: {remedy}"
         );
-        Err(Fatal::new(Exit::Failed, message))
+        Err(Fatal::new(Exit::Failed, message).with_id("term-unknown"))
     }
 
     pub(crate) fn conf_state(&self, contents: &Contents) -> (Vec<MemberId>, Vec<MemberId>) {

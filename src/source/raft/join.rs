@@ -93,7 +93,7 @@ impl ActiveLearner<'_> {
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
                         match self.unfit_certificate().await {
-                            Some(why) => why.into(),
+                            Some(why) => Message::plain(why).with_id("own-certificate-unfit"),
                             None => {
                                 how_to_add(&self.cx.config, self.peers, cluster, &members, false)
                                     .await

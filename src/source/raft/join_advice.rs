@@ -31,7 +31,8 @@ impl ToMessage for NotListed<'_> {
         let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
             let add = self.primary.add_learner(stream, self.learner_urls);
-            return message![advice, "; hint: add the learner with ", add];
+            return message![advice, "; hint: add the learner with ", add]
+                .with_id("learner-not-added");
         };
         let (id, urls) = (learner.id, learner.peer_urls.join(",").escaped());
         advice.push(&format!(
@@ -61,6 +62,7 @@ impl ToMessage for NotListed<'_> {
             "; hint: if that learner is another instance of this stream, ",
             add
         ]
+        .with_id("learner-slot-occupied")
     }
 }
 

@@ -175,6 +175,7 @@ fn log_version_change(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) 
     let (from, to) = (before.iter().join(", "), releases.iter().join(", "));
     if releases.len() > 1 {
         tracing::warn!(
+            event = "mixed-versions",
             from,
             to,
             "the primary's members run different etcd versions; an entry whose effect depends on \
@@ -182,6 +183,7 @@ fn log_version_change(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) 
         );
     } else {
         tracing::info!(
+            event = "mixed-versions-ended",
             from,
             to,
             "the primary's members run the same etcd version again"

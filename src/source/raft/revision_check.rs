@@ -61,6 +61,7 @@ pub(super) async fn watch(
             let found = discover_urls::client_urls(&transport, &client, primary).await;
             if let Some(urls) = found.filter(|urls| *urls != *board.discovered_endpoints.borrow()) {
                 tracing::warn!(
+                    event = "primary-endpoints-outdated",
                     members = urls.join(","),
                     "--primary-endpoints is outdated, or a proxy there is down: using the \
                      members' own URLs; hint: update the option or repair the proxy, because \
@@ -84,8 +85,7 @@ pub(super) async fn watch(
         }
         if phase.has_changed().unwrap_or_default() {
             phase.mark_unchanged();
-            // Results for the previous state do not apply to the state that a snapshot has
-            // installed.
+            // Earlier results do not apply to the state that a snapshot has installed.
             proof = RevisionVerifier::default();
         }
         if asked.elapsed() <= ROUND_MAX {

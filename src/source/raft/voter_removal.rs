@@ -52,6 +52,7 @@ pub(super) async fn remove_when_voter(
             Command::add_learner()
         ]);
         tracing::error!(
+            event = "counted-as-voter",
             member = %us,
             "the primary counts this learner as a voter: an operator or a tool such as k3s \
              promoted it or changed its URLs; etcd-syncer never votes, so the member must be \
@@ -160,7 +161,7 @@ pub(super) async fn acknowledge_until_removed(
         });
     let why = why.map(|why| why.to_message()).unwrap_or_default();
     let reason = config.connections().complete(&why);
-    tracing::error!(%reason, "replication has halted");
+    tracing::error!(event = reason.id(), %reason, "replication has halted");
     let halt = Halt::new(Exit::NotALearner, &reason);
     board.phase.send_replace(Phase::Halted(halt));
     let mut removed_by = transport.removed_by();

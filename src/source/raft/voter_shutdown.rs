@@ -26,6 +26,7 @@ pub async fn until_not_needed_for_quorum(board: Arc<Board>) {
             let remove = Command::etcdctl(Side::Primary, "member remove").arg(joined.member);
             let remove = board.connections.complete(&remove);
             tracing::error!(
+                event = "shutdown-delayed",
                 "delaying shutdown: the primary counts this instance as a voter and cannot \
                  accept writes without it; a second signal exits immediately and stalls the \
                  primary; hint: run {remove}, and etcd-syncer exits by itself"

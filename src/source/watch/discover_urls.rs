@@ -41,6 +41,7 @@ pub(super) async fn follow_members(configured: ClusterConfig, board: Arc<Board>)
                 if let Some(list) = found.filter(|list| list.cluster == earlier.cluster) {
                     if replaces(&list.urls, in_use.endpoints()) {
                         tracing::warn!(
+                            event = "primary-endpoints-outdated",
                             members = list.urls.join(","),
                             "--primary-endpoints is outdated: no member responds there; hint: \
                              set it to the client URLs of the current members, because a restart \

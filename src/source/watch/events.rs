@@ -50,7 +50,7 @@ pub enum Interruption {
     #[error("{0}")]
     NeedsCopy(String),
     #[error("{}", self.to_message())]
-    NewHistory(String),
+    NewHistory(Message),
     #[error(
         "--primary-endpoints points to cluster {found}, but the stream's primary is {expected}"
     )]
@@ -62,12 +62,17 @@ pub enum Interruption {
 
 impl ToMessage for Interruption {
     fn to_message(&self) -> Message {
+        if let Self::NoWatch(_) = self {
+            return Message::plain(self).with_id("watch-not-opened");
+        }
         let Self::NewHistory(evidence) = self else {
             return Message::plain(self);
         };
         message![
             "the primary has a different history than the standby, as after a restore from a \
-             backup: {evidence}; the standby is left unchanged; hint: run ",
+             backup: ",
+            evidence,
+            "; the standby is left unchanged; hint: run ",
             Command::syncer("resync"),
             " to overwrite the standby with the primary's new history"
         ]

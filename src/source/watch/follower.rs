@@ -16,6 +16,7 @@ use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::Revision;
 use crate::pipeline::plan::Update;
 use crate::pipeline::resolve::Change;
+use crate::text::{ToMessage as _, message};
 
 /// How long a revision may be delayed by fetching the TTLs of its leases.
 const TTL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -140,7 +141,7 @@ impl<'a> Follower<'a> {
             progress.send_modify(|progress| {
                 progress.interruptions += u64::from(progress.error.is_none());
                 progress.gaps += u64::from(is_gap);
-                (progress.verified, progress.error) = (None, Some(end.to_string()));
+                (progress.verified, progress.error) = (None, Some(end.to_message()));
             });
             match end {
                 Interruption::BufferFull => {
@@ -188,10 +189,13 @@ impl<'a> Follower<'a> {
         }
         let head = head?;
         if head < held {
-            return Err(Interruption::NewHistory(format!(
-                "the primary is at revision {head}, but the standby has replicated revision \
-                 {held}"
-            )));
+            return Err(Interruption::NewHistory(
+                message![
+                    "the primary is at revision {head}, but the standby has replicated revision \
+                     {held}"
+                ]
+                .with_id("history-lower-revision"),
+            ));
         }
         primary.check_history().await?;
         primary
@@ -275,9 +279,10 @@ impl<'a> Follower<'a> {
         }
         Err(
             match is_same.is_some() && primary.has_revision(previous).await? {
-                true => Interruption::NewHistory(format!(
-                    "revision {held} has different events on the primary"
-                )),
+                true => Interruption::NewHistory(
+                    message!["revision {held} has different events on the primary"]
+                        .with_id("history-other-events"),
+                ),
                 false => Interruption::NeedsCopy(format!(
                     "the primary no longer has the events of revision {held}"
                 )),

@@ -151,7 +151,7 @@ mod tests {
         };
         assert!(!is_due(30, &|_| ()) && is_due(31, &|_| ()));
         assert!(is_due(0, &|it| it.is_frozen = true));
-        assert!(is_due(0, &|it| it.error = Some("closed".to_owned())));
+        assert!(is_due(0, &|it| it.error = Some("closed".into())));
         assert!(is_due(3, &|it| it.last_contact = Some(start)));
         assert!(is_due(0, &|it| it.awaited_until = Some(start + AGE_MAX)));
         assert!(!is_due(1, &|it| it.awaited_until = Some(start)));

@@ -41,7 +41,10 @@ pub fn adopt_checkpoint(replica: &mut Replica<EtcdStandby>) {
 impl WatchSession<'_> {
     /// The endpoints expose only a namespace, which the next session follows like a prefix.
     fn reconnect_as_namespace(&self, evidence: &Interruption) -> Stop {
-        tracing::warn!("{evidence}; replicating only those keys, without snapshots");
+        tracing::warn!(
+            event = "namespace-detected",
+            "{evidence}; replicating only those keys, without snapshots"
+        );
         self.is_namespace.store(true, Ordering::Relaxed);
         Stop::Reconnect
     }
@@ -61,7 +64,8 @@ impl WatchSession<'_> {
     pub(super) async fn resume(&self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let checkpoint = replica.checkpoint();
         if checkpoint.is_marked_diverged() && !checkpoint.is_by_content() {
-            let evidence = "an earlier run detected this".to_owned();
+            let evidence =
+                message!["an earlier run detected this"].with_id("history-detected-earlier");
             return new_history(&Interruption::NewHistory(evidence));
         }
         adopt_checkpoint(replica);
@@ -139,7 +143,7 @@ impl WatchSession<'_> {
         let (end, interruption) = tokio::select! {
             end = &mut following => (end, None),
             why = Box::pin(follower.run(reader, users)) => {
-                let error = Some(why.to_string());
+                let error = Some(why.to_message());
                 self.primary.progress.send_modify(|progress| progress.error = error);
                 (following.await, Some(why))
             }
@@ -198,6 +202,7 @@ impl WatchSession<'_> {
                 let copied = Box::pin(self.primary.copy(file.as_file(), attempt)).await?;
                 if let Some(reason) = &copied.no_snapshot {
                     tracing::warn!(
+                        event = "copied-with-range-reads",
                         reason,
                         "no snapshot is available: the keys were copied with range reads, \
                          without history"
@@ -222,7 +227,11 @@ impl WatchSession<'_> {
             if self.has_new_url(&self.cx.board.discovered_endpoints.borrow()) {
                 return Break(Stop::Reconnect);
             }
-            tracing::warn!(reason = why, "cannot copy the primary, retrying");
+            tracing::warn!(
+                event = "copy-failed",
+                reason = why,
+                "cannot copy the primary, retrying"
+            );
             self.primary.cluster.switch_endpoint();
             wait = backoff.next_wait();
         };

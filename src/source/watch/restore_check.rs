@@ -19,6 +19,7 @@ use super::{Interruption, WatchedPrimary};
 use crate::client::Failure;
 use crate::etcd::ids::Revision;
 use crate::ledger::checkpoint::Checkpoint;
+use crate::text::message;
 
 /// etcd 3.3 updates its index after its revision, so a single low index proves nothing.
 const SHORT_LOG_CONFIRMATIONS: u32 = 3;
@@ -62,8 +63,9 @@ impl WatchedPrimary {
             if before.is_some() {
                 short_looks += 1;
                 if short_looks == SHORT_LOG_CONFIRMATIONS {
-                    let why = "the primary's raft log is too short for its revision";
-                    return Err(Interruption::NewHistory(why.to_owned()));
+                    let why = message!["the primary's raft log is too short for its revision"]
+                        .with_id("history-log-too-short");
+                    return Err(Interruption::NewHistory(why));
                 }
                 // Writes during the pause raise the index, which would hide a short log if compared
                 // with the old revisions.

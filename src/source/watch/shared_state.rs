@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use crate::etcd::ids::{RaftIndex, Revision};
+use crate::text::Message;
 
 /// The outcome of the latest poll.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +23,7 @@ pub struct Progress {
     pub head: Revision,
     pub last_contact: Option<Instant>,
     /// Why no watch is open.
-    pub error: Option<String>,
+    pub error: Option<Message>,
     /// The open watch has caught up to this revision, and the key count matched.
     pub verified: Option<Revision>,
     /// A command is waiting for the next poll of users and roles.

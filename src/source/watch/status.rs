@@ -67,16 +67,12 @@ impl WatchSession<'_> {
             missing: u64::try_from(head.0 - durable.0).unwrap_or_default(),
             behind_since,
             error: progress.error.clone(),
-            not_in_sync: why_not_in_sync(progress, durable)
-                .map(Message::from)
-                .or_else(|| {
-                    self.lacks_users(progress).then(|| {
-                        message![
-                            "changes to users are still being written to the \
-                            standby"
-                        ]
-                    })
-                }),
+            not_in_sync: why_not_in_sync(progress, durable).or_else(|| {
+                self.lacks_users(progress).then(|| {
+                    message!["changes to users are still being written to the standby"]
+                        .with_id("users-behind")
+                })
+            }),
             is_frozen: progress.is_frozen,
             evidence: format!(
                 "the primary is at revision {head}, and the standby has replicated \
@@ -135,12 +131,13 @@ fn warning(poll: &Poll) -> Option<&str> {
     }
 }
 
-fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<String> {
+fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<Message> {
     if progress.verified.is_none_or(|verified| durable < verified) {
-        return Some(format!(
-            "catching up: the standby has replicated revision {durable} of {}",
-            progress.head
-        ));
+        let head = progress.head;
+        return Some(
+            message!["catching up: the standby has replicated revision {durable} of {head}"]
+                .with_id("catching-up"),
+        );
     }
     let polls = [
         ("keys", &progress.keys),
@@ -148,8 +145,12 @@ fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<String> {
         ("users", &progress.users),
     ];
     polls.into_iter().find_map(|(name, poll)| match poll {
-        Poll::Pending => Some(format!("the primary's {name} have not been polled yet")),
-        Poll::Failed(why) => Some(format!("cannot poll the primary's {name}: {why}")),
+        Poll::Pending => Some(
+            message!["the primary's {name} have not been polled yet"].with_id("not-polled-yet"),
+        ),
+        Poll::Failed(why) => {
+            Some(message!["cannot poll the primary's {name}: {why}"].with_id("poll-failed"))
+        }
         Poll::Done(_) => None,
     })
 }

@@ -22,6 +22,7 @@ use crate::pipeline::resolve::Change;
 use crate::replica::{self, Replica};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::{Adoption, Copies, KeySample};
+use crate::text::Message;
 use crate::zookeeper::{Disconnect, ZooKeeperSession};
 
 /// The longest wait for an event: holds expire, and deleted keys are restored, without any event.
@@ -76,7 +77,8 @@ pub(super) async fn follow(
         replica,
         show,
     };
-    follower.view.error = Some("connecting to ZooKeeper".to_owned());
+    follower.view.error =
+        Some(Message::plain("connecting to ZooKeeper").with_id("zookeeper-connecting"));
     follower.publish();
     loop {
         let mut session = Box::pin(follower.connect()).await?;
@@ -84,10 +86,13 @@ pub(super) async fn follow(
             Ok(()) => {}
             Err(Interruption::Standby(error)) => return Err(error),
             Err(Interruption::ZooKeeper(reason)) => {
-                follower.failed(format!(
-                    "lost the connection to ZooKeeper at {}: {reason}",
-                    session.server
-                ));
+                follower.failed(
+                    "zookeeper-disconnected",
+                    format!(
+                        "lost the connection to ZooKeeper at {}: {reason}",
+                        session.server
+                    ),
+                );
             }
         }
     }
@@ -142,12 +147,13 @@ impl Follower<'_> {
             };
             match connected {
                 Ok(session) => return Ok(session),
-                Err(reason) => self.failed(reason),
+                Err(reason) => self.failed("zookeeper-unreachable", reason),
             }
         }
     }
 
-    fn failed(&mut self, reason: String) {
+    fn failed(&mut self, id: &'static str, reason: String) {
+        let reason = Message::plain(reason).with_id(id);
         if self.view.error.as_ref() != Some(&reason) {
             tracing::warn!("{reason}");
         }
@@ -330,6 +336,7 @@ fn log_status_changes(previous: &ZooKeeperView, view: &ZooKeeperView) {
     if view.is_compared && !previous.is_compared {
         let (nodes, missing) = (view.nodes.nodes, view.missing);
         tracing::info!(
+            event = "zookeeper-compared",
             nodes,
             missing,
             zxid = %format_args!("{:#x}",
@@ -344,7 +351,11 @@ fn log_status_changes(previous: &ZooKeeperView, view: &ZooKeeperView) {
         }
     }
     match (&previous.held, &view.held) {
-        (None, Some(held)) => tracing::error!(reason = held.reason, "holding back deletions"),
+        (None, Some(held)) => tracing::error!(
+            event = "deletions-held",
+            reason = held.reason,
+            "holding back deletions"
+        ),
         (Some(_), None) => tracing::info!("deletions are no longer held back"),
         (None, None) | (Some(_), Some(_)) => {}
     }

@@ -391,12 +391,14 @@ impl Mirror {
             return Some(HeldDeletions {
                 keys,
                 reason: mismatch.to_string(),
+                id: mismatch.id(),
                 seconds_left: None,
             });
         }
         let (before, live) = (self.deletion_guard.hold?.before?, self.live);
         Some(HeldDeletions {
             keys,
+            id: "deletions-held",
             reason: format!(
                 "too many nodes disappeared within a minute: ZooKeeper has {} of {} nodes, {} of \
                  {} ephemeral nodes and {} of {} providers",

@@ -11,7 +11,7 @@ use crate::zookeeper::Watches;
 #[derive(Clone, Debug, Default)]
 pub struct ZooKeeperView {
     /// Why there is no session.
-    pub error: Option<String>,
+    pub error: Option<Message>,
     pub server: String,
     pub watches: Watches,
     pub zxid: i64,
@@ -47,6 +47,8 @@ pub struct ZooKeeperView {
 pub struct HeldDeletions {
     pub keys: usize,
     pub reason: String,
+    /// The identifier of `reason`.
+    pub id: &'static str,
     /// `None` if only an operator can end the hold.
     pub seconds_left: Option<u64>,
 }
@@ -63,13 +65,14 @@ impl ToMessage for HeldDeletions {
             ": {reason}; hint: if the deletions are intended, run ",
             Command::syncer("allow-deletions")
         ]
+        .with_id(self.id)
     }
 }
 
 impl ZooKeeperView {
     pub(super) fn summary(&self) -> String {
         match (&self.error, &self.held) {
-            (Some(error), _) => error.clone(),
+            (Some(error), _) => error.to_string(),
             (None, Some(HeldDeletions { keys, reason, .. })) => format!(
                 "following {}, and holding back the deletion of {}: {reason}",
                 self.server,
@@ -85,36 +88,41 @@ impl ZooKeeperView {
         if let Some(held) = &self.held {
             return Some(held.to_message());
         }
-        let why = if !self.is_compared {
-            format!(
+        let (id, why) = if !self.is_compared {
+            let why = format!(
                 "comparing the ZooKeeper tree with the standby, {} nodes so far",
                 self.nodes.nodes
-            )
+            );
+            ("zookeeper-comparing", why)
         } else if self.unreadable.count > 0 {
-            format!(
+            let why = format!(
                 "ZooKeeper denies reading the nodes of {}; hint: set --zookeeper-user and \
                  --zookeeper-password-file to a user with read permission (ZooKeeper does not \
                  report a wrong \
                  password)",
                 self.unreadable
-            )
+            );
+            ("zookeeper-nodes-unreadable", why)
         } else if self.too_large.count > 0 {
-            format!("cannot write {}: {}", self.too_large, self.refusal)
+            let why = format!("cannot write {}: {}", self.too_large, self.refusal);
+            ("zookeeper-nodes-too-large", why)
         } else if self.nodes.nodes == 0 {
-            format!(
+            let why = format!(
                 "ZooKeeper at {} has no node for any prefix; hint: check --zookeeper-prefix and \
                  the chroot",
                 self.server
-            )
+            );
+            ("zookeeper-no-nodes", why)
         } else if self.missing > 0 && self.backlog == 0 {
             let keys = pluralize(self.missing, "key");
-            format!(
+            let why = format!(
                 "many nodes are disappearing, so the deletion of {keys} is delayed for a few \
                 seconds"
-            )
+            );
+            ("deletions-delayed", why)
         } else {
             return None;
         };
-        Some(why.into())
+        Some(Message::plain(why).with_id(id))
     }
 }

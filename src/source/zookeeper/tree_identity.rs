@@ -34,6 +34,16 @@ pub(super) enum TreeMismatch {
     Rewound,
 }
 
+impl TreeMismatch {
+    pub(super) fn id(&self) -> &'static str {
+        match self {
+            Self::Emptied(_) => "zookeeper-tree-emptied",
+            Self::Replaced(_) => "zookeeper-tree-recreated",
+            Self::Rewound => "zookeeper-tree-rewound",
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct TreeIdentity {
     pub(super) anchors: Vec<Anchor>,

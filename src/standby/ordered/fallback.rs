@@ -117,6 +117,7 @@ impl PeerPort {
         if state.status.fallback.replace(error.to_string()).is_none() {
             state.status.fallbacks += 1;
             tracing::warn!(
+                event = "ordered-writes-fallback",
                 reason = %error,
                 "ordered writes failed: falling back to the standby's client API, and retrying"
             );

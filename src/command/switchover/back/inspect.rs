@@ -116,7 +116,10 @@ impl RejoinOptions {
             if frozen_by.is_empty() && !is_dry && is_new {
                 let member = freeze::member(both.new_id, &self.stream, fastrand::u16(..));
                 both.old.freeze_again(member).await?;
-                steps.progress("froze the old primary: it no longer accepts writes");
+                steps.progress(
+                    "old-primary-frozen",
+                    "froze the old primary: it no longer accepts writes",
+                );
                 found.old_revision = both.old.revision_and_key_count().await?.0;
             }
             let (file, old) = Box::pin(self.save(&both.old, &recorded)).await?;
@@ -128,17 +131,15 @@ impl RejoinOptions {
             }
             if !found.lost_writes.is_empty() && !is_dry {
                 found.saved = Some(self.persist_database(file, &found)?);
-                steps.progress("saved the old primary's database, which has unreplicated writes");
+                steps.progress(
+                    "old-database-saved",
+                    "saved the old primary's database, which has unreplicated writes",
+                );
             }
             old
         };
-        found.task = RejoinTask::Rejoin(Box::new(standby_state(
-            old,
-            &found,
-            promoted_at,
-            &scope,
-            is_unchanged,
-        )));
+        let state = standby_state(old, &found, promoted_at, &scope, is_unchanged);
+        found.task = RejoinTask::Rejoin(Box::new(state));
         Ok(found)
     }
 

@@ -78,7 +78,7 @@ impl RejoinOptions {
         };
         Box::pin(self.release_guards(found.old)).await?;
         if let RejoinTask::AlreadyStandby(checkpoint) = found.task {
-            steps.progress("the old primary is already a standby");
+            steps.progress("already-a-standby", "the old primary is already a standby");
             report.set_position(&checkpoint);
             report.steps = steps.into_done();
             return Ok(report);
@@ -86,9 +86,10 @@ impl RejoinOptions {
         // Do the slow step first, so that clients have little time to write to the old primary.
         let (file, target) = Box::pin(self.fetch()).await?;
         let index = target.index;
-        steps.progress(format!(
-            "fetched the new primary's database, up to index {index}"
-        ));
+        steps.progress(
+            "database-fetched",
+            format!("fetched the new primary's database, up to index {index}"),
+        );
         Box::pin(self.unfreeze_as_standby(found.task, &mut steps)).await?;
         Box::pin(self.install(target, &mut report, &mut steps)).await?;
         drop(file);
@@ -143,17 +144,23 @@ impl RejoinOptions {
         } = *old_state;
         let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint).await?;
         old.thaw(&frozen_by).await?;
-        steps.progress("unfroze the old primary");
+        steps.progress("old-primary-unfrozen", "unfroze the old primary");
         let count = leased.len();
         let gone = rejoining.detach(leased).await?;
         let count = count - gone.len();
-        steps.detail(format!(
-            "detached {} from the old primary's leases",
-            pluralize(count, "key")
-        ));
+        steps.detail(
+            "keys-detached",
+            format!(
+                "detached {} from the old primary's leases",
+                pluralize(count, "key")
+            ),
+        );
         state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
         rejoining.finish(&state).await?;
-        steps.detail("wrote the checkpoint and replication metadata to the old primary");
+        steps.detail(
+            "checkpoint-written",
+            "wrote the checkpoint and replication metadata to the old primary",
+        );
         Ok(())
     }
 
@@ -193,7 +200,7 @@ impl RejoinOptions {
         report.set_position(replica.checkpoint());
         let without = replica.ledger().unreplicated_passwords().iter().cloned();
         report.users_without_password = without.collect();
-        steps.progress(format!(
+        steps.progress("old-primary-updated", format!(
             "updated the old primary to revision {}: {} replayed, then {} written and {deletes} \
              deleted",
             report.revision,

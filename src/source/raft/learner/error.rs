@@ -51,14 +51,16 @@ impl ToMessage for LearnerError {
                  primary, add it again with ",
                 Command::add_learner(),
                 ", and restart etcd-syncer"
-            ],
+            ]
+            .with_id("acked-entries-lost"),
             Self::NewHistory(evidence) => message![
                 "the primary was restored from a backup or rebuilt, or a copy of it is \
                  connecting to this learner: {evidence}; the standby is left unchanged because \
                  it may have the only copy of the lost writes; hint: run ",
                 Command::syncer("resync"),
                 " to overwrite the standby with the primary's new history"
-            ],
+            ]
+            .with_id(evidence.id()),
             Self::SnapshotWithoutLearner { leader, index } => message![
                 "leader {leader} sent a snapshot at index {index} whose member list does not \
                  include this learner; hint: remove the learner from the primary, add it again \

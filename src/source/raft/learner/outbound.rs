@@ -71,6 +71,7 @@ impl Learner {
         if is_heartbeat && self.ack_loss.note_heartbeat(now, message) {
             let leader = MemberId(message.from);
             tracing::warn!(
+                event = "acks-lost",
                 %leader,
                 "the leader is not receiving this learner's responses, trying another connection"
             );

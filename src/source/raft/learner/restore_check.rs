@@ -74,6 +74,18 @@ pub enum NewHistory {
     },
 }
 
+impl NewHistory {
+    pub(super) fn id(&self) -> &'static str {
+        match self {
+            Self::FoundBefore { .. } => "history-detected-earlier",
+            Self::UnknownMemberId { .. } => "history-unknown-member",
+            Self::OtherTerm { .. } | Self::LowerTerm { .. } => "history-other-term",
+            Self::OtherEntry { .. } => "history-other-entry",
+            Self::ShorterLog { .. } => "history-shorter-log",
+        }
+    }
+}
+
 /// Checks the history by member id. `former` is the learner's id in the checkpoint at `index`, and
 /// `known` is the primary's record of that id.
 #[must_use]

@@ -109,7 +109,8 @@ impl ToMessage for LearnerEnd {
                 "this member was removed from the primary ({why}); hint: add it again with ",
                 Command::add_learner(),
                 ", then restart etcd-syncer"
-            ],
+            ]
+            .with_id("learner-removed"),
             Self::Raft(error) => error.to_message(),
             Self::Stopped | Self::Unknown { .. } | Self::ChannelsClosed => self.to_string().into(),
         }
@@ -288,6 +289,7 @@ impl Learner {
                     Reaction::Respond(answer) => self.send(&answer),
                     Reaction::LogFromStart => {
                         tracing::info!(
+                            event = "log-from-first-entry",
                             "the leader is sending its log from the first entry: emptying the \
                              standby to apply it"
                         );
@@ -409,7 +411,11 @@ impl Learner {
             Event::Members(index, change) => {
                 // Changes that predate joining are not logged.
                 if self.joined_at.is_some_and(|joined| *index > joined) {
-                    tracing::info!(%index, %change, "the primary's membership changed");
+                    tracing::info!(
+                        event = "membership-changed",
+                        %index, %change,
+                        "the primary's membership changed"
+                    );
                 }
                 self.transport.refresh();
                 if *change == MemberChange::Removed(self.us) {
