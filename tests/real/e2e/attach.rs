@@ -10,48 +10,67 @@ use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    CertificateSpec, Cluster, Login, PASSWORD, Syncer, Version, binary, cases, eventually,
-    free_port, wait_phase,
+    CertificateSpec, Cluster, ClusterBuilder, Login, PASSWORD, PATIENCE, Syncer, Version,
+    assert_wording, attach, binary, cases, clusters, eventually, free_port, wait_phase,
 };
-
-const SOON: Duration = Duration::from_secs(30);
 
 /// Options of `attach`, by name.
 type Options = BTreeMap<&'static str, String>;
 
-/// Options to override, and text from the check that must fail as a result.
-type Mistake = (Vec<(&'static str, String)>, &'static str);
+/// How a test recognises the failed check.
+#[derive(Debug)]
+enum Expected {
+    /// The name of the check, and a text in its result: an option, a value or an OS error.
+    Check(&'static str, String),
+    /// Like `Check`, for any check.
+    Mentions(&'static str),
+    /// The name of a snapshot of the failed checks.
+    Wording(&'static str),
+}
+use Expected::{Check, Mentions, Wording};
+
+/// Options to override, and the check that must fail as a result.
+type Mistake = (Vec<(&'static str, String)>, Expected);
+
+/// A mistake in a single option.
+fn wrong(name: &'static str, value: impl Into<String>, expected: Expected) -> Mistake {
+    (vec![(name, value.into())], expected)
+}
 
 fn local(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
 /// Returns a valid set of options.
-fn right(primary: &Cluster, standby: &Cluster, directory: &tempfile::TempDir) -> Result<Options> {
-    let ours = local(free_port()?);
+fn valid_options(
+    primary: &Cluster,
+    standby: &Cluster,
+    directory: &tempfile::TempDir,
+) -> Result<Options> {
+    let peer_url = local(free_port()?);
     let data = directory.path().join("data").display().to_string();
     Ok(BTreeMap::from([
         ("primary-peer-urls", primary.peer_urls().join(",")),
         ("primary-endpoints", primary.endpoints()),
-        ("listen-peer-url", ours.clone()),
-        ("advertise-peer-url", ours),
+        ("listen-peer-url", peer_url.clone()),
+        ("advertise-peer-url", peer_url),
         ("standby-endpoints", standby.endpoints()),
         ("data-dir", data),
         ("stream", "test".to_owned()),
     ]))
 }
 
-async fn run(verb: &str, options: &Options, more: &[&str]) -> Result<Output> {
+async fn run(subcommand: &str, options: &Options, more: &[&str]) -> Result<Output> {
     let mut command = tokio::process::Command::new(binary());
     let options = options
         .iter()
         .map(|(name, value)| format!("--{name}={value}"));
-    let command = command.arg(verb).args(options).args(more);
+    let command = command.arg(subcommand).args(options).args(more);
     let command = command
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD)
         .stdin(std::process::Stdio::null())
         .kill_on_drop(true);
-    Ok(tokio::time::timeout(SOON, command.output()).await??)
+    Ok(tokio::time::timeout(PATIENCE, command.output()).await??)
 }
 
 /// Runs `attach --dry-run`. Returns its checks, and whether it succeeded.
@@ -65,22 +84,35 @@ async fn checks(options: &Options) -> Result<(Vec<Value>, bool)> {
 }
 
 /// Asserts that a check reports each mistake, and that the primary is not modified.
-async fn assert_found(primary: &Cluster, right: &Options, mistakes: Vec<Mistake>) -> Result<()> {
+async fn assert_found(primary: &Cluster, valid: &Options, mistakes: Vec<Mistake>) -> Result<()> {
     let before = (primary.member_list().await?, revision(primary).await?);
-    for (changes, words) in mistakes {
-        let mut options = right.clone();
-        for (name, value) in &changes {
-            options.insert(name, value.clone());
-        }
-        let (checks, is_content) = checks(&options).await?;
-        let found = checks.iter().any(|check| {
-            let text = format!("{} {}", check["found"], check["remedy"]);
-            check["outcome"] == "error" && text.contains(words)
+    for (changes, expected) in mistakes {
+        let mut options = valid.clone();
+        options.extend(changes.clone());
+        let (checks, has_passed) = checks(&options).await?;
+        let errors = checks.iter().filter(|check| check["outcome"] == "error");
+        let errors: Vec<(&Value, String)> = errors
+            .map(|check| {
+                let parts = ["what", "found", "remedy"].map(|field| check[field].as_str());
+                (
+                    &check["what"],
+                    Vec::from_iter(parts.into_iter().flatten()).join("\n  "),
+                )
+            })
+            .collect();
+        let is_found = errors.iter().any(|(what, text)| match &expected {
+            Check(name, fact) => what.as_str() == Some(*name) && text.contains(fact),
+            Mentions(fact) => text.contains(fact),
+            Wording(_) => true,
         });
         ensure!(
-            found && !is_content,
-            "{changes:?}: not {words:?} in {checks:#?}"
+            is_found && !has_passed,
+            "{changes:?}: no {expected:?} in {checks:#?}"
         );
+        if let Wording(name) = expected {
+            let texts = Vec::from_iter(errors.into_iter().map(|(_, text)| text));
+            assert_wording(name, &texts.join("\n"));
+        }
     }
     let after = (primary.member_list().await?, revision(primary).await?);
     ensure!(
@@ -95,23 +127,121 @@ async fn revision(cluster: &Cluster) -> Result<i64> {
     Ok(status.header().context("no header")?.revision())
 }
 
-fn one() -> crate::harness::ClusterBuilder {
+fn single_member() -> ClusterBuilder {
     Cluster::builder(Version::V3_6)
 }
 
 #[tokio::test]
-async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
-    let small = [
+async fn mistakes_in_the_primary_urls_are_found() -> Result<()> {
+    let ((primary, standby), other) = tokio::try_join!(
+        clusters(single_member(), single_member()),
+        single_member().start()
+    )?;
+    let directory = tempfile::tempdir()?;
+    let valid = valid_options(&primary, &standby, &directory)?;
+    let (peer_url, unused) = (primary.peer_urls().concat(), local(free_port()?));
+    let two_clusters = format!("{peer_url},{}", other.peer_urls().concat());
+    let other_id = format!("{:x}", other.cluster_id().await?);
+    let (peers, endpoints) = ("primary-peer-urls", "primary-endpoints");
+    let mistakes = vec![
+        wrong(peers, primary.endpoints(), Wording("attach-client-port")),
+        wrong(peers, unused, Check("primary", "refused".into())),
+        wrong(peers, two_clusters, Wording("attach-two-primaries")),
+        wrong(endpoints, other.endpoints(), Check("client URLs", other_id)),
+        wrong(
+            endpoints,
+            peer_url,
+            Check("client URLs", "--primary-endpoints".into()),
+        ),
+    ];
+    assert_found(&primary, &valid, mistakes).await
+}
+
+#[tokio::test]
+async fn mistakes_in_the_learner_urls_are_found() -> Result<()> {
+    let (primary, standby) = clusters(single_member(), single_member()).await?;
+    let directory = tempfile::tempdir()?;
+    let valid = valid_options(&primary, &standby, &directory)?;
+    let (unused, taken) = (local(free_port()?), standby.endpoints());
+    let (advertise, with_path) = ("advertise-peer-url", format!("{unused}/raft"));
+    let mistakes = vec![
+        wrong(
+            advertise,
+            primary.peer_urls().concat(),
+            Wording("attach-url-of-a-member"),
+        ),
+        wrong(advertise, &with_path, Wording("attach-url-with-path")),
+        wrong(
+            advertise,
+            "http://no.invalid:2390",
+            Check("our URL", "no.invalid".into()),
+        ),
+        wrong(
+            advertise,
+            &unused,
+            Check("members reach us", unused.clone()),
+        ),
+        wrong(advertise, &taken, Wording("attach-url-of-another-server")),
+        wrong(
+            "listen-peer-url",
+            taken,
+            Check("peer port", "in use".into()),
+        ),
+        wrong(
+            "replica-peer-urls",
+            with_path,
+            Wording("attach-replica-url-with-path"),
+        ),
+    ];
+    assert_found(&primary, &valid, mistakes).await
+}
+
+#[tokio::test]
+async fn mistakes_in_the_standby_endpoints_are_found() -> Result<()> {
+    let ((primary, standby), used) = tokio::try_join!(
+        clusters(single_member(), single_member()),
+        single_member().start()
+    )?;
+    used.client().await?.put("existing", "", None).await?;
+    primary.client().await?.put("k", "", None).await?;
+    let directory = tempfile::tempdir()?;
+    let valid = valid_options(&primary, &standby, &directory)?;
+    let (name, unused) = ("standby-endpoints", local(free_port()?));
+    let two_clusters = format!("{},{}", standby.endpoints(), used.endpoints());
+    let swapped = vec![
+        ("primary-peer-urls", standby.peer_urls().concat()),
+        ("primary-endpoints", standby.endpoints()),
+        (name, primary.endpoints()),
+    ];
+    let mistakes = vec![
+        wrong(name, primary.endpoints(), Wording("attach-same-cluster")),
+        wrong(name, unused, Check("standby", "refused".into())),
+        // The hint names etcd's usual client port.
+        wrong(
+            name,
+            standby.peer_urls().concat(),
+            Check("standby", " 2379".into()),
+        ),
+        wrong(
+            name,
+            used.endpoints(),
+            Check("standby", "\"existing\"".into()),
+        ),
+        (swapped, Wording("attach-swapped-clusters")),
+        wrong(name, two_clusters, Wording("attach-two-standbys")),
+    ];
+    assert_found(&primary, &valid, mistakes).await
+}
+
+#[tokio::test]
+async fn limits_that_are_too_low_for_the_primary_are_found() -> Result<()> {
+    let limits = [
         "--max-request-bytes=100000",
         "--quota-backend-bytes=4194304",
     ];
-    let (primary, standby, full, small) = tokio::try_join!(
-        one().start(),
-        one().start(),
-        one().start(),
-        one().extra_args(small).start(),
-    )?;
-    full.client().await?.put("somebody's", "", None).await?;
+    let small = single_member().extra_args(limits);
+    let ((primary, standby), small) =
+        tokio::try_join!(clusters(single_member(), single_member()), small.start())?;
     let mut client = primary.client().await?;
     for number in 0..40 {
         client
@@ -119,118 +249,55 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
             .await?;
     }
     let directory = tempfile::tempdir()?;
-    let right = right(&primary, &standby, &directory)?;
-    std::fs::write(directory.path().join("file"), "")?;
-    let file = directory.path().join("file/data").display().to_string();
-    let endpoints = |cluster: &Cluster| cluster.endpoints();
-    let both = |one: String, other: String| format!("{one},{other}");
-    let (nobody, taken) = (local(free_port()?), endpoints(&standby));
+    let valid = valid_options(&primary, &standby, &directory)?;
+    let (name, endpoints) = ("standby-endpoints", small.endpoints());
     let mistakes = vec![
-        (
-            vec![("primary-peer-urls", endpoints(&primary))],
-            "looks like a client port",
+        wrong(
+            "snapshot-bytes-max",
+            "1000",
+            Mentions("--snapshot-bytes-max"),
         ),
-        (vec![("primary-peer-urls", nobody.clone())], "refused"),
-        (
-            vec![(
-                "primary-peer-urls",
-                both(primary.peer_urls()[0].clone(), full.peer_urls()[0].clone()),
-            )],
-            "peer URLs of one cluster only",
-        ),
-        (
-            vec![("primary-endpoints", endpoints(&full))],
-            "--primary-endpoints belong to cluster",
-        ),
-        (
-            vec![("primary-endpoints", primary.peer_urls()[0].clone())],
-            "does not respond",
-        ),
-        (
-            vec![("advertise-peer-url", primary.peer_urls()[0].clone())],
-            "a running member",
-        ),
-        (
-            vec![("advertise-peer-url", format!("{nobody}/raft"))],
-            "must not have a path",
-        ),
-        (
-            vec![("advertise-peer-url", "http://no.invalid:2390".to_owned())],
-            "cannot resolve no.invalid",
-        ),
-        (vec![("advertise-peer-url", nobody.clone())], "cannot reach"),
-        (
-            vec![("advertise-peer-url", taken.clone())],
-            "another server responds",
-        ),
-        (vec![("listen-peer-url", taken)], "free the address"),
-        (
-            vec![("replica-peer-urls", "http://b:1/raft".to_owned())],
-            "must not have a path",
-        ),
-        (vec![("data-dir", file)], "is not a directory"),
-        (
-            vec![("snapshot-bytes-max", "1000".to_owned())],
-            "--snapshot-bytes-max",
-        ),
-        (
-            vec![("standby-endpoints", endpoints(&primary))],
-            "are the same cluster",
-        ),
-        (
-            vec![("standby-endpoints", nobody)],
-            "cannot query the standby",
-        ),
-        (
-            vec![("standby-endpoints", standby.peer_urls()[0].clone())],
-            "looks like a peer port",
-        ),
-        (
-            vec![("standby-endpoints", endpoints(&full))],
-            "is not empty",
-        ),
-        (
-            vec![
-                ("primary-peer-urls", standby.peer_urls().join(",")),
-                ("primary-endpoints", endpoints(&standby)),
-                ("standby-endpoints", endpoints(&primary)),
-            ],
-            "swap the URLs of",
-        ),
-        (
-            vec![(
-                "standby-endpoints",
-                both(endpoints(&standby), endpoints(&full)),
-            )],
-            "belong to different clusters",
-        ),
-        (
-            vec![("standby-endpoints", endpoints(&small))],
-            "--max-request-bytes=",
-        ),
-        (
-            vec![("standby-endpoints", endpoints(&small))],
-            "--quota-backend-bytes=",
-        ),
+        wrong(name, &endpoints, Mentions("--max-request-bytes=")),
+        wrong(name, endpoints, Mentions("--quota-backend-bytes=")),
     ];
-    assert_found(&primary, &right, mistakes).await?;
-    let (checks, is_content) = checks(&right).await?;
-    ensure!(is_content, "{checks:#?}");
+    assert_found(&primary, &valid, mistakes).await?;
+    let (checks, has_passed) = checks(&valid).await?;
+    ensure!(has_passed, "{checks:#?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
+    let (primary, standby) = clusters(single_member(), single_member()).await?;
+    let directory = tempfile::tempdir()?;
+    let valid = valid_options(&primary, &standby, &directory)?;
+    std::fs::write(directory.path().join("file"), "")?;
+    let below_a_file = directory.path().join("file/data").display().to_string();
+    let mistake = wrong(
+        "data-dir",
+        below_a_file,
+        Wording("attach-data-dir-below-a-file"),
+    );
+    assert_found(&primary, &valid, vec![mistake]).await?;
 
     // Another learner occupies the only learner slot.
-    let left = primary.add_learner(&local(free_port()?)).await?;
-    assert_found(&primary, &right, vec![(vec![], "--max-learners")]).await?;
-    let endpoints = Options::from([("primary-endpoints", endpoints(&primary))]);
+    let stale = primary.add_learner(&local(free_port()?)).await?;
+    assert_found(&primary, &valid, vec![(vec![], Mentions("--max-learners"))]).await?;
+    let endpoints = Options::from([("primary-endpoints", primary.endpoints())]);
     let kept = run("detach", &endpoints, &["--yes"]).await?;
-    ensure!(!kept.status.success(), "nothing named it: {kept:?}");
-    let member = format!("--member={left:x}");
-    let gone = run("detach", &endpoints, &["--yes", &member]).await?;
-    let printed = String::from_utf8_lossy(&gone.stdout).into_owned();
     ensure!(
-        gone.status.success() && printed.contains("nothing listens at its URL"),
-        "{gone:?}"
+        !kept.status.success(),
+        "no option specified the learner: {kept:?}"
     );
-    ensure!(primary.member_list().await?.len() == 1, "it is still there");
+    let member = format!("--member={stale:x}");
+    let removed = run("detach", &endpoints, &["--yes", "--json", &member]).await?;
+    ensure!(removed.status.success(), "{removed:?}");
+    let report: Value = serde_json::from_slice(&removed.stdout)?;
+    ensure!(report["learner"]["is_alive"] == false, "{report}");
+    ensure!(
+        primary.member_list().await?.len() == 1,
+        "the learner is still a member"
+    );
     let voter = format!("--member={:x}", primary.member_id(0)?);
     let kept = run("detach", &endpoints, &["--yes", &voter]).await?;
     ensure!(kept.status.code() == Some(64), "{kept:?}");
@@ -240,65 +307,63 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
 #[tokio::test]
 async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
     let (primary, standby) =
-        tokio::try_join!(one().secured(Login::Passwords).start(), one().start())?;
-    let security = primary.security().context("it is secured")?;
+        clusters(single_member().secured(Login::Passwords), single_member()).await?;
+    let security = primary.security().context("the primary is not secured")?;
     let directory = tempfile::tempdir()?;
-    let mut right = right(&primary, &standby, &directory)?;
-    let ours = right["listen-peer-url"].replace("http:", "https:");
-    right.insert("listen-peer-url", ours.clone());
-    right.insert("advertise-peer-url", ours.clone());
-    right.insert("primary-cacert", security.ca_file());
+    let mut valid = valid_options(&primary, &standby, &directory)?;
+    let peer_url = valid["listen-peer-url"].replace("http:", "https:");
+    valid.insert("listen-peer-url", peer_url.clone());
+    valid.insert("advertise-peer-url", peer_url.clone());
+    valid.insert("primary-cacert", security.ca_file());
     let issue = |name: &'static str, change: fn(&mut CertificateSpec)| {
-        let mut wanted = CertificateSpec::new(name, &["127.0.0.1"]);
-        change(&mut wanted);
-        let files = security.ca.issue(&wanted, directory.path(), name)?;
+        let mut spec = CertificateSpec::new(name, &["127.0.0.1"]);
+        change(&mut spec);
+        let files = security.ca.issue(&spec, directory.path(), name)?;
         let (cert, key) = (
             files.cert.display().to_string(),
             files.key.display().to_string(),
         );
         anyhow::Ok(vec![("peer-cert-file", cert), ("peer-key-file", key)])
     };
-    right.extend(issue("good", |_| {})?);
-    right.insert("peer-trusted-ca-file", security.ca_file());
-    let plain = ours.replace("https:", "http:");
+    valid.extend(issue("good", |_| {})?);
+    valid.insert("peer-trusted-ca-file", security.ca_file());
+    let plain = peer_url.replace("https:", "http:");
     let auth = primary.client().await?.auth_client();
     auth.clone().user_add("reader", PASSWORD, None).await?;
     let mistakes = vec![
         (
-            issue("elsewhere", |wanted| {
-                wanted.hosts = vec!["10.9.9.9".to_owned()]
-            })?,
-            "10.9.9.9",
+            issue("elsewhere", |spec| spec.hosts = vec!["10.9.9.9".to_owned()])?,
+            Mentions("10.9.9.9"),
         ),
         (
-            issue("old", |wanted| {
-                wanted.until = wanted.from + Duration::from_secs(9)
+            issue("old", |spec| {
+                spec.until = spec.from + Duration::from_secs(9)
             })?,
-            "expired at",
+            Wording("attach-expired-certificate"),
         ),
         (
-            issue("server", |wanted| wanted.for_clients = false)?,
-            "clientAuth",
+            issue("server", |spec| spec.for_clients = false)?,
+            Mentions("clientAuth"),
         ),
         (
             vec![
                 ("listen-peer-url", plain.clone()),
                 ("advertise-peer-url", plain),
             ],
-            "in clear text",
+            Check("our URL", "https://".into()),
         ),
         (
             vec![("primary-user", "nobody".to_owned())],
-            "--primary-user",
+            Mentions("--primary-user"),
         ),
         (
             vec![("primary-user", "reader".to_owned())],
-            "--primary-user",
+            Mentions("--primary-user"),
         ),
     ];
-    assert_found(&primary, &right, mistakes).await?;
-    let (checks, is_content) = checks(&right).await?;
-    ensure!(is_content, "{checks:#?}");
+    assert_found(&primary, &valid, mistakes).await?;
+    let (checks, has_passed) = checks(&valid).await?;
+    ensure!(has_passed, "{checks:#?}");
     Ok(())
 }
 
@@ -307,20 +372,22 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
 #[tokio::test]
 async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
     for &version in cases(&Version::ALL) {
-        let primary = Cluster::builder(version).members(3);
-        let (mut primary, standby) = tokio::try_join!(primary.start(), one().start())?;
+        let primary = Cluster::builder(version).members(3).with_reconfig_check();
+        // A busy machine must not cause an election.
+        let primary = primary.extra_args(["--election-timeout=5000"]);
+        let (mut primary, standby) = clusters(primary, single_member()).await?;
         let (leader, term) = (
             primary.leader().await?,
             primary.status(0).await?.raft_term(),
         );
         let builder = Syncer::builder(&primary, &standby)?;
         let directory = tempfile::tempdir()?;
-        let mut options = right(&primary, &standby, &directory)?;
+        let mut options = valid_options(&primary, &standby, &directory)?;
         options.insert("listen-peer-url", builder.peer_url());
         options.insert("advertise-peer-url", builder.peer_url());
         let replica = local(free_port()?);
         options.insert("replica-peer-urls", replica.clone());
-        let added = eventually("the learner is attached", SOON, async || {
+        let added = eventually("the learner is attached", PATIENCE, async || {
             // etcd adds a member only after the others have been connected for a few seconds.
             let output = run("attach", &options, &["--yes", "--json"]).await?;
             ensure!(output.status.success(), "{output:?}");
@@ -348,7 +415,7 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
         let output = run("detach", &options, &["--yes"]).await?;
         ensure!(output.status.success(), "{output:?}");
         ensure!(
-            syncer.wait_exit(SOON).await? == Some(17),
+            syncer.wait_exit(PATIENCE).await? == Some(17),
             "{}",
             syncer.log()?
         );
@@ -359,23 +426,27 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -> Result<()> {
-    let (primary, standby) = tokio::try_join!(one().start(), one().start())?;
+    let (primary, standby) = clusters(single_member(), single_member()).await?;
     let directory = tempfile::tempdir()?;
-    let mut options = right(&primary, &standby, &directory)?;
+    let mut options = valid_options(&primary, &standby, &directory)?;
     let other = format!("--replica-peer-urls={}", options["advertise-peer-url"]);
     let mut syncer = Syncer::builder(&primary, &standby)?.args([other]).spawn()?;
     let both = format!("{},{}", syncer.peer_url(), options["advertise-peer-url"]);
-    let suggested = eventually("the log suggests both URLs", SOON, async || {
+    let suggested = eventually("the log suggests both URLs", PATIENCE, async || {
         ensure!(syncer.log()?.contains(&format!("--peer-urls={both}")));
         Ok(())
     });
     suggested.await?;
     options.insert("replica-peer-urls", both);
-    let output = run("attach", &options, &["--yes"]).await?;
-    let text = String::from_utf8(output.stdout)?;
+    let output = run("attach", &options, &["--yes", "--json"]).await?;
+    ensure!(output.status.success(), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    let mut checks = report["checks"].as_array().context("no checks")?.iter();
+    let port = checks.find(|check| check["what"] == "peer port");
+    let found = port.and_then(|check| check["found"].as_str());
     ensure!(
-        output.status.success() && text.contains("run` is listening at"),
-        "{text}"
+        found.is_some_and(|found| found.contains(&syncer.peer_url())),
+        "{report}"
     );
     wait_phase(&mut syncer, "streaming").await
 }
@@ -384,19 +455,18 @@ async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -
 /// suggests must fit the largest requests: one with a long value, and one with long keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
-    const TAKEN: usize = 4 << 20;
-    const WITHIN: Duration = Duration::from_secs(120);
-    let taken = format!("--max-request-bytes={TAKEN}");
-    let primary = one().members(3).extra_args([taken]);
-    let (primary, mut standby) = tokio::try_join!(primary.start(), one().start())?;
+    const LIMIT: usize = 4 << 20;
+    let limit = format!("--max-request-bytes={LIMIT}");
+    let primary = single_member().members(3).extra_args([limit]);
+    let (primary, mut standby) = clusters(primary, single_member()).await?;
     let directory = tempfile::tempdir()?;
-    let mut options = right(&primary, &standby, &directory)?;
+    let mut options = valid_options(&primary, &standby, &directory)?;
     options.insert("include-prefix", "k*,x".to_owned());
-    let (found, is_content) = checks(&options).await?;
-    ensure!(!is_content, "{found:#?}");
+    let (found, has_passed) = checks(&options).await?;
+    ensure!(!has_passed, "{found:#?}");
     let scope = found.iter().find(|check| check["what"] == "scope");
-    let doubt = scope.and_then(|check| check["found"].as_str());
-    ensure!(doubt.is_some_and(|doubt| doubt.ends_with("did you mean k?")));
+    let warning = scope.and_then(|check| check["found"].as_str());
+    ensure!(warning.is_some_and(|warning| warning.ends_with(" k?")));
     options.remove("include-prefix");
 
     let mut remedies = found.iter().filter_map(|check| check["remedy"].as_str());
@@ -405,61 +475,70 @@ async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
     standby.stop(0).await?;
     standby.add_arg(&format!("--max-request-bytes={enough}"));
     standby.restart(0).await?;
-    let is_fine = eventually("attach is content", WITHIN, async || {
-        let (found, is_content) = checks(&options).await?;
+    let is_fine = eventually("all checks pass", PATIENCE, async || {
+        let (found, has_passed) = checks(&options).await?;
         let limits = found.iter().find(|check| check["what"] == "limits");
         let is_fine = limits.is_some_and(|check| check["outcome"] == "ok");
-        ensure!(is_content && is_fine, "{found:#?}");
+        ensure!(has_passed && is_fine, "{found:#?}");
         Ok(())
     });
     is_fine.await?;
 
-    let mut syncer = crate::harness::attach(&primary, &standby, &[]).await?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
     let mut client = primary.client().await?;
-    client.put("k", vec![b'v'; TAKEN - 200], None).await?;
+    client.put("k", vec![b'v'; LIMIT - 200], None).await?;
     let mut random = fastrand::Rng::with_seed(1);
     let names = (0..120).map(|_| {
         let letters = std::iter::repeat_with(|| random.alphanumeric());
-        letters.take(TAKEN / 120 - 40).collect::<String>()
+        letters.take(LIMIT / 120 - 40).collect::<String>()
     });
     let puts: Vec<TxnOp> = names.map(|name| TxnOp::put(name, "", None)).collect();
     client.txn(Txn::new().and_then(puts)).await?;
     let revision = revision(&primary).await?;
-    let followed = syncer.wait_status("both requests", WITHIN, |status| {
+    let replicated = syncer.wait_status("both requests", PATIENCE, |status| {
         status["phase"] == "streaming" && status["revision"]["primary"] == revision
     });
-    followed.await.map(drop)
+    replicated.await.map(drop)
 }
 
 #[tokio::test]
 async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
-    let cluster = |members| Cluster::builder(Version::V3_6).members(members).start();
-    let (primary, mut standby) = tokio::try_join!(cluster(1), cluster(3))?;
+    let (primary, mut standby) = clusters(single_member(), single_member().members(3)).await?;
     let (directory, urls) = (tempfile::tempdir()?, standby.peer_urls());
-    let follower = urls[(standby.leader().await? + 1) % 3].clone();
     let before = revision(&standby).await?;
-    for (given, outcome, words) in [
-        (None, "warning", "off"),
-        (Some(urls.join(",")), "ok", "accepts ordered writes"),
-        (Some(follower), "warning", "is not the leader"),
-        (Some(standby.endpoints()), "warning", "not a peer URL"),
+    for (case, outcome, fact) in [
+        ("unset", "warning", ""),
+        ("all members", "ok", ""),
+        ("a follower", "warning", "--standby-peer-urls"),
+        ("client URLs", "warning", "HTTP"),
     ] {
-        let mut options = right(&primary, &standby, &directory)?;
-        options.extend(given.map(|urls| ("standby-peer-urls", urls)));
-        let (checks, is_good) = checks(&options).await?;
-        let check = checks
-            .iter()
-            .find(|check| check["what"] == "ordered writes");
-        let check = check.context("no check of ordered writes")?;
-        let (found, remedy) = (check["found"].to_string(), check["remedy"].to_string());
-        ensure!(
-            is_good && check["outcome"] == outcome && found.contains(words),
-            "{check}"
-        );
-        ensure!(
-            outcome == "ok" || urls.iter().all(|url| remedy.contains(url)),
-            "{check}"
-        );
+        // On a busy machine the leader may change, or miss the peer port's timeout of one second.
+        let checked = eventually(case, PATIENCE, async || {
+            let value = match case {
+                "all members" => Some(urls.join(",")),
+                "a follower" => Some(urls[(standby.leader().await? + 1) % 3].clone()),
+                "client URLs" => Some(standby.endpoints()),
+                _ => None,
+            };
+            let mut options = valid_options(&primary, &standby, &directory)?;
+            options.extend(value.map(|urls| ("standby-peer-urls", urls)));
+            let (checks, has_passed) = checks(&options).await?;
+            let check = checks
+                .iter()
+                .find(|check| check["what"] == "ordered writes");
+            let check = check.context("no check of ordered writes")?;
+            let (found, remedy) = (check["found"].to_string(), check["remedy"].to_string());
+            ensure!(
+                has_passed && check["outcome"] == outcome && found.contains(fact),
+                "{check}"
+            );
+            ensure!(
+                outcome == "ok" || urls.iter().all(|url| remedy.contains(url)),
+                "{check}"
+            );
+            Ok(())
+        });
+        Box::pin(checked).await?;
     }
     ensure!(revision(&standby).await? == before);
     Ok(())

@@ -1,13 +1,12 @@
 //! Tests that a learner catches up on a large backlog with bounded traffic and memory.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use etcd_client::{Txn, TxnOp};
 use tokio::task::JoinSet;
 
 use crate::harness::{
-    Cluster, Version, attach, cases, connect, eventually, wait_same_keys_and_values,
+    PATIENCE, Pair, Version, attach, cases, clusters, connect, eventually,
+    wait_same_keys_and_values,
 };
 
 const VALUE_BYTES: usize = 100_000;
@@ -37,22 +36,25 @@ async fn write_backlog(endpoints: &[String]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_of_a_backlog_is_returned() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).start();
-    let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
-    let syncer = attach(&primary, &standby, &["--lock-ttl=1m"]).await?;
-    let at_rest = syncer.heap_bytes()?;
-    standby.pause(0)?;
-    write_backlog(&primary.client_endpoints()).await?;
-    let (within, margin) = (Duration::from_secs(90), 15 << 20);
-    let buffered = eventually("the backlog is buffered", within, async || {
-        ensure!(syncer.heap_bytes()? > at_rest + 3 * margin);
+    // After a timeout the learner would stop responding, and receive no more of the backlog.
+    let pair = Pair::builder(Version::V3_6, Version::V3_6);
+    let mut pair = pair
+        .args(["--lock-ttl=10m", "--standby-timeout=10m"])
+        .start()
+        .await?;
+    let at_rest = pair.syncer.heap_bytes()?;
+    pair.standby.pause(0)?;
+    write_backlog(&pair.primary.client_endpoints()).await?;
+    let margin = 15 << 20;
+    let buffered = eventually("the backlog is buffered", PATIENCE, async || {
+        ensure!(pair.syncer.heap_bytes()? > at_rest + 3 * margin);
         Ok(())
     });
     buffered.await?;
-    standby.resume(0)?;
-    wait_same_keys_and_values(&primary, &standby, within).await?;
-    let returned = eventually("the memory is returned", within, async || {
-        let bytes = syncer.heap_bytes()?;
+    pair.standby.resume(0)?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
+    let returned = eventually("the memory is returned", PATIENCE, async || {
+        let bytes = pair.syncer.heap_bytes()?;
         ensure!(
             bytes < at_rest + margin,
             "{bytes} bytes, and {at_rest} at rest"
@@ -63,21 +65,19 @@ async fn the_memory_of_a_backlog_is_returned() -> Result<()> {
 }
 
 async fn backlog(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).start().await?;
-    let standby = Cluster::builder(version).start().await?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    let before = received(&syncer.status().await?);
-    syncer.pause()?;
-    write_backlog(&primary.client_endpoints()).await?;
-    syncer.resume()?;
+    let mut pair = Pair::start(version, version).await?;
+    let before = received(&pair.syncer.status().await?);
+    pair.syncer.pause()?;
+    write_backlog(&pair.primary.client_endpoints()).await?;
+    pair.syncer.resume()?;
     let resumed = std::time::Instant::now();
-    wait_same_keys_and_values(&primary, &standby, Duration::from_secs(90)).await?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
     let took = resumed.elapsed();
 
-    let status = syncer.status().await?;
+    let status = pair.syncer.status().await?;
     let backlog = (VALUE_BYTES * VALUES) as u64;
     let sent = received(&status) - before;
-    let peak = syncer.peak_rss_bytes()?;
+    let peak = pair.syncer.peak_rss_bytes()?;
     println!(
         "{version:?}: {backlog} bytes behind, caught up in {took:.1?}; received {sent} bytes \
          ({:.2} times), {} rejects, {} appends dropped, peak memory {peak} bytes",
@@ -94,7 +94,7 @@ async fn backlog(version: Version) -> Result<()> {
 }
 
 /// Bytes received from the primary, over all channels.
-fn received(status: &serde_json::Value) -> u64 {
+pub(super) fn received(status: &serde_json::Value) -> u64 {
     let channels = status["transport"]["received_bytes"].as_object();
     channels.map_or(0, |channels| {
         channels
@@ -117,20 +117,17 @@ async fn a_backlog_of_100_mb() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_of_large_entries_is_received_without_repeated_probes() -> Result<()> {
     const ENTRIES: usize = 300;
-    let primary = Cluster::builder(Version::V3_5).start().await?;
-    let standby = Cluster::builder(Version::V3_5).start().await?;
+    let (primary, standby) = clusters(Version::V3_5, Version::V3_5).await?;
     let mut client = primary.client().await?;
     for entry in 0..ENTRIES {
         let put = |n| TxnOp::put(format!("key/{entry:04}/{n:03}"), vec![b'v'; 256], None);
         let puts: Vec<TxnOp> = (0..128).map(put).collect();
         client.txn(Txn::new().and_then(puts)).await?;
     }
-    let started = std::time::Instant::now();
     let syncer = attach(&primary, &standby, &[]).await?;
-    wait_same_keys_and_values(&primary, &standby, Duration::from_secs(60)).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     let status = syncer.status().await?;
     let probes = status["transport"]["rejects_sent"].as_u64();
-    println!("taken in {:.1?}, {probes:?} rejects", started.elapsed());
     let sent = received(&status);
     let log = (ENTRIES * 128 * 290) as u64;
     ensure!(sent < log * 2, "the leader sent {sent} bytes of {log}");

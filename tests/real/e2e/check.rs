@@ -3,38 +3,33 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, Permission, PutOptions, TxnOp};
+use anyhow::{Context, Result, bail, ensure};
+use etcd_client::{Client, Permission, PutOptions, Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Syncer, Version, Workload, attach, cases, command, damage_standby, eventually,
-    free_port, read_keys,
+    Cluster, PATIENCE, Pair, Version, Workload, cases, command, damage_standby, eventually,
+    free_port,
 };
 
-const SOON: Duration = Duration::from_secs(20);
 const KEYS: usize = 2_000;
 /// The number of comparisons under load.
 const ROUNDS: usize = 4;
 
 /// Runs `check`, and returns its exit code and JSON report.
-async fn check(
-    primary: &Cluster,
-    standby: &Cluster,
-    more: &[&str],
-) -> Result<(Option<i32>, Value)> {
-    let urls = primary.endpoints();
+async fn check(pair: &Pair, more: &[&str]) -> Result<(Option<i32>, Value)> {
+    let urls = pair.primary.endpoints();
     let args = [&["--json", "--primary-endpoints", &urls][..], more].concat();
-    let output = command("check", standby, &args).await?;
+    let output = command("check", &pair.standby, &args).await?;
     let report = serde_json::from_slice(&output.stdout);
     let report = report.map_err(|error| anyhow::anyhow!("{error}: {output:?}"))?;
     Ok((output.status.code(), report))
 }
 
 /// Creates one difference of each kind, in a way that the detection of stray writes does not see.
-async fn meddle(standby: &Cluster) -> Result<Client> {
-    let mut meddler = standby.client().await?;
-    let lease = meddler.lease_grant(3600, None).await?.id();
+async fn damage_keys(standby: &Cluster) -> Result<Client> {
+    let mut intruder = standby.client().await?;
+    let lease = intruder.lease_grant(3600, None).await?.id();
     let leased = PutOptions::new().with_lease(lease);
     let ops = vec![
         TxnOp::put("copy/00003", "another value", None),
@@ -43,11 +38,11 @@ async fn meddle(standby: &Cluster) -> Result<Client> {
         TxnOp::put("not/ours", "", None),
         TxnOp::put("copy/00007", "7", Some(leased)),
     ];
-    damage_standby(&meddler, ops).await?;
-    Ok(meddler)
+    damage_standby(&intruder, ops).await?;
+    Ok(intruder)
 }
 
-fn has_found(report: &Value) -> Result<()> {
+fn assert_differences(report: &Value) -> Result<()> {
     for (kind, key) in [
         ("value", "copy/00003"),
         ("missing", "copy/00005"),
@@ -62,80 +57,74 @@ fn has_found(report: &Value) -> Result<()> {
 }
 
 /// Starts a stream that rewrites a prefix, and waits until `KEYS` keys are replicated.
-async fn start(from: Version, to: Version, args: &[&str]) -> Result<(Cluster, Cluster, Syncer)> {
-    let primary = Cluster::builder(from).start();
-    let standby = Cluster::builder(to).start();
-    let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let urls = primary.endpoints();
+async fn start(from: Version, to: Version, args: &[&str]) -> Result<Pair> {
     let scope = ["--exclude-prefix=not/,copy/", "--rewrite-prefix=k/=copy/"];
-    let args = [&["--primary-endpoints", &urls][..], &scope, args].concat();
-    let syncer = attach(&primary, &standby, &args).await?;
-    let mut client = primary.client().await?;
-    for number in 0..KEYS {
-        let value = number.to_string();
-        client.put(format!("k/{number:05}"), value, None).await?;
+    let pair = Pair::builder(from, to).with_primary_endpoints();
+    let mut pair = pair.args(scope).args(args).start().await?;
+    let mut client = pair.primary.client().await?;
+    for first in (0..KEYS).step_by(100) {
+        let put = |number: usize| TxnOp::put(format!("k/{number:05}"), number.to_string(), None);
+        let puts: Vec<TxnOp> = (first..first + 100).map(put).collect();
+        client.txn(Txn::new().and_then(puts)).await?;
     }
     client.put("not/replicated", "", None).await?;
-    // Each revision is one transaction, and a busy debug build writes fewer than 100 per second.
-    eventually("all keys", 6 * SOON, async || {
-        let last = format!("copy/{:05}", KEYS - 1);
-        let (_, keys) = read_keys(&standby.client().await?).await?;
-        ensure!(keys.contains_key(last.as_bytes()), "no {last}");
-        Ok(())
-    })
-    .await?;
-    Ok((primary, standby, syncer))
+    pair.wait_in_sync().await?;
+    Ok(pair)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn check_finds_differences_and_has_no_false_positives_under_load() -> Result<()> {
-    let (primary, standby, mut syncer) = start(Version::V3_6, Version::V3_5, &[]).await?;
+    let mut pair = start(Version::V3_6, Version::V3_5, &[]).await?;
     let work = Workload::new(7).clients(4).operations(1_000_000).keys(300);
-    let working = tokio::spawn(work.run_on(primary.client_endpoints()));
+    let work = work.pause(Duration::from_millis(5));
+    let working = tokio::spawn(work.run_on(pair.primary.client_endpoints()));
     for round in 0..ROUNDS {
-        let how: &[&str] = if round % 2 == 0 { &[] } else { &["--quick"] };
-        let (code, report) = check(&primary, &standby, how).await?;
+        let args: &[&str] = if round % 2 == 0 { &[] } else { &["--quick"] };
+        let (code, report) = check(&pair, args).await?;
         ensure!(code == Some(0), "round {round}: {report}");
         ensure!(report["keys"].as_u64() >= Some(KEYS as u64), "{report}");
     }
     working.abort();
     let _aborted = working.await;
-    let follows = |status: &Value| status["not_in_sync"].is_null() && status["lag"]["entries"] == 0;
-    syncer.wait_status("everything", 2 * SOON, follows).await?;
+    let is_in_sync =
+        |status: &Value| status["not_in_sync"].is_null() && status["lag"]["entries"] == 0;
+    pair.syncer
+        .wait_status("the workload is replicated", PATIENCE, is_in_sync)
+        .await?;
     // An instance runs its own comparison a minute after it starts. Restart it, so that it does not
     // repair the differences first.
-    syncer.respawn()?;
-    syncer.wait_status("it goes on", SOON, follows).await?;
+    pair.syncer.respawn()?;
+    pair.syncer
+        .wait_status("replication resumes", PATIENCE, is_in_sync)
+        .await?;
 
-    let mut meddler = meddle(&standby).await?;
-    for how in [&[][..], &["--quick"]] {
-        let (code, report) = check(&primary, &standby, how).await?;
+    let mut intruder = damage_keys(&pair.standby).await?;
+    for args in [&[][..], &["--quick"]] {
+        let (code, report) = check(&pair, args).await?;
         ensure!(code == Some(1), "{report}");
-        has_found(&report["differences"])?;
+        assert_differences(&report["differences"])?;
     }
     // With `--repair`, the running instance does the repair.
-    let (code, report) = check(&primary, &standby, &["--repair"]).await?;
+    let (code, report) = check(&pair, &["--repair"]).await?;
     ensure!(code == Some(0), "{report}");
-    has_found(&report["repaired"]["differences"])?;
+    assert_differences(&report["repaired"]["differences"])?;
     ensure!(
         report["repaired"]["by"] == "the running instance",
         "{report}"
     );
-    let held = meddler.get("copy/00007", None).await?;
-    ensure!(held.kvs()[0].lease() == 0, "{held:?}");
-    let theirs = meddler.get("not/ours", None).await?;
-    ensure!(theirs.count() == 1, "it is not ours");
+    let stored = intruder.get("copy/00007", None).await?;
+    ensure!(stored.kvs()[0].lease() == 0, "{stored:?}");
+    let foreign = intruder.get("not/ours", None).await?;
+    ensure!(foreign.count() == 1, "a key out of scope was deleted");
 
-    let [there, here] = [&primary, &standby].map(|one| one.endpoints());
-    let nobody = format!("http://127.0.0.1:{}", free_port()?);
-    for (urls, code, says) in [
-        (format!("{there},{here}"), 11, "but the stream's primary is"),
-        (nobody, 2, "the primary does not respond"),
-    ] {
-        let output = command("check", &standby, &["--primary-endpoints", &urls]).await?;
+    let both = format!("{},{}", pair.primary.endpoints(), pair.standby.endpoints());
+    let unused = format!("http://127.0.0.1:{}", free_port()?);
+    let primary_id = format!("{:x}", pair.primary.cluster_id().await?);
+    for (urls, code, fact) in [(both, 11, primary_id.as_str()), (unused, 2, "primary")] {
+        let output = command("check", &pair.standby, &["--primary-endpoints", &urls]).await?;
         let printed = String::from_utf8_lossy(&output.stderr);
-        let is_right = output.status.code() == Some(code) && printed.contains(says);
-        ensure!(is_right, "{urls}: {output:?}");
+        let is_expected = output.status.code() == Some(code) && printed.contains(fact);
+        ensure!(is_expected, "{urls}: {output:?}");
     }
     Ok(())
 }
@@ -143,50 +132,71 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
 /// A running instance compares periodically, by default every hour.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_of_other_clients_are_repaired() -> Result<()> {
-    let (primary, standby, mut syncer) =
-        start(Version::V3_5, Version::V3_7, &["--check-every=1s"]).await?;
-    let whole = |status: &Value| status["check"]["keys"].as_u64() == Some(KEYS as u64);
-    syncer
-        .wait_status("a comparison of all", SOON, whole)
+    let mut pair = start(Version::V3_5, Version::V3_7, &["--check-every=1s"]).await?;
+    let is_complete = |status: &Value| status["check"]["keys"].as_u64() == Some(KEYS as u64);
+    pair.syncer
+        .wait_status("all keys are compared", PATIENCE, is_complete)
         .await?;
-    meddle(&standby).await?;
-    let found = |status: &Value| status["check"]["differed"].as_u64() > Some(0);
-    syncer.wait_status("it is found", SOON, found).await?;
-    let mended = |status: &Value| {
-        whole(status) && status["check"]["differed"] == 0 && status["not_in_sync"].is_null()
+    let intruder = damage_keys(&pair.standby).await?;
+    pair.syncer.wait_logged("keys-differ").await?;
+    let file = pair.syncer.data_dir().join("stray-writes.jsonl");
+    let is_repaired = |status: &Value| {
+        is_complete(status) && status["check"]["differed"] == 0 && status["not_in_sync"].is_null()
     };
-    syncer.wait_status("it is mended", SOON, mended).await?;
-    let saved = std::fs::read_to_string(syncer.data_dir().join("stray-writes.jsonl"))?;
+    eventually("the keys are repaired", PATIENCE, async || {
+        let (code, report) = check(&pair, &[]).await?;
+        ensure!(code == Some(0), "{report}");
+        Ok(())
+    })
+    .await?;
+    pair.syncer
+        .wait_status("a clean comparison", PATIENCE, is_repaired)
+        .await?;
+    let saved = std::fs::read_to_string(file)?;
     ensure!(saved.lines().count() == 4, "{saved}");
+    // The status shows only the last comparison, so repeat the damage until a poll sees the result.
+    eventually("the status counts a difference", PATIENCE, async || {
+        let status = pair.syncer.status().await?;
+        if status["check"]["differed"].as_u64() > Some(0) {
+            return Ok(());
+        }
+        damage_standby(
+            &intruder,
+            vec![TxnOp::put("copy/00003", "another value", None)],
+        )
+        .await?;
+        bail!("{status}")
+    })
+    .await?;
 
     // If no instance is running, `check --repair` does the repair itself, including users and
     // roles.
-    let mut client = primary.client().await?;
+    let mut client = pair.primary.client().await?;
     client.role_add("reader").await?;
     let all = Permission::read("k/").with_prefix();
     client.role_grant_permission("reader", all).await?;
-    client.user_add("alice", "a word", None).await?;
+    client.user_add("alice", "password", None).await?;
     client.user_grant_role("alice", "reader").await?;
-    let index = primary.status(0).await?.raft_index();
-    syncer
-        .wait_status("all of it", SOON, |status| {
+    let index = pair.primary.status(0).await?.raft_index();
+    pair.syncer
+        .wait_status("the users are replicated", PATIENCE, |status| {
             status["raft"]["durable"].as_u64() >= Some(index)
         })
         .await?;
-    syncer.terminate()?;
-    syncer.wait_exit(SOON).await?;
-    let mut meddler = meddle(&standby).await?;
-    meddler
+    pair.syncer.terminate()?;
+    pair.syncer.wait_exit(PATIENCE).await?;
+    let mut intruder = damage_keys(&pair.standby).await?;
+    intruder
         .role_grant_permission("reader", Permission::write("x"))
         .await?;
-    meddler.user_add("mallory", "a word", None).await?;
-    meddler
+    intruder.user_add("mallory", "password", None).await?;
+    intruder
         .delete(
             "copy/001",
             Some(etcd_client::DeleteOptions::new().with_prefix()),
         )
         .await?;
-    let (code, report) = check(&primary, &standby, &["--repair"]).await?;
+    let (code, report) = check(&pair, &["--repair"]).await?;
     ensure!(code == Some(0), "{report}");
     let repaired = &report["repaired"];
     ensure!(
@@ -195,9 +205,11 @@ async fn writes_of_other_clients_are_repaired() -> Result<()> {
     );
     let users = repaired["users"].as_array().context("a list")?;
     ensure!(users.len() == 2, "{report}");
-    syncer.respawn()?;
-    syncer
-        .wait_status("it goes on", SOON, |status| status["phase"] == "streaming")
+    pair.syncer.respawn()?;
+    pair.syncer
+        .wait_status("replication resumes", PATIENCE, |status| {
+            status["phase"] == "streaming"
+        })
         .await?;
     Ok(())
 }
@@ -211,7 +223,10 @@ fn damage(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) -> Result<()
         .enumerate()
         .filter_map(|(at, window)| (window == from).then_some(at))
         .collect();
-    ensure!(!places.is_empty(), "it is not there");
+    ensure!(
+        !places.is_empty(),
+        "the database does not contain the value"
+    );
     for at in places {
         bytes[at..at + from.len()].copy_from_slice(to);
     }

@@ -1,18 +1,16 @@
 //! Runs a random workload on a real primary, then compares the standby and etcd-syncer's primary
 //! state with the primary.
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
-    Cluster, Version, Workload, assert_same_keys_and_values, assert_same_leases, attach, cases,
-    eventually, wait_same_keys_and_values,
-};
+use super::snapshot_install::stop_and_compare;
+use crate::harness::{Cluster, Counters, PATIENCE, Pair, Version, Workload, cases, eventually};
 
-/// Operations per run, unless `ETCD_SYNCER_TEST_OPERATIONS` is set.
+/// The minimum number of operations per run, unless `ETCD_SYNCER_TEST_OPERATIONS` is set.
 const OPERATIONS: usize = 5_000;
 
 fn setting(name: &str, default: usize) -> usize {
@@ -22,65 +20,87 @@ fn setting(name: &str, default: usize) -> usize {
         .unwrap_or(default)
 }
 
-/// Runs 8 clients on 500 keys, and kills the leader twice meanwhile.
+/// Runs 8 clients on 500 keys, until they have sent `operations` and `may_end` is set.
+async fn work(
+    endpoints: Vec<String>,
+    seed: u64,
+    operations: usize,
+    may_end: &Cell<bool>,
+) -> Result<Counters> {
+    let workload = |round: u64| Workload::new(seed + round).clients(8).keys(500);
+    let main = workload(0).operations(operations);
+    let mut counters = main.run_on(endpoints.clone()).await?;
+    for round in (1..).take_while(|_| !may_end.get()) {
+        let extra = workload(round)
+            .operations(400)
+            .pause(Duration::from_millis(10));
+        counters.add(&extra.run_on(endpoints.clone()).await?);
+    }
+    Ok(counters)
+}
+
+/// Kills and restarts the leader, once the workload has created 200 more revisions.
+async fn kill_leader(primary: &mut Cluster) -> Result<()> {
+    let mut target = None;
+    eventually("the workload progresses", PATIENCE, async || {
+        let response = primary.client().await?.get("any", None).await?;
+        let revision = response.header().context("no header")?.revision();
+        ensure!(
+            revision >= *target.get_or_insert(revision + 200),
+            "at revision {revision}"
+        );
+        Ok(())
+    })
+    .await?;
+    let leader = primary.leader().await?;
+    primary.kill(leader)?;
+    eventually("a new leader", PATIENCE, async || primary.leader().await).await?;
+    primary.restart(leader).await
+}
+
+/// Kills the leader twice during the workload.
 async fn differential(from: Version, to: Version, seed: u64) -> Result<()> {
     let operations = setting("ETCD_SYNCER_TEST_OPERATIONS", OPERATIONS);
     let seed = setting("ETCD_SYNCER_TEST_SEED", usize::try_from(seed)?) as u64;
     println!("{from:?} -> {to:?}: seed {seed}, {operations} operations");
-    let mut primary = Cluster::builder(from).members(3).start().await?;
-    let standby = Cluster::builder(to).start().await?;
-    let dump = tempfile::tempdir()?;
-    let dump_file = dump.path().join("state");
-    let file = dump_file.to_str().context("a path")?;
-    let args = ["--dump-state", file, "--check-every=1s"];
-    let mut syncer = attach(&primary, &standby, &args).await?;
-
-    let work = Workload::new(seed)
-        .clients(8)
-        .operations(operations)
-        .keys(500);
-    let mut working = tokio::spawn(work.run_on(primary.client_endpoints()));
-    for _ in 0..2 {
-        if tokio::time::timeout(Duration::from_millis(1_500), &mut working)
-            .await
-            .is_ok()
-        {
-            panic!("the work ended before both leaders were killed: ask for more operations");
-        }
-        let leader = primary.leader().await?;
-        primary.kill(leader)?;
-        eventually("a new leader", Duration::from_secs(60), async || {
-            primary.leader().await
-        })
+    let directory = tempfile::tempdir()?;
+    let dump = directory.path().join("state").display().to_string();
+    let pair = Pair::builder(Cluster::builder(from).members(3), to);
+    let mut pair = pair
+        .args(["--dump-state", &dump, "--check-every=1s"])
+        .start()
         .await?;
-        primary.restart(leader).await?;
-    }
-    let counters = working.await??;
+
+    let may_end = Cell::new(false);
+    let working = Box::pin(work(
+        pair.primary.client_endpoints(),
+        seed,
+        operations,
+        &may_end,
+    ));
+    let killing = Box::pin(async {
+        for _ in 0..2 {
+            kill_leader(&mut pair.primary).await?;
+        }
+        may_end.set(true);
+        anyhow::Ok(())
+    });
+    let (counters, ()) = tokio::try_join!(working, killing)?;
     println!("{from:?} -> {to:?}: {counters:?}");
 
-    wait_same_keys_and_values(&primary, &standby, Duration::from_secs(180)).await?;
-    let client = primary.client().await?;
-    let (revision, _) = crate::harness::read_keys(&client).await?;
-    let last = syncer
-        .wait_status("the last revision", Duration::from_secs(60), |status| {
-            status["revision"]["primary"].as_i64() == Some(revision)
-        })
+    pair.wait_same().await?;
+    let status = pair.wait_in_sync().await?;
+    println!("{from:?} -> {to:?}: {}", status["batches"]);
+    let is_complete = |status: &Value| status["check"]["keys"] == status["primary_state"]["keys"];
+    pair.syncer
+        .wait_status("all keys are compared", PATIENCE, is_complete)
         .await?;
-    println!("{from:?} -> {to:?}: {}", last["batches"]);
-    let check = |status: &Value| status["check"]["keys"] == status["primary_state"]["keys"];
-    syncer
-        .wait_status("a comparison of all keys", Duration::from_secs(60), check)
-        .await?;
-    assert!(
-        !syncer.log()?.contains("another client changed keys"),
-        "nobody else writes to the standby"
+    ensure!(
+        !pair.syncer.has_logged("keys-differ")?,
+        "{}",
+        pair.syncer.log()?
     );
-    syncer.terminate()?;
-    let code = syncer.wait_exit(Duration::from_secs(60)).await?;
-    assert_eq!(code, Some(0), "{}", syncer.log()?);
-    assert_same_keys_and_values(&primary, &standby).await?;
-    assert_same_leases(&primary, &standby).await?;
-    assert_same_state(&Dump::read(&dump_file)?, &primary).await
+    stop_and_compare(&mut pair, &dump).await
 }
 
 /// Replicates from the oldest etcd version to the newest. `ETCD_SYNCER_TEST_RELEASES=all` adds the

@@ -1,7 +1,6 @@
 //! Tests that `/readyz`, `/insync` and the metrics report the true state of the stream.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::Client;
@@ -9,14 +8,12 @@ use etcd_syncer::etcd::ids::Revision;
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::reserved;
 
-use crate::harness::{Cluster, Syncer, Version, eventually};
+use crate::harness::{PATIENCE, Syncer, Version, clusters, eventually};
 
-const SOON: Duration = Duration::from_secs(20);
-
-async fn answers(syncer: &Syncer, path: &str, code: u16, words: &str) -> Result<()> {
+async fn assert_response(syncer: &Syncer, path: &str, code: u16, text: &str) -> Result<()> {
     let response = syncer.get(path).await?;
-    ensure!(response.status == code, "{path} answers {response:?}");
-    ensure!(response.body.contains(words), "{path} answers {response:?}");
+    ensure!(response.status == code, "{path} returned {response:?}");
+    ensure!(response.body.contains(text), "{path} returned {response:?}");
     Ok(())
 }
 
@@ -53,7 +50,7 @@ async fn metrics_are_listed(syncer: &Syncer) -> Result<()> {
 
 /// Asserts that the log starts with the version and commit, and mentions a retired option only
 /// once.
-fn log_begins_well(syncer: &Syncer) -> Result<()> {
+fn assert_log_start(syncer: &Syncer) -> Result<()> {
     let log = syncer.log()?;
     let first = log.lines().next().unwrap_or_default();
     ensure!(
@@ -69,60 +66,67 @@ fn log_begins_well(syncer: &Syncer) -> Result<()> {
 
 #[tokio::test]
 async fn in_sync_is_verified_by_revision_and_a_mismatch_halts() -> Result<()> {
-    let one = || Cluster::builder(Version::V3_7);
-    let (primary, standby) = tokio::try_join!(one().start(), one().start())?;
+    let (primary, standby) = clusters(Version::V3_7, Version::V3_7).await?;
     let endpoints = primary.endpoints();
     let builder = Syncer::builder(&primary, &standby)?.args(["--primary-endpoints", &endpoints]);
     let builder = builder.env("ETCD_SYNCER_STANDBY_LEASE_TTL", "24h");
     let url = builder.peer_url();
     let mut syncer = builder.spawn()?;
     let joining = syncer
-        .wait_status("it waits to be added", SOON, |s| s["phase"] == "joining")
+        .wait_status("the instance waits to be added", PATIENCE, |status| {
+            status["phase"] == "joining" && status["waiting_for_id"] == "learner-not-added"
+        })
         .await?;
     ensure!(joining["lag"]["unknown"].is_string(), "{joining}");
     ensure!(joining["lag"]["entries"] == 1, "{joining}");
-    answers(&syncer, "/insync", 503, "no: joining: ").await?;
+    assert_response(&syncer, "/insync", 503, "joining").await?;
 
     primary.add_learner(&url).await?;
     primary.client().await?.put("key", "value", None).await?;
-    eventually("it is proven", SOON, async || {
-        answers(&syncer, "/insync", 200, "had the standby's revision 2").await
+    eventually("revision 2 is verified", PATIENCE, async || {
+        let status = syncer.status().await?;
+        ensure!(status["proof"]["revision"] == 2, "{status}");
+        let member = status["proof"]["member"].as_str().unwrap_or_default();
+        assert_response(&syncer, "/insync", 200, member).await?;
+        assert_response(&syncer, "/readyz", 200, "ok").await?;
+        ensure!(syncer.metric("etcd_syncer_in_sync").await? >= 1.0);
+        Ok(())
     })
     .await?;
-    answers(&syncer, "/readyz", 200, "ok").await?;
-    ensure!(syncer.metric("etcd_syncer_in_sync").await? >= 1.0);
     // Some metrics appear only after the keys have been counted twice.
-    eventually("the metrics of the guide", SOON, async || {
+    eventually("the metrics of the guide", PATIENCE, async || {
         metrics_are_listed(&syncer).await
     })
     .await?;
-    log_begins_well(&syncer)?;
+    assert_log_start(&syncer)?;
     let revision = syncer.metric("etcd_syncer_primary_revision");
     ensure!((2.0..3.0).contains(&revision.await?));
 
     syncer.terminate()?;
-    syncer.wait_exit(SOON).await?;
+    syncer.wait_exit(PATIENCE).await?;
     miscount(&mut standby.client().await?).await?;
     syncer.respawn()?;
-    let halted = syncer.wait_status("it halts", SOON, |status| {
-        ensure_honest(status);
+    let halted = syncer.wait_status("a halt", PATIENCE, |status| {
+        assert_not_in_sync(status);
         status["phase"] == "halted"
     });
     let halted = halted.await?;
     let reason = halted["halted"]["reason"].as_str().unwrap_or_default();
-    for words in [
-        "has revision 2, but the replicated entries produce revision 1",
+    ensure!(halted["halted"]["id"] == "revision-mismatch", "{halted}");
+    for text in [
+        "revision 2",
+        "revision 1",
         "`etcd-syncer resync --standby-endpoints=",
     ] {
-        ensure!(reason.contains(words), "{reason}");
+        ensure!(reason.contains(text), "{reason}");
     }
-    answers(&syncer, "/insync", 503, reason).await?;
-    answers(&syncer, "/readyz", 503, reason).await
+    assert_response(&syncer, "/insync", 503, reason).await?;
+    assert_response(&syncer, "/readyz", 503, reason).await
 }
 
-fn ensure_honest(status: &serde_json::Value) {
+fn assert_not_in_sync(status: &serde_json::Value) {
     assert!(
         !status["not_in_sync"].is_null(),
-        "in sync, it says: {status}"
+        "reported as in sync: {status}"
     );
 }

@@ -3,91 +3,114 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use super::ordered_writes::requests_started;
 use crate::harness::{
-    Cluster, GrpcProxy, Login, Source, Syncer, Version, attach, connect, primary_args,
-    wait_in_sync, wait_same_keys_and_values,
+    Cluster, GrpcProxy, Login, PATIENCE, Pair, Source, Syncer, Version, clusters, connect,
+    eventually, wait_in_sync, wait_same_keys_and_values,
 };
-
-const SOON: Duration = Duration::from_secs(45);
 
 /// etcd versions differ in how they apply a new user, and the dead member cannot report which
 /// version it restarted with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_restarts_and_dies_does_not_stall_replication() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6);
-    let (mut primary, standby) = tokio::try_join!(cluster().members(3).start(), cluster().start())?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    wait_in_sync(&mut syncer, &primary).await?;
-    syncer.kill()?;
-    primary.restart(2).await?;
-    primary.kill(2)?;
-    let leader = primary.leader().await?;
-    let mut client = primary.client_of(leader).await?;
+    let mut pair = Pair::start(Cluster::builder(Version::V3_6).members(3), Version::V3_6).await?;
+    pair.wait_in_sync().await?;
+    pair.syncer.kill()?;
+    pair.primary.restart(2).await?;
+    pair.primary.kill(2)?;
+    let leader = pair.primary.leader().await?;
+    let mut client = pair.primary.client_of(leader).await?;
     client.user_add("alice", "secret", None).await?;
     client.put("after", "", None).await?;
-    syncer.respawn()?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
-    let users = standby.client().await?.user_list().await?;
+    pair.syncer.respawn()?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
+    let users = pair.standby.client().await?.user_list().await?;
     ensure!(users.users() == ["alice"], "{users:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6);
-    let primary = cluster().secured(Login::Certificates);
-    let standby = cluster().secured(Login::Certificates);
-    let (mut primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
-    let args = primary_args(&primary)?;
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let mut syncer = attach(&primary, &standby, &args).await?;
-    let new = primary.add_member().await?;
-    primary.move_leader(new).await?;
-    primary.remove_member(primary.member_id(0)?).await?;
+    let cluster = || Cluster::builder(Version::V3_6).secured(Login::Certificates);
+    let mut pair = Pair::builder(cluster(), cluster())
+        .with_primary_endpoints()
+        .start()
+        .await?;
+    let new = pair.primary.add_member().await?;
+    pair.primary.move_leader(new).await?;
+    pair.primary
+        .remove_member(pair.primary.member_id(0)?)
+        .await?;
     // Simulate a pod that is rescheduled to another node.
-    syncer.kill()?;
-    std::fs::remove_dir_all(syncer.data_dir())?;
-    syncer.respawn()?;
-    primary.client_of(new).await?.put("after", "", None).await?;
+    pair.syncer.kill()?;
+    std::fs::remove_dir_all(pair.syncer.data_dir())?;
+    pair.syncer.respawn()?;
+    pair.primary
+        .client_of(new)
+        .await?
+        .put("after", "", None)
+        .await?;
     let is_proven = |status: &Value| status["proof"]["revision"] == 2;
-    syncer.wait_status("a proof", SOON, is_proven).await?;
-    let log = syncer.log()?;
-    for option in ["--primary-peer-urls", "--primary-endpoints"] {
-        ensure!(log.contains(&format!("{option} is outdated")), "{log}");
+    pair.syncer
+        .wait_status("a proof", PATIENCE, is_proven)
+        .await?;
+    for id in ["primary-peer-urls-outdated", "primary-endpoints-outdated"] {
+        ensure!(pair.syncer.has_logged(id)?, "{}", pair.syncer.log()?);
     }
     Ok(())
 }
 
-/// Longer than two polls of the member list.
-const POLLS: Duration = Duration::from_secs(5);
+/// Waits until the instance has read the member list from this member of a secured cluster.
+async fn wait_polled(primary: &Cluster, member: usize) -> Result<()> {
+    let security = primary.security().context("the primary is not secured")?;
+    let files = security.issue("root")?;
+    let url = format!("https://{}/metrics", primary.client_address(member)?);
+    let mut first = None;
+    eventually("the member list is polled", PATIENCE, async || {
+        let mut curl = tokio::process::Command::new("curl");
+        curl.args(["-sSf", "--cacert", &security.ca_file(), &url]);
+        curl.arg("--cert")
+            .arg(&files.cert)
+            .arg("--key")
+            .arg(&files.key);
+        let output = curl.kill_on_drop(true).output().await?;
+        ensure!(output.status.success(), "{output:?}");
+        let metrics = String::from_utf8(output.stdout)?;
+        let polls = requests_started(&metrics, "MemberList")?;
+        // The second request shows that the response to the first one was processed.
+        ensure!(polls >= *first.get_or_insert(polls) + 2.0, "{polls} polls");
+        Ok(())
+    })
+    .await
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_follows_members_that_replace_the_configured_ones() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
-    let primary = cluster();
-    let (mut primary, standby) = tokio::try_join!(primary.start(), cluster().start())?;
-    let mut syncer = Syncer::builder(&primary, &standby)?
+    let mut pair = Pair::builder(cluster(), cluster())
         .source(Source::Watch)
-        .spawn()?;
-    wait_in_sync(&mut syncer, &primary).await?;
+        .start()
+        .await?;
+    pair.wait_in_sync().await?;
     for old in 0..2 {
-        let new = primary.add_member().await?;
-        tokio::time::sleep(POLLS).await;
-        primary.move_leader(new).await?;
-        primary.remove_member(primary.member_id(old)?).await?;
-        primary
+        let new = pair.primary.add_member().await?;
+        wait_polled(&pair.primary, old).await?;
+        pair.primary.move_leader(new).await?;
+        pair.primary
+            .remove_member(pair.primary.member_id(old)?)
+            .await?;
+        pair.primary
             .client()
             .await?
             .put("after", old.to_string(), None)
             .await?;
-        wait_in_sync(&mut syncer, &primary).await?;
-        wait_same_keys_and_values(&primary, &standby, SOON).await?;
-        let log = syncer.log()?;
-        let warnings = log.matches("--primary-endpoints is outdated").count();
-        ensure!(warnings == old + 1, "{log}");
+        pair.wait_in_sync().await?;
+        wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
+        let warnings = pair.syncer.events("primary-endpoints-outdated")?;
+        ensure!(warnings.len() == old + 1, "{}", pair.syncer.log()?);
     }
     Ok(())
 }
@@ -95,8 +118,9 @@ async fn a_watch_follows_members_that_replace_the_configured_ones() -> Result<()
 /// If grpc-proxy has no URL to advertise, it returns the cluster's own member list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_does_not_bypass_a_proxy_that_is_down() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).start();
-    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    /// Longer than two polls of the member list. Nothing must happen meanwhile.
+    const POLLS: Duration = Duration::from_secs(5);
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let proxy = GrpcProxy::start(&primary, &["--advertise-client-url="]).await?;
     let listed = connect(&[&proxy.url]).await?.member_list().await?;
     assert_eq!(
@@ -111,6 +135,10 @@ async fn a_watch_does_not_bypass_a_proxy_that_is_down() -> Result<()> {
     primary.client().await?.put("after", "", None).await?;
     tokio::time::sleep(POLLS).await;
     assert_eq!(standby.client().await?.get("after", None).await?.count(), 0);
-    ensure!(!syncer.log()?.contains("is outdated"), "{}", syncer.log()?);
+    ensure!(
+        !syncer.has_logged("primary-endpoints-outdated")?,
+        "{}",
+        syncer.log()?
+    );
     Ok(())
 }

@@ -1,52 +1,79 @@
 //! Tests ordered writes through the standby's peer port, and the fallback to its client API.
 
-use std::time::Duration;
+use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
 use crate::harness::zookeeper::Relay;
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, assert_aligned, attach, attach_within, binary, cases,
-    command, report, seed, wait_in_sync,
+    Cluster, Link, Login, PATIENCE, Pair, Source, Syncer, Version, as_strs, assert_aligned, attach,
+    attach_within, binary, cases, clusters, command, eventually, http_get, report, seed,
 };
 
-const SOON: Duration = Duration::from_secs(60);
 const BURST: usize = 600;
+/// A few slow writes, as during an election, can raise the estimated duration of a backlog above
+/// any ordinary limit. The backlog is then merged, and keys get lower mod revisions than they have
+/// on the primary.
+const NEVER_MERGE: &str = "--exact-replay-max=24h";
 
 fn proposed(status: &Value) -> u64 {
     status["ordered_writes"]["proposed"].as_u64().unwrap_or(0)
 }
 
-/// Builds a backlog, so that transactions are chained however fast the machine is.
-async fn backlog(primary: &Cluster, syncer: &mut Syncer) -> Result<i64> {
-    syncer.pause()?;
-    let last = burst(&primary.client().await?, BURST).await?;
-    syncer.resume()?;
-    Ok(last)
+/// The number of gRPC requests of one method in the metrics of an etcd member.
+pub(super) fn requests_started(metrics: &str, method: &str) -> Result<f64> {
+    let name = format!("grpc_server_started_total{{grpc_method=\"{method}\"");
+    let line = metrics.lines().find(|line| line.starts_with(&name));
+    let count = line.and_then(|line| line.rsplit(' ').next());
+    Ok(count
+        .with_context(|| format!("no count of {method} requests"))?
+        .parse()?)
 }
 
-async fn assert_same_history(primary: &Cluster, standby: &Cluster, from: i64) -> Result<()> {
-    let (one, other) = (primary.client().await?, standby.client().await?);
-    let last = burst(&one, 2).await?;
-    Box::pin(assert_aligned(primary, standby)).await?;
-    let wanted = events(&one, from, last).await?;
-    ensure!(wanted.is_some() && events(&other, from, last).await? == wanted);
+/// Builds a backlog, so that transactions are chained however fast the machine is.
+async fn backlog(pair: &mut Pair) -> Result<()> {
+    pair.syncer.pause()?;
+    burst(&pair.primary.client().await?, BURST).await?;
+    pair.syncer.resume()
+}
+
+/// Builds a backlog, and holds a proposal of it in the link to the standby's leader. Returns
+/// without one if the instance has meanwhile fallen back to the client API and caught up.
+async fn hold_proposal(pair: &mut Pair, link: &Link) -> Result<()> {
+    // More than a TLS handshake and the search for the leader, and less than the proposals.
+    link.pause_after(16 << 10);
+    backlog(pair).await?;
+    tokio::select! {
+        paused = link.wait_paused() => paused,
+        status = Box::pin(pair.wait_in_sync()) => status.map(drop),
+    }
+}
+
+async fn assert_same_history(pair: &Pair, from: i64) -> Result<()> {
+    let (primary, standby) = (pair.primary.client().await?, pair.standby.client().await?);
+    let last = burst(&primary, 2).await?;
+    let aligned = Box::pin(assert_aligned(&pair.primary, &pair.standby)).await;
+    aligned.with_context(|| pair.syncer.log().unwrap_or_default())?;
+    let expected = events(&primary, from, last).await?;
+    ensure!(expected.is_some() && events(&standby, from, last).await? == expected);
     Ok(())
 }
 
-/// Builds backlogs until one is written through the peer port.
-async fn wait_proposals(primary: &Cluster, syncer: &mut Syncer) -> Result<()> {
-    let before = proposed(&syncer.status().await?);
-    for _ in 0..10 {
-        backlog(primary, syncer).await?;
-        let status = wait_in_sync(syncer, primary).await?;
+/// Builds backlogs until one is written through the peer port. Returns the status after it.
+async fn wait_proposals(pair: &mut Pair) -> Result<Value> {
+    let before = proposed(&pair.syncer.status().await?);
+    let deadline = Instant::now() + PATIENCE;
+    while Instant::now() < deadline {
+        backlog(pair).await?;
+        let status = pair.wait_in_sync().await?;
         if proposed(&status) > before && status["ordered_writes"]["fallback"].is_null() {
-            return Ok(());
+            return Ok(status);
         }
     }
-    anyhow::bail!("nothing is proposed: {}", syncer.log()?)
+    bail!("nothing is proposed: {}", pair.syncer.log()?)
 }
 
 async fn status_text(syncer: &Syncer) -> Result<String> {
@@ -67,77 +94,109 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         (Version::V3_7, Login::Certificates),
     ]) {
         let cluster = |members| Cluster::builder(*version).members(members).secured(*login);
-        let (primary, mut standby) = tokio::try_join!(cluster(1).start(), cluster(3).start())?;
+        let (primary, mut standby) = clusters(cluster(1), cluster(3)).await?;
         let first = burst(&primary.client().await?, 2).await?;
         seed(&primary, &mut standby, &[]).await?;
+        // A relay refuses connections, and the link in front of it delays them.
         let targets = standby.peer_urls().into_iter();
         let targets = Vec::from_iter(targets.map(|url| url.replace("https://", "")));
-        let relays =
-            futures_util::future::try_join_all(targets.iter().map(|to| Relay::to(to))).await?;
-        let urls = Vec::from_iter(relays.iter().map(|it| format!("https://{}", it.address)));
-        let builder = Syncer::builder(&primary, &standby)?.args(["--lock-ttl=1m"]);
-        let builder = builder.args(standby.ordered_args_via(&urls)?);
-        let (mut syncer, _) = Box::pin(attach_within(&primary, builder, SOON)).await?;
-        wait_proposals(&primary, &mut syncer).await?;
-        ensure!(status_text(&syncer).await?.contains("with ordered writes"));
-
-        let before = syncer.log()?.matches("falling back").count();
-        relays.iter().for_each(|relay| relay.redirect_to(None));
-        backlog(&primary, &mut syncer).await?;
-        wait_in_sync(&mut syncer, &primary).await?;
-        ensure!(syncer.metric("etcd_syncer_ordered_writes_fallback").await? == 1.0);
-        ensure!(
-            status_text(&syncer)
-                .await?
-                .contains("fell back to the client API")
+        let relays = try_join_all(targets.iter().map(|to| Relay::to(to))).await?;
+        let urls = Vec::from_iter(
+            relays
+                .iter()
+                .map(|relay| format!("https://{}", relay.address)),
         );
-        ensure!(syncer.log()?.matches("falling back").count() == before + 1);
+        let links = try_join_all(urls.iter().map(|url| Link::to(url))).await?;
+        let urls = Vec::from_iter(links.iter().map(|link| link.url.clone()));
+        let builder = Syncer::builder(&primary, &standby)?.args(["--lock-ttl=10m", NEVER_MERGE]);
+        let builder = builder.args(standby.ordered_args_via(&urls)?);
+        let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
+        let mut pair = Pair {
+            syncer,
+            primary,
+            standby,
+        };
+        let status = wait_proposals(&mut pair).await?;
+        let text = status_text(&pair.syncer).await?;
+        ensure!(
+            text.contains("ordered writes") && !text.contains("--standby-peer-urls"),
+            "{text}"
+        );
+
+        let before = status["ordered_writes"]["fallbacks"]
+            .as_u64()
+            .context("no count")?;
+        relays.iter().for_each(|relay| relay.redirect_to(None));
+        backlog(&mut pair).await?;
+        let status = pair.wait_in_sync().await?;
+        ensure!(
+            status["ordered_writes"]["fallbacks"] == before + 1,
+            "{status}"
+        );
+        ensure!(
+            pair.syncer
+                .metric("etcd_syncer_ordered_writes_fallback")
+                .await?
+                == 1.0
+        );
+        let logged = pair.syncer.events("ordered-writes-fallback")?;
+        ensure!(logged.len() as u64 == before + 1, "{logged:#?}");
+        eventually("`status` prints the reason", PATIENCE, async || {
+            let text = status_text(&pair.syncer).await?;
+            ensure!(text.contains("--standby-peer-urls"), "{text}");
+            Ok(())
+        })
+        .await?;
         for (relay, target) in relays.iter().zip(&targets) {
             relay.redirect_to(Some(target));
         }
         let has_resumed = |status: &Value| status["ordered_writes"]["fallback"].is_null();
-        syncer.wait_status("a retry", SOON, has_resumed).await?;
+        pair.syncer
+            .wait_status("a retry", PATIENCE, has_resumed)
+            .await?;
 
-        let next = (standby.leader().await? + 1) % 3;
-        backlog(&primary, &mut syncer).await?;
-        standby.move_leader(next).await?;
-        wait_proposals(&primary, &mut syncer).await?;
-        backlog(&primary, &mut syncer).await?;
-        standby.kill(next)?;
-        wait_proposals(&primary, &mut syncer).await?;
-        standby.restart(next).await?;
-        assert_same_history(&primary, &standby, first + 1).await?;
+        let leader = pair.standby.leader().await?;
+        hold_proposal(&mut pair, &links[leader]).await?;
+        pair.standby.move_leader((leader + 1) % 3).await?;
+        links[leader].resume();
+        wait_proposals(&mut pair).await?;
+
+        let leader = pair.standby.leader().await?;
+        hold_proposal(&mut pair, &links[leader]).await?;
+        pair.standby.kill(leader)?;
+        links[leader].resume();
+        wait_proposals(&mut pair).await?;
+        pair.standby.restart(leader).await?;
+        assert_same_history(&pair, first + 1).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> Result<()> {
-    let (mut primary, standby, mut syncer) =
+    let (primary, standby, syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_7, true)).await?;
-    burst(&primary.client().await?, 2_000).await?;
-    let args = standby.ordered_args()?;
-    syncer.respawn_with(&args)?;
-    let status = wait_in_sync(&mut syncer, &primary).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    burst(&pair.primary.client().await?, 2_000).await?;
+    let args = pair.standby.ordered_args()?;
+    pair.syncer.respawn_with([args[0].as_str(), NEVER_MERGE])?;
+    let status = pair.wait_in_sync().await?;
     ensure!(
-        syncer.installations()?.len() == 1 && proposed(&status) > 1_000,
+        pair.syncer.installations()?.len() == 1 && proposed(&status) > 1_000,
         "{status}"
     );
-    assert_same_history(&primary, &standby, 2).await?;
-    primary.kill(0)?;
+    assert_same_history(&pair, 2).await?;
+    pair.primary.kill(0)?;
     let requests = async || {
-        let address = standby.client_address(0)?;
-        let metrics = crate::harness::http_get(&address, "/metrics").await?.body;
-        let is_txn =
-            |line: &&str| line.starts_with("grpc_server_started_total{grpc_method=\"Txn\"");
-        let count = metrics
-            .lines()
-            .find(is_txn)
-            .and_then(|line| line.rsplit(' ').next());
-        anyhow::Ok(count.context("no count of transactions")?.parse::<f64>()?)
+        let metrics = http_get(&pair.standby.client_address(0)?, "/metrics").await?;
+        requests_started(&metrics.body, "Txn")
     };
     let before = requests().await?;
-    let done = report("promote", &standby, &["--yes", &args[0]]).await?;
+    let done = report("promote", &pair.standby, &["--yes", &args[0]]).await?;
     let raised = done["told_up_to"].as_i64().zip(done["revision"].as_i64());
     ensure!(
         raised.is_some_and(|(to, from)| to >= from + 5_000),
@@ -150,33 +209,35 @@ async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_watch_source_uses_the_peer_port() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_5).start();
-    let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
-    let first = burst(&primary.client().await?, 2).await?;
-    seed(&primary, &mut standby, &["--source=watch"]).await?;
-    let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch);
-    let builder = builder.args(standby.ordered_args()?);
-    let (mut syncer, _) = Box::pin(attach_within(&primary, builder, SOON)).await?;
-    wait_proposals(&primary, &mut syncer).await?;
-    assert_same_history(&primary, &standby, first + 1).await
+    let pair = Pair::builder(Version::V3_5, Version::V3_5).source(Source::Watch);
+    let pair = pair.key("k/first", "").seeded().ordered();
+    let mut pair = pair.args([NEVER_MERGE]).start().await?;
+    wait_proposals(&mut pair).await?;
+    assert_same_history(&pair, 3).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_proposed_to_a_primary_passed_as_standby_peer_url() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_5).start();
-    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let mut syncer = attach(&primary, &standby, &[&primary.ordered_args()?[0]]).await?;
-    let reason = format!("belongs to cluster {:x}", primary.cluster_id().await?);
-    let names_it = |status: &Value| {
+    let (primary, standby) = clusters(Version::V3_5, Version::V3_5).await?;
+    let syncer = attach(&primary, &standby, &as_strs(&primary.ordered_args()?)).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    let id = format!("{:x}", pair.primary.cluster_id().await?);
+    let has_id = |status: &Value| {
         status["ordered_writes"]["fallback"]
             .to_string()
-            .contains(&reason)
+            .contains(&id)
     };
-    syncer.wait_status("the reason", SOON, names_it).await?;
-    let before = primary.status(0).await?.raft_index();
-    backlog(&primary, &mut syncer).await?;
-    let status = wait_in_sync(&mut syncer, &primary).await?;
-    let entries = primary.status(0).await?.raft_index() - before;
+    pair.syncer
+        .wait_status("the primary's cluster ID is reported", PATIENCE, has_id)
+        .await?;
+    let before = pair.primary.status(0).await?.raft_index();
+    backlog(&mut pair).await?;
+    let status = pair.wait_in_sync().await?;
+    let entries = pair.primary.status(0).await?.raft_index() - before;
     // The margin allows for other entries: a new cluster also logs its cluster version.
     ensure!(
         entries < BURST as u64 + 5 && proposed(&status) == 0,
@@ -189,19 +250,16 @@ async fn nothing_is_proposed_to_a_primary_passed_as_standby_peer_url() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
-    let (mut primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
-    let args = standby.ordered_args()?;
-    let args = Vec::from_iter(args.iter().map(String::as_str));
-    let mut syncer = attach(&primary, &standby, &args).await?;
-    let last = burst(&primary.client().await?, 50).await?;
-    wait_in_sync(&mut syncer, &primary).await?;
-    primary.kill(0)?;
-    let done = command(
-        "promote",
-        &standby,
-        &[&args[..], &["--yes", "--json"]].concat(),
-    )
-    .await?;
+    let mut pair = Pair::builder(cluster(), cluster())
+        .ordered()
+        .start()
+        .await?;
+    let last = burst(&pair.primary.client().await?, 50).await?;
+    pair.wait_in_sync().await?;
+    pair.primary.kill(0)?;
+    let ordered = pair.standby.ordered_args()?;
+    let args = [as_strs(&ordered), vec!["--yes", "--json"]].concat();
+    let done = command("promote", &pair.standby, &args).await?;
     let printed = String::from_utf8_lossy(&done.stderr);
     ensure!(
         done.status.success() && !printed.contains("not apply"),

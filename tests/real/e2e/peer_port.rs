@@ -3,33 +3,28 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::harness::{
-    Cluster, Syncer, Version, attach, attach_within, eventually, http_get, wait_phase,
+    PATIENCE, Pair, Syncer, Version, attach_within, clusters, eventually, http_get, wait_phase,
     wait_same_keys_and_values,
 };
-
-const SOON: Duration = Duration::from_secs(30);
 
 /// etcd raises the cluster version only when every member, including learners, reports the new
 /// version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primary_upgrade_completes_while_the_standby_is_down() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_5).start().await?;
-    let mut standby = Cluster::builder(Version::V3_6).start().await?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    standby.kill(0)?;
+    let mut pair = Pair::start(Version::V3_5, Version::V3_6).await?;
+    pair.standby.kill(0)?;
     // Restart the instance: one that is already replicating keeps its peer port open anyway.
-    syncer.respawn()?;
-    wait_phase(&mut syncer, "contacting").await?;
-    primary.restart_as(0, Version::V3_6).await?;
-    let address = primary.client_endpoints()[0].replace("http://", "");
-    eventually("the cluster runs 3.6", SOON, async || {
+    pair.syncer.respawn()?;
+    wait_phase(&mut pair.syncer, "contacting").await?;
+    pair.primary.restart_as(0, Version::V3_6).await?;
+    let address = pair.primary.client_endpoints()[0].replace("http://", "");
+    eventually("the cluster runs 3.6", PATIENCE, async || {
         let response = http_get(&address, "/version").await?;
         ensure!(
             response.body.contains(r#""etcdcluster":"3.6.0""#),
@@ -38,30 +33,30 @@ async fn primary_upgrade_completes_while_the_standby_is_down() -> Result<()> {
         Ok(())
     })
     .await?;
-    standby.restart(0).await?;
-    primary.client().await?.put("a", "b", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await
+    pair.standby.restart(0).await?;
+    pair.primary.client().await?.put("a", "b", None).await?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await
 }
 
-/// Proxies connections to `to`. Once `forgets` is set, drops the responses on existing connections;
-/// new connections work.
-async fn carry(listener: TcpListener, to: String, forgets: Arc<AtomicBool>) -> Result<()> {
+/// Proxies connections to `to`. Once `is_dropping` is set, drops the responses on existing
+/// connections; new connections work.
+async fn proxy(listener: TcpListener, to: String, is_dropping: Arc<AtomicBool>) -> Result<()> {
     loop {
         let (member, _) = listener.accept().await?;
-        let Ok(program) = TcpStream::connect(&to).await else {
+        let Ok(instance) = TcpStream::connect(&to).await else {
             continue;
         };
-        let is_new = forgets.load(Ordering::Relaxed);
+        let is_new = is_dropping.load(Ordering::Relaxed);
         let (from_member, to_member) = member.into_split();
-        let (from_program, to_program) = program.into_split();
+        let (from_instance, to_instance) = instance.into_split();
         let never = Arc::<AtomicBool>::default();
         let back = if is_new {
             Arc::clone(&never)
         } else {
-            Arc::clone(&forgets)
+            Arc::clone(&is_dropping)
         };
-        tokio::spawn(pump(from_member, to_program, never));
-        tokio::spawn(pump(from_program, to_member, back));
+        tokio::spawn(pump(from_member, to_instance, never));
+        tokio::spawn(pump(from_instance, to_member, back));
     }
 }
 
@@ -90,33 +85,24 @@ async fn pump(
 /// Simulates a restarted firewall, which drops what etcd-syncer sends on existing connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).start().await?;
-    let standby = Cluster::builder(Version::V3_6).start().await?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let proxy = format!("http://{}", listener.local_addr()?);
-    let builder = Syncer::builder(&primary, &standby)?.advertise(proxy);
-    let forgets = Arc::<AtomicBool>::default();
+    let proxy_url = format!("http://{}", listener.local_addr()?);
+    let builder = Syncer::builder(&primary, &standby)?.advertise(proxy_url);
+    let is_dropping = Arc::<AtomicBool>::default();
     let to = builder.listen_url().replace("http://", "");
-    tokio::spawn(carry(listener, to, Arc::clone(&forgets)));
-    let (syncer, _) = attach_within(&primary, builder, SOON).await?;
+    tokio::spawn(proxy(listener, to, Arc::clone(&is_dropping)));
+    let (syncer, _) = attach_within(&primary, builder, PATIENCE).await?;
     primary.client().await?.put("first", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
-    forgets.store(true, Ordering::Relaxed);
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    is_dropping.store(true, Ordering::Relaxed);
     // More entries than a leader sends without an acknowledgement.
     let mut client = primary.client().await?;
     for number in 0..700 {
         client.put(format!("{number}"), "", None).await?;
     }
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
-    eventually("it is noticed", SOON, async || {
-        let log = syncer.log()?;
-        ensure!(
-            log.contains("is not receiving this learner's responses"),
-            "{log}"
-        );
-        Ok(())
-    })
-    .await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    syncer.wait_logged("acks-lost").await?;
     client.put("last", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await
 }

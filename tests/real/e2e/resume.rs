@@ -9,10 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, EventType, PutOptions, Txn, TxnOp, WatchOptions};
 
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
-    Cluster, Login, Version, assert_same_keys_and_values, attach, cases, wait_same_keys_and_values,
-};
+use super::snapshot_install::{stop, stop_and_compare};
+use crate::harness::{Cluster, Login, PATIENCE, Pair, Version, cases};
 
 /// How many times the instance is killed, unless `ETCD_SYNCER_TEST_KILLS` is set.
 const KILLS: usize = 8;
@@ -21,11 +19,11 @@ const CLIENTS: usize = 4;
 
 /// Sends puts, deletes, range deletes, transactions and leased puts. Each request has a unique
 /// value.
-async fn work(mut client: Client, number: usize, stop: Arc<AtomicBool>) -> Result<usize> {
+async fn work(mut client: Client, number: usize, is_done: Arc<AtomicBool>) -> Result<usize> {
     let mut rng = fastrand::Rng::with_seed(number as u64);
     let mut done = 0;
     let lease = client.lease_grant(3600, None).await?.id();
-    while !stop.load(Ordering::Relaxed) {
+    while !is_done.load(Ordering::Relaxed) {
         let mut key = || format!("k/{:03}", rng.usize(..KEYS));
         let (one, two) = (key(), key());
         let value = format!("{number}-{done}");
@@ -51,6 +49,8 @@ async fn work(mut client: Client, number: usize, stop: Arc<AtomicBool>) -> Resul
             }
         }
         done += 1;
+        // Limits the backlog that builds up while the instance is down.
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok(done)
 }
@@ -69,7 +69,7 @@ async fn histories(cluster: &Cluster) -> Result<Histories> {
     let mut stream = client.watch("k", Some(options)).await?;
     let mut histories = Histories::new();
     loop {
-        let response = tokio::time::timeout(Duration::from_secs(20), stream.message()).await??;
+        let response = tokio::time::timeout(PATIENCE, stream.message()).await??;
         let response = response.context("the watch ended")?;
         ensure!(!response.canceled(), "the history was compacted");
         for event in response.events() {
@@ -92,75 +92,68 @@ async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
     println!("{from:?} -> {to:?}: seed {seed}, {kills} kills");
     let mut rng = fastrand::Rng::with_seed(seed);
     // The primary keeps its whole log, so no restart needs a snapshot, however long it takes.
-    let primary = Cluster::builder(from)
-        .secured(Login::Certificates)
-        .snapshot_count(1_000_000)
-        .start()
-        .await?;
-    let standby = Cluster::builder(to)
-        .secured(Login::Certificates)
-        .start()
-        .await?;
+    let cluster = |version| Cluster::builder(version).secured(Login::Certificates);
+    let primary = cluster(from).snapshot_count(1_000_000);
     let directory = tempfile::tempdir()?;
-    let dump = directory.path().join("state");
-    let file = dump.to_str().context("a path")?;
-    let mut syncer = attach(
-        &primary,
-        &standby,
-        &["--history", "keep", "--dump-state", file],
-    )
-    .await?;
-    let stop = Arc::new(AtomicBool::new(false));
+    let dump = directory.path().join("state").display().to_string();
+    let args = [
+        "--history=keep",
+        "--exact-replay-max=24h",
+        "--dump-state",
+        &dump,
+    ];
+    let mut pair = Pair::builder(primary, cluster(to))
+        .args(args)
+        .start()
+        .await?;
+    let is_done = Arc::new(AtomicBool::new(false));
     let mut working = Vec::new();
     for number in 0..CLIENTS {
         working.push(tokio::spawn(work(
-            primary.client().await?,
+            pair.primary.client().await?,
             number,
-            Arc::clone(&stop),
+            Arc::clone(&is_done),
         )));
     }
     for kill in 0..kills {
+        // Randomises the moment of the kill.
         tokio::time::sleep(Duration::from_millis(rng.u64(50..1500))).await;
         if kill % 4 == 3 {
-            syncer.terminate()?;
-            let code = syncer.wait_exit(Duration::from_secs(15)).await?;
-            ensure!(code == Some(0), "{code:?}: {}", syncer.log()?);
+            // A process that has not installed its signal handlers yet cannot exit cleanly.
+            pair.syncer
+                .wait_status("the instance has started", PATIENCE, |_| true)
+                .await?;
+            stop(&mut pair.syncer).await?;
         } else {
-            syncer.kill()?;
+            pair.syncer.kill()?;
         }
-        syncer.respawn()?;
+        pair.syncer.respawn()?;
     }
-    stop.store(true, Ordering::Relaxed);
+    is_done.store(true, Ordering::Relaxed);
     let mut done = 0;
     for worker in working {
         done += worker.await??;
     }
     println!("{from:?} -> {to:?}: {done} operations");
-    let same = wait_same_keys_and_values(&primary, &standby, Duration::from_secs(60)).await;
-    same.with_context(|| syncer.log().unwrap_or_default())?;
-    let (revision, _) = crate::harness::read_keys(&primary.client().await?).await?;
-    syncer
-        .wait_status("the last revision", Duration::from_secs(20), |status| {
-            status["revision"]["primary"].as_i64() == Some(revision)
-        })
-        .await?;
-    syncer.terminate()?;
-    let code = syncer.wait_exit(Duration::from_secs(15)).await?;
-    ensure!(code == Some(0), "{code:?}: {}", syncer.log()?);
-    assert_same_keys_and_values(&primary, &standby).await?;
-    assert_same_state(&Dump::read(&dump)?, &primary).await?;
-    let (there, here) = (histories(&primary).await?, histories(&standby).await?);
-    for (key, events) in &there {
-        let ours = here.get(key).map(Vec::as_slice).unwrap_or_default();
+    stop_and_compare(&mut pair, &dump).await?;
+    let (expected, actual) = (
+        histories(&pair.primary).await?,
+        histories(&pair.standby).await?,
+    );
+    for (key, events) in &expected {
+        let replicated = actual.get(key).map(Vec::as_slice).unwrap_or_default();
         ensure!(
-            ours == events,
-            "{}: not each state once",
+            replicated == events,
+            "{}: a change was lost or repeated",
             String::from_utf8_lossy(key)
         );
     }
-    ensure!(there.len() == here.len(), "keys that the primary never had");
-    let log = syncer.log()?;
-    ensure!(log.contains("resuming from the checkpoint"), "{log}");
+    ensure!(expected.len() == actual.len(), "the standby had extra keys");
+    ensure!(
+        pair.syncer.has_logged("resuming")?,
+        "{}",
+        pair.syncer.log()?
+    );
     Ok(())
 }
 

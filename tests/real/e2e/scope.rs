@@ -2,7 +2,6 @@
 //! too: replicating from the log, installing snapshots, and rebuilding after damage to the ledger.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{
@@ -11,10 +10,11 @@ use etcd_client::{
 };
 use serde_json::Value;
 
+use super::snapshot_install::stop;
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
-    Cluster, ClusterBuilder, Keys, Stored, Syncer, Version, Workload, attach, binary, cases,
-    eventually, read_keys,
+    Cluster, Keys, META_PREFIX, PATIENCE, Pair, Stored, Syncer, Version, Workload, assert_wording,
+    attach, binary, cases, clusters, eventually, read_keys, wait_phase,
 };
 
 const SCOPE: [&str; 4] = [
@@ -24,7 +24,7 @@ const SCOPE: [&str; 4] = [
     "--rewrite-prefix=work/05/=five/",
 ];
 /// Keys of the standby that are outside the stream's scope, most of them adjacent to its prefixes.
-const STRANGERS: [&str; 9] = [
+const FOREIGN_KEYS: [&str; 9] = [
     "apart/1",
     "aside.",
     "aside/x/1",
@@ -35,7 +35,6 @@ const STRANGERS: [&str; 9] = [
     "work/00/00000",
     "zzz",
 ];
-const META: &[u8] = b"-etcd-syncer-meta-/";
 
 /// Maps a primary key to its standby key, or to `None` if it is out of scope. An independent
 /// implementation of `SCOPE`.
@@ -59,20 +58,20 @@ async fn expected(primary: &Cluster) -> Result<(i64, Values)> {
 }
 
 /// Puts the keys that the stream must never modify, and returns their state.
-async fn put_strangers(standby: &Cluster) -> Result<Keys> {
+async fn put_foreign_keys(standby: &Cluster) -> Result<Keys> {
     let mut client = standby.client().await?;
-    for key in STRANGERS {
-        client.put(key, "theirs", None).await?;
+    for key in FOREIGN_KEYS {
+        client.put(key, "foreign", None).await?;
     }
     Ok(read_keys(&client).await?.1)
 }
 
-/// Asserts that the standby contains exactly the keys in scope and the unmodified `strangers`.
-async fn assert_follows(primary: &Cluster, standby: &Cluster, strangers: &Keys) -> Result<i64> {
+/// Asserts that the standby contains exactly the keys in scope and the unmodified `foreign`.
+async fn assert_replicated(primary: &Cluster, standby: &Cluster, foreign: &Keys) -> Result<i64> {
     let (revision, expected) = expected(primary).await?;
     let (_, mut keys) = read_keys(&standby.client().await?).await?;
-    keys.retain(|key, _| !key.starts_with(META));
-    for (key, before) in strangers {
+    keys.retain(|key, _| !key.starts_with(META_PREFIX));
+    for (key, before) in foreign {
         let now = keys.remove(key);
         ensure!(
             now.as_ref() == Some(before),
@@ -161,32 +160,20 @@ async fn outside(mut client: Client, seed: u64, operations: usize) -> Result<()>
 }
 
 /// Waits until the standby has caught up, even though the last entry is out of scope.
-async fn settle(
-    primary: &Cluster,
-    standby: &Cluster,
-    strangers: &Keys,
-    syncer: &mut Syncer,
-) -> Result<Value> {
-    primary.client().await?.put("last", "", None).await?;
-    let follows = eventually("the standby follows", Duration::from_secs(60), async || {
-        assert_follows(primary, standby, strangers).await
+async fn settle(pair: &mut Pair, foreign: &Keys) -> Result<Value> {
+    pair.primary.client().await?.put("last", "", None).await?;
+    let replicated = eventually("the keys in scope are replicated", PATIENCE, async || {
+        assert_replicated(&pair.primary, &pair.standby, foreign).await
     });
-    let revision = follows
+    let revision = replicated
         .await
-        .with_context(|| syncer.log().unwrap_or_default())?;
-    syncer
-        .wait_status("the last revision", Duration::from_secs(20), |status| {
+        .with_context(|| pair.syncer.log().unwrap_or_default())?;
+    pair.syncer
+        .wait_status("the last revision", PATIENCE, |status| {
             status["revision"]["primary"].as_i64() == Some(revision)
                 && status["lag"]["entries"] == 0
         })
         .await
-}
-
-async fn stop(syncer: &mut Syncer) -> Result<()> {
-    syncer.terminate()?;
-    let code = syncer.wait_exit(Duration::from_secs(15)).await?;
-    ensure!(code == Some(0), "{code:?}: {}", syncer.log()?);
-    Ok(())
 }
 
 fn args(file: &str) -> Vec<&str> {
@@ -195,7 +182,7 @@ fn args(file: &str) -> Vec<&str> {
 }
 
 /// Deletes a record of the ledger, so that the next installation must read the standby's keys.
-async fn spoil_ledger(standby: &Cluster) -> Result<()> {
+async fn damage_ledger(standby: &Cluster) -> Result<()> {
     let mut client = standby.client().await?;
     let prefix = "-etcd-syncer-meta-/test/ledger/journal/";
     let options = GetOptions::new().with_prefix().with_limit(1);
@@ -212,22 +199,22 @@ async fn new_leader(primary: &mut Cluster) -> Result<()> {
     primary.restart(0).await
 }
 
-async fn pair(from: ClusterBuilder, to: Version) -> Result<(Cluster, Cluster)> {
-    let standby = Cluster::builder(to);
-    tokio::try_join!(from.start(), standby.start())
-}
-
 async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
     println!("{from:?} -> {to:?}: seed {seed}");
     let from = Cluster::builder(from).snapshot_count(1_000_000);
-    let (mut primary, standby) = pair(from, to).await?;
-    let strangers = put_strangers(&standby).await?;
+    let (primary, standby) = clusters(from, to).await?;
+    let foreign = put_foreign_keys(&standby).await?;
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let args = args(dump.to_str().context("a path")?);
-    let mut syncer = attach(&primary, &standby, &args).await?;
-    work(&primary, seed, 1_000).await?;
-    let status = settle(&primary, &standby, &strangers, &mut syncer).await?;
+    let syncer = attach(&primary, &standby, &args).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    work(&pair.primary, seed, 1_000).await?;
+    let status = settle(&mut pair, &foreign).await?;
     ensure!(
         status["scope"].as_str()
             == Some(
@@ -236,39 +223,33 @@ async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
             ),
         "{status}"
     );
-    stop(&mut syncer).await?;
+    stop(&mut pair.syncer).await?;
     // The primary state covers all keys of the primary, not only those in scope.
-    assert_same_state(&Dump::read(&dump)?, &primary).await?;
+    assert_same_state(&Dump::read(&dump)?, &pair.primary).await?;
 
-    work(&primary, seed + 1, 300).await?;
-    syncer.respawn()?;
-    settle(&primary, &standby, &strangers, &mut syncer).await?;
-    stop(&mut syncer).await?;
-    assert_same_state(&Dump::read(&dump)?, &primary).await?;
+    work(&pair.primary, seed + 1, 300).await?;
+    pair.syncer.respawn()?;
+    settle(&mut pair, &foreign).await?;
+    stop(&mut pair.syncer).await?;
+    assert_same_state(&Dump::read(&dump)?, &pair.primary).await?;
 
     // The keys in scope are deleted from the standby, and rebuilt from the first entry of the log.
-    spoil_ledger(&standby).await?;
-    let mut client = standby.client().await?;
+    damage_ledger(&pair.standby).await?;
+    let mut client = pair.standby.client().await?;
     for key in ["aside/none", "copy/none", "five/"] {
-        client.put(key, "of nobody", None).await?;
+        client.put(key, "stray", None).await?;
     }
-    syncer.respawn()?;
-    syncer
-        .wait_status(
-            "the need of a snapshot",
-            Duration::from_secs(10),
-            |status| status["phase"] == "installing",
-        )
-        .await?;
-    new_leader(&mut primary).await?;
-    settle(&primary, &standby, &strangers, &mut syncer).await?;
+    pair.syncer.respawn()?;
+    wait_phase(&mut pair.syncer, "installing").await?;
+    new_leader(&mut pair.primary).await?;
+    settle(&mut pair, &foreign).await?;
     ensure!(
-        syncer.log()?.contains("its log from the first entry"),
+        pair.syncer.has_logged("log-from-first-entry")?,
         "{}",
-        syncer.log()?
+        pair.syncer.log()?
     );
-    stop(&mut syncer).await?;
-    assert_same_state(&Dump::read(&dump)?, &primary).await
+    stop(&mut pair.syncer).await?;
+    assert_same_state(&Dump::read(&dump)?, &pair.primary).await
 }
 
 async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
@@ -276,50 +257,53 @@ async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
     let from = Cluster::builder(from)
         .snapshot_count(100)
         .catch_up_entries(100);
-    let (mut primary, standby) = pair(from, to).await?;
-    let strangers = put_strangers(&standby).await?;
+    let (primary, standby) = clusters(from, to).await?;
+    let foreign = put_foreign_keys(&standby).await?;
     work(&primary, seed, 1_000).await?;
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let args = args(dump.to_str().context("a path")?);
-    let mut syncer = attach(&primary, &standby, &args).await?;
-    work(&primary, seed + 1, 500).await?;
-    let status = settle(&primary, &standby, &strangers, &mut syncer).await?;
-    let (_, named) = expected(&primary).await?;
+    let syncer = attach(&primary, &standby, &args).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    work(&pair.primary, seed + 1, 500).await?;
+    let status = settle(&mut pair, &foreign).await?;
+    let (_, named) = expected(&pair.primary).await?;
     ensure!(status["snapshot"]["stage"] == "done", "{status}");
     let puts = status["snapshot"]["puts"].as_u64().context("puts")?;
     let keys = status["snapshot"]["keys"].as_u64().context("keys")?;
-    ensure!(0 < puts && puts < keys, "{} named; {status}", named.len());
-    stop(&mut syncer).await?;
-    assert_same_state(&Dump::read(&dump)?, &primary).await?;
+    ensure!(
+        0 < puts && puts < keys,
+        "{} in scope; {status}",
+        named.len()
+    );
+    stop(&mut pair.syncer).await?;
+    assert_same_state(&Dump::read(&dump)?, &pair.primary).await?;
 
     // The standby's keys are mapped back to the primary's names for the comparison with the
     // snapshot.
-    spoil_ledger(&standby).await?;
-    let mut client = standby.client().await?;
+    damage_ledger(&pair.standby).await?;
+    let mut client = pair.standby.client().await?;
     for key in ["aside/none", "copy/none", "five/"] {
-        client.put(key, "of nobody", None).await?;
+        client.put(key, "stray", None).await?;
     }
-    syncer.respawn()?;
-    syncer
-        .wait_status(
-            "the need of a snapshot",
-            Duration::from_secs(10),
-            |status| status["phase"] == "installing",
-        )
-        .await?;
-    new_leader(&mut primary).await?;
-    work(&primary, seed + 2, 400).await?;
-    let status = settle(&primary, &standby, &strangers, &mut syncer).await?;
+    pair.syncer.respawn()?;
+    wait_phase(&mut pair.syncer, "installing").await?;
+    new_leader(&mut pair.primary).await?;
+    work(&pair.primary, seed + 2, 400).await?;
+    let status = settle(&mut pair, &foreign).await?;
     let same = status["snapshot"]["same_value"].as_u64();
-    ensure!(same > Some(0), "nothing was found to be there: {status}");
+    ensure!(same > Some(0), "no key was unchanged: {status}");
     ensure!(
-        syncer.log()?.contains("the ledger is damaged"),
+        pair.syncer.has_logged("ledger-damaged")?,
         "{}",
-        syncer.log()?
+        pair.syncer.log()?
     );
-    stop(&mut syncer).await?;
-    assert_same_state(&Dump::read(&dump)?, &primary).await
+    stop(&mut pair.syncer).await?;
+    assert_same_state(&Dump::read(&dump)?, &pair.primary).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -346,12 +330,13 @@ async fn keys_in_scope_are_installed_from_a_snapshot() -> Result<()> {
     Ok(())
 }
 
-async fn assert_ends(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<()> {
-    let ended = syncer.wait_exit(Duration::from_secs(20)).await?;
+/// Requires an exit with this error, whose text must contain each of `facts`.
+async fn assert_refused(syncer: &mut Syncer, code: i32, id: &str, facts: &[&str]) -> Result<()> {
+    syncer.wait_failure(code, id).await?;
     let log = syncer.log()?;
-    ensure!(ended == Some(code), "{ended:?} for {code}: {log}");
-    for word in words {
-        ensure!(log.contains(word), "no {word:?} in {log}");
+    let (_, error) = log.rsplit_once("\netcd-syncer: ").context("no error")?;
+    for fact in facts {
+        ensure!(error.contains(fact), "no {fact:?} in {error}");
     }
     Ok(())
 }
@@ -360,8 +345,8 @@ async fn assert_ends(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<(
 /// scope is refused without a write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
-    let (one, standby) = pair(Cluster::builder(Version::V3_7), Version::V3_6).await?;
-    let two = Cluster::builder(Version::V3_6).start().await?;
+    let two = Cluster::builder(Version::V3_6).start();
+    let ((one, standby), two) = tokio::try_join!(clusters(Version::V3_7, Version::V3_6), two)?;
     let mut first = attach(&one, &standby, &["--rewrite-prefix==one/"]).await?;
     let mut client = one.client().await?;
     client.put("k", "1", None).await?;
@@ -369,11 +354,13 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     let builder = builder.args(["--rewrite-prefix==one/x/"]);
     two.add_learner(&builder.peer_url()).await?;
     let mut second = builder.spawn()?;
-    let words = [
-        "overlaps stream \"test\" in the standby",
-        " del --prefix -- ",
-    ];
-    assert_ends(&mut second, 14, &words).await?;
+    assert_refused(
+        &mut second,
+        14,
+        "stream-overlaps",
+        &["\"test\"", " del --prefix -- "],
+    )
+    .await?;
     second.respawn_with(["--rewrite-prefix==two/"])?;
     let mut other = two.client().await?;
     other.put("k", "2", None).await?;
@@ -383,9 +370,9 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     client.put("k", "3", None).await?;
     let both = [("one/k", "3"), ("two/k", "2")].map(|(key, value)| (key.into(), value.into()));
     let both = Values::from(both);
-    eventually("both are there", Duration::from_secs(20), async || {
+    eventually("both keys are replicated", PATIENCE, async || {
         let (_, mut keys) = read_keys(&standby.client().await?).await?;
-        keys.retain(|key, _| !key.starts_with(META));
+        keys.retain(|key, _| !key.starts_with(META_PREFIX));
         let found: Values = keys
             .into_iter()
             .map(|(key, kept)| (key, kept.value))
@@ -399,26 +386,21 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     let (before, _) = read_keys(&standby.client().await?).await?;
     for (args, shown) in [
         (vec!["--rewrite-prefix==three/"], "=three/"),
-        (vec![], "is configured for every key"),
+        (vec![], "every key"),
         (
             vec!["--rewrite-prefix==one/", "--exclude-prefix=b"],
             "--exclude-prefix=b",
         ),
     ] {
         first.respawn_with(args)?;
-        let words = [
-            "has a different scope",
-            "--rewrite-prefix==one/",
-            shown,
-            "--stream",
-        ];
-        assert_ends(&mut first, 15, &words).await?;
+        let facts = ["--rewrite-prefix==one/", shown, "--stream"];
+        assert_refused(&mut first, 15, "scope-changed", &facts).await?;
         let (after, _) = read_keys(&standby.client().await?).await?;
         ensure!(before == after, "revision {before} became {after}");
     }
     first.respawn_with(["--rewrite-prefix==one/"])?;
     first
-        .wait_status("it goes on", Duration::from_secs(20), |status| {
+        .wait_status("replication resumes", PATIENCE, |status| {
             status["phase"] == "streaming"
         })
         .await?;
@@ -428,10 +410,12 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
 /// A `<` or `>` comparison of values can be evaluated only for keys in scope.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_comparison_out_of_scope_halts_and_reports_the_key() -> Result<()> {
-    let (primary, standby) = pair(Cluster::builder(Version::V3_7), Version::V3_7).await?;
     let args = ["--include-prefix=a/", "--rewrite-prefix=a/=c/"];
-    let mut syncer = attach(&primary, &standby, &args).await?;
-    let mut client = primary.client().await?;
+    let mut pair = Pair::builder(Version::V3_7, Version::V3_7)
+        .args(args)
+        .start()
+        .await?;
+    let mut client = pair.primary.client().await?;
     client.put("a/1", "m", None).await?;
     client.put("b", "m", None).await?;
     let compare = |key: &str, then: &str| {
@@ -440,24 +424,23 @@ async fn value_comparison_out_of_scope_halts_and_reports_the_key() -> Result<()>
         Txn::new().when([greater]).and_then([put])
     };
     client.txn(compare("a/1", "a/2")).await?;
-    let index = 1 + primary.status(0).await?.raft_index();
+    let index = 1 + pair.primary.status(0).await?.raft_index();
     client.txn(compare("b", "a/3")).await?;
-    let status = syncer
-        .wait_status("it halts", Duration::from_secs(20), |status| {
-            status["phase"] == "halted"
-        })
+    let status = pair
+        .syncer
+        .wait_status("a halt", PATIENCE, |status| status["phase"] == "halted")
         .await?;
     let reason = status["halted"]["reason"].as_str().context("a reason")?;
-    for words in [
-        &format!("entry {index} (txn)"),
-        "\"b\"",
-        "outside the stream's scope",
-    ] {
-        ensure!(reason.contains(words), "{reason}");
+    ensure!(status["halted"]["id"] == "value-out-of-scope", "{status}");
+    for fact in [&format!("entry {index} (txn)"), "\"b\""] {
+        ensure!(reason.contains(fact), "{reason}");
     }
     ensure!(status["halted"]["exit_code"] == 19, "{status}");
-    let (_, keys) = read_keys(&standby.client().await?).await?;
-    let found: Vec<_> = keys.keys().filter(|key| !key.starts_with(META)).collect();
+    let (_, keys) = read_keys(&pair.standby.client().await?).await?;
+    let found: Vec<_> = keys
+        .keys()
+        .filter(|key| !key.starts_with(META_PREFIX))
+        .collect();
     ensure!(found == [b"c/1", b"c/2"], "{found:?}");
     Ok(())
 }
@@ -471,20 +454,22 @@ async fn put(client: &Client, key: &str, lease: i64) -> Result<()> {
 /// Revoking a lease deletes its keys in scope, under their rewritten names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_revocation_deletes_only_keys_in_scope() -> Result<()> {
-    let (primary, standby) = pair(Cluster::builder(Version::V3_6), Version::V3_7).await?;
-    let _syncer = attach(&primary, &standby, &SCOPE).await?;
-    let (client, there) = (primary.client().await?, standby.client().await?);
+    let pair = Pair::builder(Version::V3_6, Version::V3_7)
+        .args(SCOPE)
+        .start()
+        .await?;
+    let (client, standby_client) = (pair.primary.client().await?, pair.standby.client().await?);
     let id = LeaseGrantOptions::new().with_id(7);
     client.lease_client().grant(600, Some(id)).await?;
     for key in ["work/1", "work/05/1", "aside/1", "aside/x/1", "apart/1"] {
         put(&client, key, 7).await?;
     }
     // A standby key that is out of scope, but has the name of a primary key that is in scope.
-    put(&there, "work/1", 0).await?;
-    let holds = async |expected: &[&str]| {
-        eventually("the keys in scope", Duration::from_secs(20), async || {
-            let (_, keys) = read_keys(&there).await?;
-            let keys = keys.iter().filter(|(key, _)| !key.starts_with(META));
+    put(&standby_client, "work/1", 0).await?;
+    let wait_keys = async |expected: &[&str]| {
+        eventually("the keys in scope", PATIENCE, async || {
+            let (_, keys) = read_keys(&standby_client).await?;
+            let keys = keys.iter().filter(|(key, _)| !key.starts_with(META_PREFIX));
             let keys: Vec<_> = keys.map(|(key, kv)| (key.as_slice(), kv.lease)).collect();
             let expected: Vec<_> = expected.iter().map(|key| (key.as_bytes(), 0)).collect();
             ensure!(keys == expected, "{keys:?}");
@@ -492,29 +477,33 @@ async fn lease_revocation_deletes_only_keys_in_scope() -> Result<()> {
         })
         .await
     };
-    holds(&["aside/1", "copy/1", "five/1", "work/1"]).await?;
+    wait_keys(&["aside/1", "copy/1", "five/1", "work/1"]).await?;
     client.lease_client().revoke(7).await?;
-    holds(&["work/1"]).await
+    wait_keys(&["work/1"]).await
 }
 
 /// The stream is in sync, but warns that no key is in scope, until one is written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
-    let (primary, standby) = pair(Cluster::builder(Version::V3_6), Version::V3_6).await?;
-    let mut client = primary.client().await?;
-    client.put("/registry/1", "", None).await?;
-    let urls = primary.endpoints();
-    let urls = format!("--primary-endpoints={urls}");
-    let syncer = attach(&primary, &standby, &["--include-prefix=/registry/*", &urls]).await?;
-    let soon = Duration::from_secs(20);
-    eventually("in sync, of nothing", soon, async || {
-        let response = syncer.get("/insync").await?;
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).key("/registry/1", "");
+    let pair = pair
+        .with_primary_endpoints()
+        .args(["--include-prefix=/registry/*"])
+        .start()
+        .await?;
+    let mut client = pair.primary.client().await?;
+    let warning = eventually("in sync without keys", PATIENCE, async || {
+        let keys = &pair.syncer.status().await?["scope_keys"];
+        ensure!(
+            *keys == serde_json::json!({"primary": 0, "standby": 0}),
+            "{keys}"
+        );
+        let response = pair.syncer.get("/insync").await?;
         ensure!(response.status == 200, "{response:?}");
-        ensure!(response.body.contains("no key is in scope"), "{response:?}");
-        Ok(())
-    })
-    .await?;
-    let address = format!("--listen-status={}", syncer.status_address());
+        Ok(response.body)
+    });
+    assert_wording("insync-empty-scope", &warning.await?);
+    let address = format!("--listen-status={}", pair.syncer.status_address());
     let mut status = tokio::process::Command::new(binary());
     let status = status.args(["status", &address]).output().await?;
     let printed = String::from_utf8_lossy(&status.stdout).replace("\n            ", " ");
@@ -527,18 +516,18 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
         "{printed}"
     );
     ensure!(!printed.contains("keep their watches"), "{printed}");
-    ensure!(syncer.log()?.contains("did you mean /registry/?"));
+    ensure!(pair.syncer.log()?.contains(" /registry/?"));
 
     client.put("/registry/*1", "", None).await?;
-    eventually("in sync, of a key", soon, async || {
-        let keys = &syncer.status().await?["scope_keys"];
+    eventually("in sync with one key", PATIENCE, async || {
+        let keys = &pair.syncer.status().await?["scope_keys"];
         ensure!(
             *keys == serde_json::json!({"primary": 1, "standby": 1}),
             "{keys}"
         );
-        let response = syncer.get("/insync").await?;
+        let response = pair.syncer.get("/insync").await?;
         ensure!(
-            response.status == 200 && !response.body.contains("no key"),
+            response.status == 200 && !response.body.contains("/registry/"),
             "{response:?}"
         );
         Ok(())

@@ -9,12 +9,13 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, PutOptions};
 use serde_json::Value;
 
-use super::users::{ALICE_WORD, ROOT_WORD, World, builder, client, cluster};
+use super::users::{ALICE_PASSWORD, AuthPair, ROOT_PASSWORD, builder, client, cluster};
 use crate::harness::{
-    self, Cluster, Keys, META_PREFIX, Stored, Version, Workload, attach, binary, cases, read_leases,
+    self, Cluster, Keys, META_PREFIX, Stored, Version, Workload, assert_fails, assert_wording,
+    attach, binary, cases, clusters, read_leases,
 };
 
-const ROOT: Option<(&str, &str)> = Some(("root", ROOT_WORD));
+const ROOT: Option<(&str, &str)> = Some(("root", ROOT_PASSWORD));
 /// How many earlier revisions are compared as well.
 const HISTORY: i64 = 5;
 
@@ -25,7 +26,7 @@ async fn seed(primary: &Cluster, file: &Path, args: &[&str]) -> Result<Output> {
         .arg(file)
         .args(["--primary-endpoints", &primary.endpoints()])
         .args(args)
-        .env("ETCD_SYNCER_PRIMARY_PASSWORD", ROOT_WORD);
+        .env("ETCD_SYNCER_PRIMARY_PASSWORD", ROOT_PASSWORD);
     Ok(seed.kill_on_drop(true).output().await?)
 }
 
@@ -34,10 +35,19 @@ fn report(output: &Output) -> Result<Value> {
     serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
 }
 
-fn refused(output: &Output, code: i32, words: &str) -> Result<()> {
+fn assert_refused(output: &Output, code: i32, fact: &str) -> Result<()> {
     let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(code), "{output:?}");
-    ensure!(printed.contains(words), "no {words:?} in {printed}");
+    ensure!(printed.contains(fact), "no {fact:?} in {printed}");
+    Ok(())
+}
+
+/// The remedy depends on where the database came from, so compare the error with a snapshot.
+fn assert_term_unknown(output: &Output, snapshot: &str) -> Result<()> {
+    assert_fails(output, 1, "term-unknown")?;
+    let printed = String::from_utf8_lossy(&output.stderr);
+    let (_, error) = printed.rsplit_once("etcd-syncer: ").context("no error")?;
+    assert_wording(snapshot, error);
     Ok(())
 }
 
@@ -89,7 +99,7 @@ async fn check(standby: &Cluster, file: &Path, revision: i64) -> Result<()> {
 }
 
 async fn seeded(from: Version, to: Version) -> Result<()> {
-    let (primary, mut standby) = tokio::try_join!(cluster(from), cluster(to))?;
+    let (primary, mut standby) = clusters(cluster(from), cluster(to)).await?;
     let builder = builder(&primary, &standby)?;
     primary.add_learner(&builder.peer_url()).await?;
     let id = format!("{:x}", primary.cluster_id().await?);
@@ -97,9 +107,9 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
     for line in [
         "role add app",
         "role grant-permission app readwrite key/ key0",
-        &format!("user add alice:{ALICE_WORD}"),
+        &format!("user add alice:{ALICE_PASSWORD}"),
         "user grant-role alice app",
-        &format!("user add root:{ROOT_WORD}"),
+        &format!("user add root:{ROOT_PASSWORD}"),
         "user grant-role root root",
         "auth enable",
     ] {
@@ -109,10 +119,10 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
 
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("seed.db");
-    let theirs = client(&primary, ROOT).await?;
+    let on_primary = client(&primary, ROOT).await?;
     let output = tokio::select! {
         output = seed(&primary, &file, &["--primary-user=root"]) => output?,
-        stopped = write(theirs.clone()) => bail!("writing ended: {stopped:?}"),
+        stopped = write(on_primary.clone()) => bail!("writing ended: {stopped:?}"),
     };
     let report = report(&output)?;
     let revision = report["revision"].as_i64().context("a revision")?;
@@ -120,32 +130,31 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
     check(&standby, &file, revision).await?;
 
     standby.restore(&file).await?;
-    let ours = standby.client().await?;
-    let response = ours.clone().get("-", None).await?;
-    let begins_at = response.header().context("a header")?.revision();
-    ensure!(begins_at == revision, "{begins_at} for {report}");
+    let on_standby = standby.client().await?;
+    let response = on_standby.clone().get("-", None).await?;
+    let restored = response.header().context("a header")?.revision();
+    ensure!(restored == revision, "{restored} for {report}");
     for revision in revision - HISTORY..=revision {
-        let (expected, found) = (keys(&theirs, revision), keys(&ours, revision));
+        let (expected, found) = (keys(&on_primary, revision), keys(&on_standby, revision));
         let (expected, found) = tokio::try_join!(expected, found)?;
         ensure!(!expected.is_empty() && expected == found, "at {revision}");
     }
-    let leases = read_leases(&ours).await?;
+    let leases = read_leases(&on_standby).await?;
     ensure!(leases.is_empty(), "{leases:?}");
 
     let syncer = builder.spawn()?;
-    let mut world = World::between(primary, standby, syncer).await?;
-    world.root = Some(ROOT_WORD.to_owned());
-    world.wait_users_equal("the stream goes on").await?;
-    world.assert_login("alice", ALICE_WORD, true).await?;
-    world
-        .etcdctl_all(&["role add late", "user grant-role alice late"])
+    let mut auth = AuthPair::between(primary, standby, syncer).await?;
+    auth.root = Some(ROOT_PASSWORD.to_owned());
+    auth.wait_users_equal("replication resumes").await?;
+    auth.assert_login("alice", ALICE_PASSWORD, true).await?;
+    auth.etcdctl_all(&["role add late", "user grant-role alice late"])
         .await?;
-    world.wait_users_equal("users change").await?;
-    let status = world.syncer.status().await?;
+    auth.wait_users_equal("users change").await?;
+    let status = auth.pair.syncer.status().await?;
     ensure!(status["revision"]["is_aligned"] == true, "{status}");
-    let installed = world.syncer.installations()?;
+    let installed = auth.pair.syncer.installations()?;
     ensure!(installed.is_empty(), "{installed:?}");
-    world.stop().await
+    auth.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,23 +183,27 @@ async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()
         let cluster = format!("{:x}", primary.cluster_id().await?);
         let file = directory.path().join(format!("{version}.db"));
         let from = ["--from", saved];
-        refused(&seed(&primary, &file, &from).await?, 64, "cluster_id")?;
+        assert_refused(
+            &seed(&primary, &file, &from).await?,
+            64,
+            "--primary-cluster-id",
+        )?;
         let from = [&from[..], &["--primary-cluster-id", &cluster]].concat();
         let output = seed(&primary, &file, &from).await?;
         if version == Version::V3_4 {
-            refused(&output, 1, "pass --primary-endpoints instead of --from")?;
+            assert_term_unknown(&output, "seed-old-etcd-from-file")?;
             ensure!(!file.exists());
             continue;
         }
         ensure!(report(&output)?["revision"] == 2, "{output:?}");
         let again = seed(&primary, &file, &from).await?;
-        refused(&again, 64, "overwrite it with --force")?;
+        assert_refused(&again, 64, "--force")?;
         let forced = [&from[..], &["--force"]].concat();
         report(&seed(&primary, &file, &forced).await?)?;
-        refused(
+        assert_refused(
             &seed(&primary, Path::new("/none/x"), &from).await?,
             1,
-            "cannot write /none/x",
+            "/none/x",
         )?;
     }
     Ok(())
@@ -199,13 +212,13 @@ async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()
 /// A client that acquired a lock before the seed must still hold it after a switchover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
-    let (primary, mut standby) = tokio::try_join!(cluster(Version::V3_5), cluster(Version::V3_6))?;
+    let (primary, mut standby) = clusters(Version::V3_5, Version::V3_6).await?;
     let mut client = primary.client().await?;
     Workload::new(3).operations(300).run(&primary).await?;
     let lease = client.lease_grant(600, None).await?.id();
     let options = PutOptions::new().with_lease(lease);
     let put = client.put("lock", "mine", Some(options)).await?;
-    let held = put.header().context("a header")?.revision();
+    let acquired = put.header().context("a header")?.revision();
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("seed.db");
     report(&seed(&primary, &file, &[]).await?)?;
@@ -221,7 +234,7 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
     let found = standby.client().await?.get("lock", None).await?;
     let lock = found.kvs().first().context("the lock is gone")?;
     let (created, attached) = (lock.create_revision(), lock.lease());
-    ensure!((created, attached) == (held, lease), "{lock:?}");
+    ensure!((created, attached) == (acquired, lease), "{lock:?}");
     Ok(())
 }
 
@@ -229,9 +242,9 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
 /// entry before it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> {
-    let primary = cluster(Version::V3_4).await?;
+    let primary = cluster(Version::V3_4).start().await?;
     primary.client().await?.put("a", "b", None).await?;
-    let root = format!("user add root:{ROOT_WORD}");
+    let root = format!("user add root:{ROOT_PASSWORD}");
     for line in [&root, "user grant-role root root", "auth enable"] {
         let args: Vec<&str> = line.split(' ').collect();
         primary.etcdctl(&args).await?;
@@ -239,7 +252,7 @@ async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> 
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("seed.db");
     let output = seed(&primary, &file, &["--primary-user=root"]).await?;
-    refused(&output, 1, "write any key to the primary while it runs")?;
+    assert_term_unknown(&output, "seed-old-etcd-idle")?;
     ensure!(std::fs::read_dir(directory.path())?.next().is_none());
     Ok(())
 }

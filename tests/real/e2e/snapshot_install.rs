@@ -1,41 +1,40 @@
 //! Tests snapshot installation: when attaching to a primary that has compacted its raft log, after
 //! a long outage, after damage to the ledger, and after `resync`.
 
-use std::process::Command;
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use etcd_client::GetOptions;
+use serde_json::Value;
 use tokio::task::JoinSet;
 
+use super::voter::learner_id;
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
-    Cluster, Syncer, Version, Workload, assert_same_keys_and_values, assert_same_leases, attach,
-    binary, cases, wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, Syncer, Version, Workload, assert_same_keys_and_values,
+    assert_same_leases, assert_wording, attach, cases, clusters, command, read_keys, wait_phase,
+    wait_same_keys_and_values,
 };
 
-/// Waits until the clusters are equal, stops the instance, and compares its dumped state with the
-/// primary.
-async fn settle(
-    primary: &Cluster,
-    standby: &Cluster,
-    syncer: &mut Syncer,
-    dump: &str,
-) -> Result<()> {
-    let same = wait_same_keys_and_values(primary, standby, Duration::from_secs(60)).await;
-    same.with_context(|| syncer.log().unwrap_or_default())?;
-    let (revision, _) = crate::harness::read_keys(&primary.client().await?).await?;
-    syncer
-        .wait_status("the last revision", Duration::from_secs(20), |status| {
-            status["revision"]["primary"].as_i64() == Some(revision)
-        })
-        .await?;
+/// Sends SIGTERM, and requires a clean exit.
+pub(super) async fn stop(syncer: &mut Syncer) -> Result<()> {
     syncer.terminate()?;
-    let code = syncer.wait_exit(Duration::from_secs(15)).await?;
+    let code = syncer.wait_exit(PATIENCE).await?;
     ensure!(code == Some(0), "{code:?}: {}", syncer.log()?);
-    assert_same_keys_and_values(primary, standby).await?;
-    assert_same_leases(primary, standby).await?;
-    assert_same_state(&Dump::read(dump.as_ref())?, primary).await
+    Ok(())
+}
+
+/// Waits until the clusters are equal, stops the instance, and compares the state that it wrote to
+/// `dump` with the primary.
+pub(super) async fn stop_and_compare(pair: &mut Pair, dump: &str) -> Result<()> {
+    pair.wait_same().await?;
+    let (revision, _) = read_keys(&pair.primary.client().await?).await?;
+    let has_revision = |status: &Value| status["revision"]["primary"] == revision;
+    pair.syncer
+        .wait_status("the last revision", PATIENCE, has_revision)
+        .await?;
+    stop(&mut pair.syncer).await?;
+    assert_same_keys_and_values(&pair.primary, &pair.standby).await?;
+    assert_same_leases(&pair.primary, &pair.standby).await?;
+    assert_same_state(&Dump::read(dump.as_ref())?, &pair.primary).await
 }
 
 /// Writes more than the 5,000 entries that etcd 3.4 retains.
@@ -62,12 +61,12 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     let primary = Cluster::builder(from).members(3).snapshot_count(100);
     // etcd 3.4 always retains 5,000 entries, regardless of its flags.
     let keeps_many = from == Version::V3_4;
-    let mut primary = if keeps_many {
-        primary.start().await?
+    let primary = if keeps_many {
+        primary
     } else {
-        primary.catch_up_entries(100).start().await?
+        primary.catch_up_entries(100)
     };
-    let standby = Cluster::builder(to).start().await?;
+    let (primary, standby) = clusters(primary, to).await?;
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
@@ -82,27 +81,36 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
         .keys(300);
     let working = tokio::spawn(during.run_on(primary.client_endpoints()));
     let args = ["--dump-state", file, "--history", "keep"];
-    let mut syncer = attach(&primary, &standby, &args).await?;
+    let syncer = attach(&primary, &standby, &args).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
     working.await??;
-    settle(&primary, &standby, &mut syncer, file).await?;
-    ensure!(syncer.installations()?.len() == 1, "{}", syncer.log()?);
+    stop_and_compare(&mut pair, file).await?;
+    ensure!(
+        pair.syncer.installations()?.len() == 1,
+        "{}",
+        pair.syncer.log()?
+    );
 
     // Keep the instance down until the log is compacted. Move the leadership first: a leader does
     // not compact its log for 30 s after sending a snapshot.
-    let (leader, size) = (primary.leader().await?, primary.size());
-    primary.move_leader((leader + 1) % size).await?;
+    let (leader, size) = (pair.primary.leader().await?, pair.primary.size());
+    pair.primary.move_leader((leader + 1) % size).await?;
     let away = Workload::new(seed + 2)
         .clients(8)
         .operations(1_500)
         .keys(400);
-    away.run(&primary).await?;
-    syncer.respawn()?;
-    settle(&primary, &standby, &mut syncer, file).await?;
+    away.run(&pair.primary).await?;
+    pair.syncer.respawn()?;
+    stop_and_compare(&mut pair, file).await?;
     let expected = if keeps_many { 1 } else { 2 };
     ensure!(
-        syncer.installations()?.len() == expected,
+        pair.syncer.installations()?.len() == expected,
         "{}",
-        syncer.log()?
+        pair.syncer.log()?
     );
     Ok(())
 }
@@ -111,21 +119,22 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
 /// with the standby's keys instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_ledger_is_replaced() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6)
-        .snapshot_count(100)
-        .catch_up_entries(100)
-        .start()
-        .await?;
-    let standby = Cluster::builder(Version::V3_5).start().await?;
+    let primary = Cluster::builder(Version::V3_6).snapshot_count(100);
+    let (primary, standby) = clusters(primary.catch_up_entries(100), Version::V3_5).await?;
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
     let work = Workload::new(1).clients(4).operations(1_000).keys(200);
     work.run(&primary).await?;
-    let mut syncer = attach(&primary, &standby, &["--dump-state", file]).await?;
-    settle(&primary, &standby, &mut syncer, file).await?;
+    let syncer = attach(&primary, &standby, &["--dump-state", file]).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    stop_and_compare(&mut pair, file).await?;
 
-    let mut client = standby.client().await?;
+    let mut client = pair.standby.client().await?;
     let prefix = "-etcd-syncer-meta-/test/ledger/journal/";
     let journals = client
         .get(prefix, Some(GetOptions::new().with_prefix()))
@@ -135,92 +144,80 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
     *damaged.last_mut().context("a record")? ^= 1;
     client.put(journal.key(), damaged, None).await?;
     // The installation must also remove a key that another client wrote meanwhile.
-    client.put("not of the primary", "", None).await?;
-    syncer.respawn()?;
-    syncer
-        .wait_status(
-            "the need of a snapshot",
-            Duration::from_secs(10),
-            |status| status["phase"] == "installing",
-        )
-        .await?;
+    client.put("stray", "", None).await?;
+    pair.syncer.respawn()?;
+    wait_phase(&mut pair.syncer, "installing").await?;
     // A leader sends no snapshot to a learner that it considers up to date. A new leader starts
     // without that knowledge.
-    primary.kill(0)?;
-    primary.restart(0).await?;
+    pair.primary.kill(0)?;
+    pair.primary.restart(0).await?;
     let work = Workload::new(2).clients(4).operations(600).keys(200);
-    work.run(&primary).await?;
-    settle(&primary, &standby, &mut syncer, file).await?;
-    let log = syncer.log()?;
-    let key = String::from_utf8(journal.key().to_vec())?;
-    for words in [
-        "the ledger is damaged",
-        key.as_str(),
-        "the record is damaged",
-    ] {
-        ensure!(log.contains(words), "no {words:?} in {log}");
-    }
+    work.run(&pair.primary).await?;
+    stop_and_compare(&mut pair, file).await?;
+    let key = journal.key_str()?;
+    let damage = pair.syncer.events("ledger-damaged")?;
+    ensure!(
+        damage.iter().any(|line| line.contains(key)),
+        "{}",
+        pair.syncer.log()?
+    );
+    let log = pair.syncer.log()?;
     ensure!(!log.contains("same_value=0 value_bytes=0"), "{log}");
-    syncer.respawn()?;
-    settle(&primary, &standby, &mut syncer, file).await
+    pair.syncer.respawn()?;
+    stop_and_compare(&mut pair, file).await
 }
 
 /// A primary that still has its whole raft log sends no snapshot, so the resync applies the log
 /// from its first entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_5).start().await?;
-    let standby = Cluster::builder(Version::V3_7).start().await?;
+    let (primary, standby) = clusters(Version::V3_5, Version::V3_7).await?;
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
     let work = Workload::new(3).clients(4).operations(500).keys(100);
     work.run(&primary).await?;
-    let mut syncer = attach(&primary, &standby, &["--dump-state", file]).await?;
-    wait_same_keys_and_values(&primary, &standby, Duration::from_secs(20)).await?;
-    let mut client = standby.client().await?;
-    client.put("not of the primary", "", None).await?;
+    let syncer = attach(&primary, &standby, &["--dump-state", file]).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
+    let mut client = pair.standby.client().await?;
+    client.put("stray", "", None).await?;
 
-    let endpoints = standby.endpoints();
-    let mut resync = Command::new(binary());
-    resync.args(["resync", "--standby-endpoints", &endpoints, "--stream"]);
-    let output = resync.arg("test").output()?;
-    let printed = String::from_utf8_lossy(&output.stdout);
+    let output = command("resync", &pair.standby, &[]).await?;
     ensure!(output.status.success(), "{output:?}");
-    ensure!(printed.contains("was at index"), "{printed}");
-    primary.client().await?.put("late", "", None).await?;
-    let code = syncer.wait_exit(Duration::from_secs(15)).await?;
-    ensure!(code == Some(18), "{code:?}: {}", syncer.log()?);
+    // Line breaks depend on the lengths of the numbers.
+    let printed = String::from_utf8(output.stdout)?;
+    assert_wording(
+        "resync-done",
+        &Vec::from_iter(printed.split_whitespace()).join(" "),
+    );
+    pair.primary.client().await?.put("late", "", None).await?;
+    let code = pair.syncer.wait_exit(PATIENCE).await?;
+    ensure!(code == Some(18), "{code:?}: {}", pair.syncer.log()?);
 
-    syncer.respawn()?;
-    syncer
-        .wait_status(
-            "the need of a snapshot",
-            Duration::from_secs(10),
-            |status| status["phase"] == "installing",
-        )
-        .await?;
-    syncer.terminate()?;
-    syncer.wait_exit(Duration::from_secs(15)).await?;
-    let members = primary.member_list().await?;
-    let learner = members.iter().find(|member| member.is_learner());
-    primary
-        .remove_member(learner.context("a learner")?.id())
-        .await?;
-    primary.add_learner(&syncer.peer_url()).await?;
-    syncer.respawn()?;
-    settle(&primary, &standby, &mut syncer, file).await?;
-    let log = syncer.log()?;
-    ensure!(log.contains("its log from the first entry"), "{log}");
+    pair.syncer.respawn()?;
+    wait_phase(&mut pair.syncer, "installing").await?;
+    pair.syncer.terminate()?;
+    pair.syncer.wait_exit(PATIENCE).await?;
+    let learner = learner_id(&pair.primary).await?;
+    pair.primary.remove_member(learner).await?;
+    pair.primary.add_learner(&pair.syncer.peer_url()).await?;
+    pair.syncer.respawn()?;
+    stop_and_compare(&mut pair, file).await?;
+    ensure!(
+        pair.syncer.has_logged("log-from-first-entry")?,
+        "{}",
+        pair.syncer.log()?
+    );
 
-    let output = resync
-        .arg("--standby-timeout=1s")
-        .arg("--stream=none")
-        .output()?;
-    let printed = String::from_utf8_lossy(&output.stderr);
+    let output = command("resync", &pair.standby, &["--stream=none"]).await?;
     ensure!(
         output.status.code() == Some(64),
-        "twice the stream: {output:?}, {printed}"
+        "--stream is repeated: {output:?}"
     );
     Ok(())
 }

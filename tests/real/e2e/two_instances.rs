@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use tokio::net::TcpStream;
 
 use crate::harness::{
-    Cluster, Login, Syncer, Version, attach_pair, command, eventually, read_keys, wait_phase,
-    wait_same_keys_and_values,
+    Cluster, ClusterBuilder, Login, PATIENCE, Syncer, Version, attach_pair, clusters, command,
+    eventually, read_keys, wait_phase, wait_same_keys_and_values,
 };
 
-const SOON: Duration = Duration::from_secs(20);
+/// Outlasts [`PATIENCE`], so a takeover shows that the instance did not wait for the expiry.
+const LONG_LOCK: &str = "--lock-ttl=10m";
 
 async fn count(mut client: Client, stop: Arc<AtomicBool>) -> Result<()> {
     for number in 0_u32.. {
@@ -27,30 +28,25 @@ async fn count(mut client: Client, stop: Arc<AtomicBool>) -> Result<()> {
     Ok(())
 }
 
-async fn secured(version: Version) -> Result<Cluster> {
-    let cluster = Cluster::builder(version);
-    cluster.secured(Login::Certificates).start().await
+fn secured(version: Version) -> ClusterBuilder {
+    Cluster::builder(version).secured(Login::Certificates)
 }
 
-/// Asserts that `syncer` becomes active and writes a batch before the timeout.
-async fn takes_over(syncer: &mut Syncer, within: Duration) -> Result<()> {
-    let started = Instant::now();
-    let streams = syncer.wait_status("it writes", within, |status| {
+/// Waits until `syncer` is active and has written a batch.
+async fn takes_over(syncer: &mut Syncer) -> Result<()> {
+    let active = syncer.wait_status("the instance takes over", PATIENCE, |status| {
         status["phase"] == "streaming" && status["batches"]["written"].as_u64() > Some(0)
     });
-    streams.await?;
-    println!("took over within {:.2?}", started.elapsed());
-    Ok(())
+    active.await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
-    let primary = secured(Version::V3_5).await?;
-    let standby = secured(Version::V3_6).await?;
-    let args = ["--history=keep", "--lock-ttl=2s"];
+    let (primary, standby) = clusters(secured(Version::V3_5), secured(Version::V3_6)).await?;
+    let args = [LONG_LOCK, "--history=keep", "--exact-replay-max=24h"];
     let [mut one, mut two] = attach_pair(&primary, &standby, &args).await?;
     primary.client().await?.put("first", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     let waiting = two.get("/readyz").await?;
     ensure!(waiting.status == 200, "{waiting:?}");
     let port = two.peer_url().replace("https://", "");
@@ -62,26 +58,30 @@ async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let counting = tokio::spawn(count(primary.client().await?, Arc::clone(&stop)));
     one.kill()?;
-    takes_over(&mut two, Duration::from_secs(10)).await?;
-    one.respawn()?;
+    takes_over(&mut two).await?;
+    // With the default TTL, so that the lock expires during the pause below.
+    one.respawn_with(&args[1..])?;
     wait_phase(&mut one, "waiting").await?;
 
     two.terminate()?;
-    takes_over(&mut one, Duration::from_secs(3)).await?;
-    let code = two.wait_exit(Duration::from_secs(5)).await?;
+    takes_over(&mut one).await?;
+    let code = two.wait_exit(PATIENCE).await?;
     ensure!(code == Some(0), "{code:?}: {}", two.log()?);
     two.respawn()?;
     wait_phase(&mut two, "waiting").await?;
 
     one.pause()?;
-    takes_over(&mut two, SOON).await?;
+    takes_over(&mut two).await?;
     one.resume()?;
     wait_phase(&mut one, "waiting").await?;
-    ensure!(two.status().await?["phase"] == "streaming", "both gave up");
+    ensure!(
+        two.status().await?["phase"] == "streaming",
+        "no instance is active"
+    );
 
     stop.store(true, Ordering::Relaxed);
     counting.await??;
-    let same = wait_same_keys_and_values(&primary, &standby, Duration::from_secs(20)).await;
+    let same = wait_same_keys_and_values(&primary, &standby, PATIENCE).await;
     same.with_context(|| {
         format!(
             "{}\n{}",
@@ -89,10 +89,10 @@ async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
             two.log().unwrap_or_default()
         )
     })?;
-    let (_, there) = read_keys(&primary.client().await?).await?;
-    let (_, here) = read_keys(&standby.client().await?).await?;
-    for (key, stored) in there {
-        let copy = here.get(&key).context("a key")?;
+    let (_, keys) = read_keys(&primary.client().await?).await?;
+    let (_, copies) = read_keys(&standby.client().await?).await?;
+    for (key, stored) in keys {
+        let copy = copies.get(&key).context("a key")?;
         ensure!(copy.version == stored.version, "{copy:?} for {stored:?}");
     }
     Ok(())
@@ -102,24 +102,24 @@ async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
 /// checkpoint still records the previous holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<()> {
-    let primary = secured(Version::V3_6).await?;
-    let standby = secured(Version::V3_7).await?;
-    let args = ["--history=keep", "--lock-ttl=60s"];
+    let (primary, standby) = clusters(secured(Version::V3_6), secured(Version::V3_7)).await?;
+    let args = ["--history=keep", LONG_LOCK];
     let [mut one, mut two] = attach_pair(&primary, &standby, &args).await?;
     primary.client().await?.put("first", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     one.kill()?;
     wait_phase(&mut two, "streaming").await?;
     one.respawn()?;
     wait_phase(&mut one, "waiting").await?;
-    // Longer than an instance needs to conclude that the lock has no holder.
+    // Longer than an instance needs to conclude that the lock has no holder. Nothing must
+    // happen meanwhile.
     tokio::time::sleep(Duration::from_secs(2)).await;
     primary.client().await?.put("second", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
-    for (replica, phase, turns) in [(&one, "waiting", 1), (&two, "streaming", 1)] {
-        let log = replica.log()?;
-        ensure!(replica.status().await?["phase"] == phase, "{log}");
-        ensure!(log.matches("acquired the lock").count() == turns, "{log}");
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    for (instance, phase) in [(&one, "waiting"), (&two, "streaming")] {
+        let log = instance.log()?;
+        ensure!(instance.status().await?["phase"] == phase, "{log}");
+        ensure!(instance.events("lock-acquired")?.len() == 1, "{log}");
     }
     // A lone instance resumes without waiting for its own previous lock to expire.
     one.kill()?;
@@ -131,59 +131,55 @@ async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<
 /// The first instance acquires the lock, but its peer URL is not registered with the primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
-    let primary = secured(Version::V3_7).await?;
-    let mut standby = secured(Version::V3_4).await?;
+    let (primary, mut standby) = clusters(secured(Version::V3_7), secured(Version::V3_4)).await?;
     let builder = || Syncer::builder(&primary, &standby);
     let [one, two] = [builder()?, builder()?].map(|builder| builder.args(["--lock-ttl=2s"]));
     primary.add_learner(&two.peer_url()).await?;
     let mut one = one.spawn()?;
-    one.wait_status("it has the lock", SOON, |status| {
-        let why = status["waiting_for"].as_str();
-        why.is_some_and(|why| why.contains("occupies the learner slot"))
+    one.wait_status("the first instance has the lock", PATIENCE, |status| {
+        status["phase"] == "joining" && status["waiting_for_id"] == "learner-slot-occupied"
     })
     .await?;
     let mut two = two.spawn()?;
-    wait_phase(&mut two, "waiting").await?;
-    takes_over(&mut two, SOON).await?;
+    takes_over(&mut two).await?;
     wait_phase(&mut one, "waiting").await?;
-    eventually("it says that it could not take over", SOON, async || {
+    eventually("the first instance is not ready", PATIENCE, async || {
         let ready = one.get("/readyz").await?;
-        ensure!(ready.status == 503, "{ready:?}");
-        let why = "if that learner is another instance of this stream";
-        ensure!(ready.body.contains(why), "{ready:?}");
+        let has_urls = ready.body.contains(&one.peer_url()) && ready.body.contains(&two.peer_url());
+        ensure!(ready.status == 503 && has_urls, "{ready:?}");
         Ok(())
     })
     .await?;
 
     // No instance writes while the standby is unresponsive, and one resumes afterwards.
+    let expiries = two.events("lock-expired")?.len();
     standby.pause(0)?;
     primary.client().await?.put("late", "", None).await?;
-    eventually("the lock has expired", SOON, async || {
-        ensure!(two.log()?.contains("the lock has expired"), "it is not");
+    eventually("the lock has expired", PATIENCE, async || {
+        ensure!(two.events("lock-expired")?.len() > expiries, "no new event");
         Ok(())
     })
     .await?;
     standby.resume(0)?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_instances_exit_after_a_promotion() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).start().await?;
-    let standby = Cluster::builder(Version::V3_7).start().await?;
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let [mut one, mut two] = attach_pair(&primary, &standby, &[]).await?;
     primary.client().await?.put("a", "b", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     primary.kill(0)?;
     let args = ["--yes", "--standby-timeout=20s"];
     let output = command("promote", &standby, &args).await?;
     ensure!(output.status.success(), "{output:?}");
-    let code = one.wait_exit(SOON).await?;
+    let code = one.wait_exit(PATIENCE).await?;
     ensure!(matches!(code, Some(14 | 18)), "{code:?}: {}", one.log()?);
-    let code = two.wait_exit(SOON).await?;
+    let code = two.wait_exit(PATIENCE).await?;
     ensure!(matches!(code, Some(14 | 18)), "{code:?}: {}", two.log()?);
     two.respawn()?;
-    let code = two.wait_exit(SOON).await?;
+    let code = two.wait_exit(PATIENCE).await?;
     ensure!(code == Some(14), "{code:?}: {}", two.log()?);
     let leases = standby.client().await?.lease_client().leases().await?;
     ensure!(leases.leases().is_empty(), "{leases:?}");

@@ -1,14 +1,10 @@
 //! Tests an etcd patch version that is newer than the apply rules. Where the rules allow two
 //! outcomes, etcd-syncer must query the primary or halt.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
 
-use crate::harness::{Cluster, Version, attach, wait_phase, wait_same_keys_and_values};
-
-const SOON: Duration = Duration::from_secs(30);
+use crate::harness::{Cluster, PATIENCE, Version, attach, wait_same_keys_and_values};
 
 /// After one of two alarms is cleared, etcd 3.5 accepts writes again, but later versions do not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,18 +30,20 @@ async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Re
         client.put(key, value, None).await?;
     }
     client.delete("b", None).await?;
-    wait_phase(&mut syncer, "halted").await?;
+    let halted = syncer.wait_status("a halt", PATIENCE, |status| status["phase"] == "halted");
+    let reason = halted.await?["halted"]["reason"].to_string();
+    ensure!(reason.contains("3.5.99"), "{reason}");
     let log = syncer.log()?;
-    ensure!(
-        log.contains("etcd 3.5.99 is newer") && log.contains("--primary-endpoints"),
-        "{log}"
-    );
+    ensure!(log.contains("--primary-endpoints"), "{log}");
 
     syncer.kill()?;
     syncer.add_arg(format!("--primary-endpoints={}", primary.endpoints()));
     syncer.respawn()?;
     client.put("c", "4", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     let proven = |status: &serde_json::Value| status["proof"]["revision"] == 7;
-    syncer.wait_status("a proof", SOON, proven).await.map(drop)
+    syncer
+        .wait_status("a proof", PATIENCE, proven)
+        .await
+        .map(drop)
 }

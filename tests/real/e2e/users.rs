@@ -12,42 +12,40 @@ use etcd_syncer::pipeline::plan::auth::Store;
 use etcd_syncer::standby::{EtcdStandby, read_store};
 use serde_json::Value;
 
+use super::snapshot_install::stop;
 use crate::harness::{
-    Cluster, Syncer, SyncerBuilder, Version, binary, cases, eventually, on, standby,
+    Cluster, ClusterBuilder, PATIENCE, Pair, Syncer, SyncerBuilder, Version, binary, cases,
+    clusters, error_id, eventually, on, standby, wait_phase,
 };
 
-const SOON: Duration = Duration::from_secs(30);
 /// etcd-syncer's own user on the standby.
-const OURS: &str = "etcd-syncer";
-const OUR_WORD: &str = "Vb7-our-own-word";
-pub(super) const ROOT_WORD: &str = "Qw3-word-of-root";
-pub(super) const ALICE_WORD: &str = "Zx9-word-of-alice";
+const SYNCER_USER: &str = "etcd-syncer";
+const SYNCER_PASSWORD: &str = "Vb7-our-own-password";
+pub(super) const ROOT_PASSWORD: &str = "Qw3-password-of-root";
+pub(super) const ALICE_PASSWORD: &str = "Zx9-password-of-alice";
 
-/// Two clusters, an instance between them, and the current root password if the primary has auth
-/// enabled.
-pub(super) struct World {
-    primary: Cluster,
-    standby: Cluster,
-    pub(super) syncer: Syncer,
+/// A pair, and the current root password if the primary has auth enabled.
+pub(super) struct AuthPair {
+    pub(super) pair: Pair,
     pub(super) root: Option<String>,
     puts: u32,
 }
 
-pub(super) async fn cluster(version: Version) -> Result<Cluster> {
-    let builder = Cluster::builder(version);
-    builder.extra_args(["--bcrypt-cost=4"]).start().await
+/// A cluster that hashes passwords quickly.
+pub(super) fn cluster(version: Version) -> ClusterBuilder {
+    Cluster::builder(version).extra_args(["--bcrypt-cost=4"])
 }
 
 /// Waits for the cluster version. A new cluster has none for a few seconds, and accepts no password
 /// hashes until then.
 async fn wait_version(standby: &Cluster) -> Result<()> {
-    let mut asked = store(standby, None);
-    eventually("the standby has a version", SOON, async || {
+    let mut store = store(standby, None);
+    eventually("the standby has a version", PATIENCE, async || {
         use etcd_syncer::standby::Auth as _;
         let expected = standby.status(0).await?.version() >= "3.5";
         ensure!(
-            asked.supports_password_hashes().await? == expected,
-            "takes hashes"
+            store.supports_password_hashes().await? == expected,
+            "the cluster version is not set yet"
         );
         Ok(())
     })
@@ -58,23 +56,23 @@ pub(super) fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuil
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     Ok(Syncer::builder(primary, standby)?
         .args([endpoints.as_str(), "--primary-user=root"])
-        .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD)
-        .env("ETCD_SYNCER_PRIMARY_PASSWORD", ROOT_WORD))
+        .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD)
+        .env("ETCD_SYNCER_PRIMARY_PASSWORD", ROOT_PASSWORD))
 }
 
 /// Returns a client for reading the cluster's users and roles, logged in as `user`.
 fn store(cluster: &Cluster, user: Option<(&str, &str)>) -> EtcdStandby {
-    let credentials = user.map(|(name, word)| Credentials {
+    let credentials = user.map(|(name, password)| Credentials {
         name: name.to_owned(),
-        password: Secret::new(word.to_owned()),
+        password: Secret::new(password.to_owned()),
     });
     standby(cluster.client_endpoints(), AuthSession::new(credentials))
 }
 
 /// Connects as `user` if the cluster has auth enabled, and anonymously otherwise.
 pub(super) async fn client(cluster: &Cluster, user: Option<(&str, &str)>) -> Result<Client> {
-    if let Some((name, word)) = user {
-        let options = ConnectOptions::new().with_user(name, word);
+    if let Some((name, password)) = user {
+        let options = ConnectOptions::new().with_user(name, password);
         match Client::connect(cluster.client_endpoints(), Some(options)).await {
             Ok(client) => return Ok(client),
             Err(error) if error.to_string().contains("not enabled") => {}
@@ -84,8 +82,8 @@ pub(super) async fn client(cluster: &Cluster, user: Option<(&str, &str)>) -> Res
     cluster.client().await
 }
 
-async fn lets_in(cluster: &Cluster, name: &str, word: &str) -> Result<bool> {
-    let options = ConnectOptions::new().with_user(name, word);
+async fn can_log_in(cluster: &Cluster, name: &str, password: &str) -> Result<bool> {
+    let options = ConnectOptions::new().with_user(name, password);
     match Client::connect(cluster.client_endpoints(), Some(options)).await {
         Ok(_) => Ok(true),
         Err(error) if error.to_string().contains("authentication failed") => Ok(false),
@@ -93,55 +91,54 @@ async fn lets_in(cluster: &Cluster, name: &str, word: &str) -> Result<bool> {
     }
 }
 
-impl World {
-    async fn start(from: Version, to: Version) -> Result<Self> {
-        Self::start_with(from, to, &["--bcrypt-cost=4"], |builder| builder).await
+impl AuthPair {
+    async fn start(primary: ClusterBuilder, standby: ClusterBuilder) -> Result<Self> {
+        Self::start_with(primary, standby, builder).await
     }
 
     async fn start_with(
-        from: Version,
-        to: Version,
-        standby_args: &[&str],
-        with: impl FnOnce(SyncerBuilder) -> SyncerBuilder,
+        primary: ClusterBuilder,
+        standby: ClusterBuilder,
+        builder: impl FnOnce(&Cluster, &Cluster) -> Result<SyncerBuilder>,
     ) -> Result<Self> {
-        let standby = Cluster::builder(to);
-        let standby = standby.extra_args(standby_args.iter().copied()).start();
-        let (primary, standby) = tokio::try_join!(cluster(from), standby)?;
+        let (primary, standby) = clusters(primary, standby).await?;
         wait_version(&standby).await?;
-        let builder = with(builder(&primary, &standby)?);
+        let builder = builder(&primary, &standby)?;
         primary.add_learner(&builder.peer_url()).await?;
-        let syncer = builder.spawn()?;
-        Self::between(primary, standby, syncer).await
+        Self::between(primary, standby, builder.spawn()?).await
     }
 
     pub(super) async fn between(
         primary: Cluster,
         standby: Cluster,
-        syncer: Syncer,
+        mut syncer: Syncer,
     ) -> Result<Self> {
-        let mut world = Self {
+        wait_phase(&mut syncer, "streaming").await?;
+        let pair = Pair {
+            syncer,
             primary,
             standby,
-            syncer,
+        };
+        Ok(Self {
+            pair,
             root: None,
             puts: 0,
-        };
-        world
-            .wait("the stream", |status| status["phase"] == "streaming")
-            .await?;
-        Ok(world)
+        })
     }
 
     async fn wait(&mut self, what: &str, accepts: impl Fn(&Value) -> bool) -> Result<Value> {
-        self.syncer.wait_status(what, SOON, accepts).await
+        self.pair.syncer.wait_status(what, PATIENCE, accepts).await
     }
 
     /// Runs etcdctl on the primary, as root if auth is enabled.
     async fn ctl(&self, args: &[&str]) -> Result<String> {
-        let user = self.root.as_ref().map(|word| format!("--user=root:{word}"));
+        let user = self
+            .root
+            .as_ref()
+            .map(|password| format!("--user=root:{password}"));
         let user = user.iter().map(String::as_str);
         let args: Vec<&str> = user.chain(args.iter().copied()).collect();
-        self.primary.etcdctl(&args).await
+        self.pair.primary.etcdctl(&args).await
     }
 
     pub(super) async fn etcdctl_all(&self, lines: &[&str]) -> Result<()> {
@@ -159,45 +156,51 @@ impl World {
         let (key, value) = (format!("key/{}", self.puts % 3), self.puts.to_string());
         self.ctl(&["put", &key, &value]).await?;
         let root = self.root.clone();
-        let root = root.as_deref().map(|word| ("root", word));
-        let mut theirs = read_store(&mut store(&self.primary, root)).await?;
-        let mut ours = store(&self.standby, Some((OURS, OUR_WORD)));
-        let same = eventually(what, SOON, async || {
-            if let Some(ended) = self.syncer.exit_status()? {
-                bail!("ended with {ended}");
+        let root = root.as_deref().map(|password| ("root", password));
+        let mut on_primary = read_store(&mut store(&self.pair.primary, root)).await?;
+        let mut on_standby = store(&self.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD)));
+        let same = eventually(what, PATIENCE, async || {
+            if let Some(status) = self.pair.syncer.exit_status()? {
+                bail!("etcd-syncer exited with {status}");
             }
-            let mut reader = client(&self.standby, Some((OURS, OUR_WORD))).await?;
+            let mut reader =
+                client(&self.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
             let stored = reader.get(key.as_str(), None).await?;
             let stored = stored.kvs().first().map(|kv| kv.value().to_vec());
             ensure!(
                 stored.as_deref() == Some(value.as_bytes()),
                 "{key}: {stored:?}"
             );
-            let mut found = read_store(&mut ours).await?;
+            let mut found = read_store(&mut on_standby).await?;
             let is_root = found
                 .users
-                .remove(OURS)
+                .remove(SYNCER_USER)
                 .is_some_and(|roles| roles.contains("root"));
-            ensure!(is_root, "our own user");
-            found.accepts_hashes = theirs.accepts_hashes;
+            ensure!(is_root, "etcd-syncer's user is missing role root");
+            found.accepts_hashes = on_primary.accepts_hashes;
             // etcd 3.6 reports a permission for role root that was never granted.
-            for store in [&mut found, &mut theirs] {
+            for store in [&mut found, &mut on_primary] {
                 store.roles.entry("root".to_owned()).and_modify(Vec::clear);
             }
-            ensure!(found == theirs, "{found:?} for {theirs:?}");
+            ensure!(found == on_primary, "{found:?} for {on_primary:?}");
             Ok(())
         });
         same.await.with_context(|| {
-            let log = self.syncer.log().unwrap_or_default();
+            let log = self.pair.syncer.log().unwrap_or_default();
             format!("{what}; the log:\n{log}")
         })?;
-        Ok(theirs)
+        Ok(on_primary)
     }
 
-    pub(super) async fn assert_login(&self, name: &str, word: &str, expected: bool) -> Result<()> {
-        let primary = lets_in(&self.primary, name, word).await?;
+    pub(super) async fn assert_login(
+        &self,
+        name: &str,
+        password: &str,
+        expected: bool,
+    ) -> Result<()> {
+        let primary = can_log_in(&self.pair.primary, name, password).await?;
         ensure!(primary == expected, "{name} on the primary: {primary}");
-        let standby = lets_in(&self.standby, name, word).await?;
+        let standby = can_log_in(&self.pair.standby, name, password).await?;
         ensure!(standby == expected, "{name} on the standby: {standby}");
         Ok(())
     }
@@ -210,102 +213,108 @@ impl World {
             "role grant-permission app read single",
             "user add --no-password cert",
             "user grant-role cert app",
-            &format!("user add root:{ROOT_WORD}"),
+            &format!("user add root:{ROOT_PASSWORD}"),
             "user grant-role root root",
-            &format!("user add alice:{ALICE_WORD}"),
+            &format!("user add alice:{ALICE_PASSWORD}"),
             "user grant-role alice app",
             "auth enable",
         ])
         .await?;
-        self.root = Some(ROOT_WORD.to_owned());
+        self.root = Some(ROOT_PASSWORD.to_owned());
         Ok(())
     }
 
-    /// Asserts that the status lists exactly `expected` as users whose password is not replicated.
-    async fn lacks(&self, expected: &[&str]) -> Result<()> {
-        let status = self.syncer.status().await?;
-        let users = &status["standby_users"]["not_carried"];
-        let listed = users.as_array().with_context(|| status.to_string())?;
-        let names: Vec<_> = listed.iter().map(|user| user["user"].as_str()).collect();
-        let expected: Vec<_> = expected.iter().copied().map(Some).collect();
-        let log = || self.syncer.log().unwrap_or_default();
-        ensure!(names == expected, "{users} for {expected:?}:\n{}", log());
-        Ok(())
+    /// Waits until the status lists exactly `expected` as users whose password is not replicated.
+    async fn wait_missing_passwords(&mut self, expected: &[&str]) -> Result<()> {
+        let what = format!("the passwords of {expected:?} are reported as missing");
+        let listed = self.wait(&what, |status| {
+            let users = status["standby_users"]["not_carried"].as_array();
+            users.is_some_and(|users| {
+                let names = users.iter().map(|user| user["user"].as_str());
+                names.eq(expected.iter().copied().map(Some))
+            })
+        });
+        listed.await.map(drop)
+    }
+
+    /// Waits until the standby has `key`.
+    async fn wait_key(&self, key: &str) -> Result<()> {
+        let mut reader = client(&self.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
+        eventually(&format!("the standby has {key}"), PATIENCE, async || {
+            ensure!(
+                reader.get(key, None).await?.count() == 1,
+                "the key is missing"
+            );
+            Ok(())
+        })
+        .await
     }
 
     /// Runs `resync`, which invalidates the stream's checkpoint, and waits until the instance
     /// exits.
     async fn resync(&mut self) -> Result<()> {
-        let endpoints = self.standby.endpoints();
+        let endpoints = self.pair.standby.endpoints();
         let mut resync = tokio::process::Command::new(binary());
         let resync = resync
             .args(["resync", "--standby-endpoints", &endpoints])
             .args(["--stream", "test"])
-            .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD);
+            .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD);
         let output = resync.output().await?;
         ensure!(output.status.success(), "{output:?}");
-        self.ctl(&["put", "key/1", "ends it"]).await?;
-        let code = self.syncer.wait_exit(SOON).await?;
-        ensure!(code == Some(18), "{code:?}:\n{}", self.syncer.log()?);
+        self.ctl(&["put", "key/1", "v"]).await?;
+        let code = self.pair.syncer.wait_exit(PATIENCE).await?;
+        ensure!(code == Some(18), "{code:?}:\n{}", self.pair.syncer.log()?);
         Ok(())
     }
 
     pub(super) async fn stop(mut self) -> Result<()> {
-        self.syncer.terminate()?;
-        let code = self.syncer.wait_exit(SOON).await?;
-        ensure!(code == Some(0), "{code:?}:\n{}", self.syncer.log()?);
-        Ok(())
+        stop(&mut self.pair.syncer).await
     }
 }
 
 /// Makes every kind of change to users, roles and auth, and compares the clusters after each.
 async fn everything(from: Version, to: Version) -> Result<()> {
-    let mut world = World::start(from, to).await?;
-    world.populate().await?;
-    world.wait_users_equal("auth is enabled").await?;
-    world.assert_login("root", ROOT_WORD, true).await?;
-    world.assert_login("alice", ALICE_WORD, true).await?;
-    for (name, word) in [
+    let mut auth = AuthPair::start(cluster(from), cluster(to)).await?;
+    auth.populate().await?;
+    auth.wait_users_equal("auth is enabled").await?;
+    auth.assert_login("root", ROOT_PASSWORD, true).await?;
+    auth.assert_login("alice", ALICE_PASSWORD, true).await?;
+    for (name, password) in [
         ("root", ""),
         ("alice", ""),
-        ("alice", ROOT_WORD),
+        ("alice", ROOT_PASSWORD),
         ("cert", ""),
     ] {
-        world.assert_login(name, word, false).await?;
+        auth.assert_login(name, password, false).await?;
     }
-    let mut alice = client(&world.standby, Some(("alice", ALICE_WORD))).await?;
+    let mut alice = client(&auth.pair.standby, Some(("alice", ALICE_PASSWORD))).await?;
     alice.get("key/1", None).await.context("alice reads")?;
     ensure!(
         alice.get("other", None).await.is_err(),
-        "alice reads too much"
+        "alice can read outside her range"
     );
-    world
-        .wait("the primary's index", |status| {
-            !status["raft"]["primary_index"].is_null()
-        })
-        .await?;
+    auth.wait("the primary's index", |status| {
+        !status["raft"]["primary_index"].is_null()
+    })
+    .await?;
 
     // Leased keys and revocations are still replicated once the standby requires a login.
-    let mut root = client(&world.primary, Some(("root", ROOT_WORD))).await?;
+    let mut root = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
     let lease = root.lease_grant(600, None).await?.id();
     let options = etcd_client::PutOptions::new().with_lease(lease);
     root.put("key/leased", "v", Some(options)).await?;
-    world.wait_users_equal("a lease").await?;
-    let mut reader = client(&world.standby, Some((OURS, OUR_WORD))).await?;
+    auth.wait_users_equal("a lease").await?;
+    let mut reader = client(&auth.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
     let found = reader.get("key/leased", None).await?;
     ensure!(found.count() == 1, "{found:?}");
     root.lease_revoke(lease).await?;
-    world.wait_users_equal("the lease is gone").await?;
+    auth.wait_users_equal("the lease is gone").await?;
     let found = reader.get("key/leased", None).await?;
     ensure!(found.kvs().is_empty(), "{found:?}");
 
     // Change passwords, including root's. The old ones must stop working.
     let (new_root, new_alice) = ("another-of-root", "another-of-alice");
-    let mut changed = world.primary.client().await?;
-    drop(std::mem::replace(
-        &mut changed,
-        client(&world.primary, Some(("root", ROOT_WORD))).await?,
-    ));
+    let changed = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
     changed
         .auth_client()
         .user_change_password("alice", new_alice)
@@ -314,75 +323,68 @@ async fn everything(from: Version, to: Version) -> Result<()> {
         .auth_client()
         .user_change_password("root", new_root)
         .await?;
-    world.root = Some(new_root.to_owned());
-    world.wait_users_equal("passwords changed").await?;
-    world.assert_login("alice", new_alice, true).await?;
-    world.assert_login("alice", ALICE_WORD, false).await?;
-    world.assert_login("root", new_root, true).await?;
-    world.assert_login("root", ROOT_WORD, false).await?;
+    auth.root = Some(new_root.to_owned());
+    auth.wait_users_equal("passwords changed").await?;
+    auth.assert_login("alice", new_alice, true).await?;
+    auth.assert_login("alice", ALICE_PASSWORD, false).await?;
+    auth.assert_login("root", new_root, true).await?;
+    auth.assert_login("root", ROOT_PASSWORD, false).await?;
 
     // Add and remove roles and users.
-    world
-        .etcdctl_all(&[
-            "role revoke-permission app single",
-            "role grant-permission app write key/ key0",
-            "role grant-permission app read key/ key1",
-            "role add other",
-            "user grant-role alice other",
-            "user revoke-role alice app",
-            "role delete app",
-            "user delete cert",
-            "user add cert:now-with-a-word",
-        ])
+    auth.etcdctl_all(&[
+        "role revoke-permission app single",
+        "role grant-permission app write key/ key0",
+        "role grant-permission app read key/ key1",
+        "role add other",
+        "user grant-role alice other",
+        "user revoke-role alice app",
+        "role delete app",
+        "user delete cert",
+        "user add cert:now-with-a-password",
+    ])
+    .await?;
+    auth.wait_users_equal("roles changed").await?;
+    auth.assert_login("cert", "now-with-a-password", true)
         .await?;
-    world.wait_users_equal("roles changed").await?;
-    world.assert_login("cert", "now-with-a-word", true).await?;
 
     // Disable auth, remove its prerequisites (the user and role root), and enable it again.
-    world.etcdctl_all(&["auth disable"]).await?;
-    world.root = None;
-    world.wait_users_equal("auth is off").await?;
-    world
-        .etcdctl_all(&["role add root", "user revoke-role root root"])
+    auth.etcdctl_all(&["auth disable"]).await?;
+    auth.root = None;
+    auth.wait_users_equal("auth is off").await?;
+    auth.etcdctl_all(&["role add root", "user revoke-role root root"])
         .await?;
-    world.wait_users_equal("root lost its role").await?;
-    world
-        .etcdctl_all(&["user grant-role root root", "role delete root"])
+    auth.wait_users_equal("root lost its role").await?;
+    auth.etcdctl_all(&["user grant-role root root", "role delete root"])
         .await?;
-    world
-        .wait_users_equal("the role is gone from everybody")
+    auth.wait_users_equal("no user has the deleted role")
         .await?;
-    world.etcdctl_all(&["user delete root"]).await?;
-    world.wait_users_equal("root is gone").await?;
-    world
-        .etcdctl_all(&[
-            &format!("user add root:{ROOT_WORD}"),
-            "user grant-role root root",
-            "auth enable",
-        ])
-        .await?;
-    world.root = Some(ROOT_WORD.to_owned());
-    let store = world.wait_users_equal("auth is on again").await?;
+    auth.etcdctl_all(&["user delete root"]).await?;
+    auth.wait_users_equal("root is gone").await?;
+    auth.etcdctl_all(&[
+        &format!("user add root:{ROOT_PASSWORD}"),
+        "user grant-role root root",
+        "auth enable",
+    ])
+    .await?;
+    auth.root = Some(ROOT_PASSWORD.to_owned());
+    let store = auth.wait_users_equal("auth is on again").await?;
     ensure!(
         store.enabled && !store.roles.contains_key("root"),
         "{store:?}"
     );
-    world.assert_login("root", ROOT_WORD, true).await?;
-    world.assert_login("alice", new_alice, true).await?;
+    auth.assert_login("root", ROOT_PASSWORD, true).await?;
+    auth.assert_login("alice", new_alice, true).await?;
 
     // A restarted instance must know which passwords the previous one has replicated.
-    world.syncer.respawn()?;
-    world
-        .wait("the stream", |status| status["phase"] == "streaming")
+    auth.pair.syncer.respawn()?;
+    wait_phase(&mut auth.pair.syncer, "streaming").await?;
+    auth.etcdctl_all(&["user add late:late-password", "user grant-role late other"])
         .await?;
-    world
-        .etcdctl_all(&["user add late:late-word", "user grant-role late other"])
-        .await?;
-    world.wait_users_equal("after a restart").await?;
-    world.assert_login("late", "late-word", true).await?;
-    world.assert_login("alice", new_alice, true).await?;
-    let status = world
-        .wait("its users", |status| status["standby_users"]["users"] == 5)
+    auth.wait_users_equal("after a restart").await?;
+    auth.assert_login("late", "late-password", true).await?;
+    auth.assert_login("alice", new_alice, true).await?;
+    let status = auth
+        .wait("five users", |status| status["standby_users"]["users"] == 5)
         .await?;
     let users = &status["standby_users"];
     ensure!(
@@ -391,13 +393,13 @@ async fn everything(from: Version, to: Version) -> Result<()> {
     );
     ensure!(users["not_carried"] == serde_json::json!([]), "{users}");
     ensure!(
-        world
+        auth.pair
             .syncer
             .metric("etcd_syncer_standby_auth_enabled")
             .await?
             == 1.0
     );
-    world.stop().await
+    auth.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -423,37 +425,25 @@ async fn users_are_replicated_to_another_etcd_version() -> Result<()> {
 
 #[tokio::test]
 async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> {
-    let mut world = World::start(Version::V3_6, Version::V3_4).await?;
-    world.populate().await?;
-    world.wait_users_equal("auth is enabled").await?;
+    let mut auth = AuthPair::start(cluster(Version::V3_6), cluster(Version::V3_4)).await?;
+    auth.populate().await?;
+    auth.wait_users_equal("auth is enabled").await?;
     for name in ["root", "alice", "cert"] {
-        for word in [ROOT_WORD, ALICE_WORD, ""] {
+        for password in [ROOT_PASSWORD, ALICE_PASSWORD, ""] {
             ensure!(
-                !lets_in(&world.standby, name, word).await?,
-                "{name} with {word:?}"
+                !can_log_in(&auth.pair.standby, name, password).await?,
+                "{name} with {password:?}"
             );
         }
     }
     for _ in 0..2 {
-        let status = world
-            .wait("names", |status| {
-                let users = &status["standby_users"]["not_carried"];
-                users.as_array().is_some_and(|users| users.len() == 2)
-            })
-            .await?;
-        let users = &status["standby_users"]["not_carried"];
-        ensure!(
-            users[0]["user"] == "alice" && users[1]["user"] == "root",
-            "{users}"
-        );
+        auth.wait_missing_passwords(&["alice", "root"]).await?;
         let metric = "etcd_syncer_standby_users_without_password";
-        ensure!(world.syncer.metric(metric).await? == 2.0);
-        world.syncer.respawn()?;
+        ensure!(auth.pair.syncer.metric(metric).await? == 2.0);
+        auth.pair.syncer.respawn()?;
     }
-    world
-        .wait("the stream", |status| status["phase"] == "streaming")
-        .await?;
-    world.stop().await
+    wait_phase(&mut auth.pair.syncer, "streaming").await?;
+    auth.stop().await
 }
 
 /// After an upgrade from 3.4, the standby accepts password hashes. The users whose passwords it is
@@ -461,85 +451,83 @@ async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> Result<()> {
     // Only the 1,000 puts below make the primary compact its raft log.
-    let cut = Cluster::builder(Version::V3_5);
-    let cut = cut
+    let primary = cluster(Version::V3_5)
         .snapshot_count(500)
-        .catch_up_entries(10)
-        .extra_args(["--bcrypt-cost=4"]);
-    let old = Cluster::builder(Version::V3_4).members(3);
-    let old = old.extra_args(["--bcrypt-cost=4"]);
-    let (primary, standby) = tokio::try_join!(cut.start(), old.start())?;
-    wait_version(&standby).await?;
-    let builder = builder(&primary, &standby)?;
-    primary.add_learner(&builder.peer_url()).await?;
-    let mut world = World::between(primary, standby, builder.spawn()?).await?;
-    world.populate().await?;
-    world.wait_users_equal("auth is enabled").await?;
-    world.lacks(&["alice", "root"]).await?;
+        .catch_up_entries(10);
+    let mut auth = AuthPair::start(primary, cluster(Version::V3_4).members(3)).await?;
+    auth.populate().await?;
+    auth.wait_users_equal("auth is enabled").await?;
+    auth.wait_missing_passwords(&["alice", "root"]).await?;
 
-    world.syncer.kill()?;
-    for i in 0..world.standby.size() {
+    auth.pair.syncer.kill()?;
+    for i in 0..auth.pair.standby.size() {
         // The standby has auth enabled, so check readiness with a login.
-        world.standby.spawn_as(i, Version::V3_5).await?;
-        wait_login(&world.standby.client_endpoints()[i..=i]).await?;
+        auth.pair.standby.spawn_as(i, Version::V3_5).await?;
+        wait_login(&auth.pair.standby.client_endpoints()[i..=i]).await?;
     }
-    wait_takes_hashes(&world.standby).await?;
+    wait_accepts_hashes(&auth.pair.standby).await?;
     // An instance that starts after the upgrade has no password hashes, on its first start or its
     // second.
     for what in ["started after the upgrade", "started again"] {
-        world.syncer.respawn()?;
-        world.wait_users_equal(what).await?;
-        world.lacks(&["alice", "root"]).await.context(what)?;
-        for (name, word) in [("root", ROOT_WORD), ("alice", ALICE_WORD)] {
-            let is_in = lets_in(&world.standby, name, word).await?;
-            ensure!(!is_in, "{what}: {name} is listed and gets in");
+        auth.pair.syncer.respawn()?;
+        auth.wait_users_equal(what).await?;
+        auth.wait_missing_passwords(&["alice", "root"])
+            .await
+            .context(what)?;
+        for (name, password) in [("root", ROOT_PASSWORD), ("alice", ALICE_PASSWORD)] {
+            let is_accepted = can_log_in(&auth.pair.standby, name, password).await?;
+            ensure!(!is_accepted, "{what}: {name} is listed, but can log in");
         }
-        world.syncer.kill()?;
+        auth.pair.syncer.kill()?;
     }
 
     // A password change removes that user from the list.
-    world.syncer.respawn()?;
-    let mut root = client(&world.primary, Some(("root", ROOT_WORD))).await?;
+    auth.pair.syncer.respawn()?;
+    let mut root = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
     root.auth_client()
         .user_change_password("alice", "alice-2")
         .await?;
-    world.wait_users_equal("alice's password changed").await?;
-    world.assert_login("alice", "alice-2", true).await?;
-    world.lacks(&["root"]).await?;
-    world.syncer.kill()?;
-    world.syncer.respawn()?;
-    world.wait_users_equal("killed after the change").await?;
-    world.lacks(&["root"]).await?;
+    auth.wait_users_equal("alice's password changed").await?;
+    auth.assert_login("alice", "alice-2", true).await?;
+    auth.wait_missing_passwords(&["root"]).await?;
+    auth.pair.syncer.kill()?;
+    auth.pair.syncer.respawn()?;
+    auth.wait_users_equal("killed after the change").await?;
+    auth.wait_missing_passwords(&["root"]).await?;
 
     // A snapshot of the primary provides the remaining hashes.
-    world.resync().await?;
+    auth.resync().await?;
     for number in 0..1_000 {
         root.put(format!("key/many/{number}"), "", None).await?;
     }
-    world.syncer.respawn()?;
+    auth.pair.syncer.respawn()?;
     let is_streaming = |status: &Value| status["phase"] == "streaming";
-    world
-        .wait("the snapshot is installed", is_streaming)
-        .await?;
-    world.wait_users_equal("resynced").await?;
-    ensure!(!world.syncer.installations()?.is_empty(), "none installed");
-    let log = world.syncer.log()?;
-    ensure!(!log.contains("disabled auth on the standby"), "{log}");
+    auth.wait("the snapshot is installed", is_streaming).await?;
+    auth.wait_users_equal("resynced").await?;
+    ensure!(
+        !auth.pair.syncer.installations()?.is_empty(),
+        "none installed"
+    );
+    ensure!(
+        !auth.pair.syncer.has_logged("auth-disabled")?,
+        "{}",
+        auth.pair.syncer.log()?
+    );
     for _ in 0..2 {
-        world.assert_login("root", ROOT_WORD, true).await?;
-        world.assert_login("alice", "alice-2", true).await?;
-        world.lacks(&[]).await?;
-        world.syncer.kill()?;
-        world.syncer.respawn()?;
-        world.wait_users_equal("started after the snapshot").await?;
+        auth.assert_login("root", ROOT_PASSWORD, true).await?;
+        auth.assert_login("alice", "alice-2", true).await?;
+        auth.wait_missing_passwords(&[]).await?;
+        auth.pair.syncer.kill()?;
+        auth.pair.syncer.respawn()?;
+        auth.wait_users_equal("started after the snapshot").await?;
     }
-    world.stop().await
+    auth.stop().await
 }
 
 /// Waits until etcd-syncer's user can log in and read at `endpoints`.
 async fn wait_login(endpoints: &[String]) -> Result<()> {
-    eventually("our own user is let in", SOON, async || {
-        let options = ConnectOptions::new().with_user(OURS, OUR_WORD);
+    eventually("etcd-syncer's user can log in", PATIENCE, async || {
+        let options = ConnectOptions::new().with_user(SYNCER_USER, SYNCER_PASSWORD);
         let mut client = Client::connect(endpoints, Some(options)).await?;
         client.get("key/1", None).await?;
         Ok(())
@@ -548,11 +536,14 @@ async fn wait_login(endpoints: &[String]) -> Result<()> {
 }
 
 /// Waits until the cluster version shows that all members were upgraded.
-async fn wait_takes_hashes(standby: &Cluster) -> Result<()> {
+async fn wait_accepts_hashes(standby: &Cluster) -> Result<()> {
     use etcd_syncer::standby::Auth as _;
-    let mut asked = store(standby, Some((OURS, OUR_WORD)));
-    eventually("the standby takes hashes", SOON, async || {
-        ensure!(asked.supports_password_hashes().await?, "it does not");
+    let mut store = store(standby, Some((SYNCER_USER, SYNCER_PASSWORD)));
+    eventually("the standby accepts hashes", PATIENCE, async || {
+        ensure!(
+            store.supports_password_hashes().await?,
+            "the cluster version is still 3.4"
+        );
         Ok(())
     })
     .await
@@ -560,15 +551,11 @@ async fn wait_takes_hashes(standby: &Cluster) -> Result<()> {
 
 #[tokio::test]
 async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<()> {
-    let (primary, standby) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
-    wait_version(&standby).await?;
-    let builder = Syncer::builder(&primary, &standby)?;
-    primary.add_learner(&builder.peer_url()).await?;
-    let syncer = builder.spawn()?;
-    let mut world = World::between(primary, standby, syncer).await?;
-    world.populate().await?;
-    let status = world
-        .wait("it is pending", |status| {
+    let (primary, standby) = (cluster(Version::V3_6), cluster(Version::V3_6));
+    let mut auth = AuthPair::start_with(primary, standby, Syncer::builder).await?;
+    auth.populate().await?;
+    let status = auth
+        .wait("enabling auth is pending", |status| {
             !status["standby_users"]["enable_pending"].is_null()
         })
         .await?;
@@ -576,68 +563,45 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
         .as_str()
         .context("why")?;
     ensure!(why.contains("--standby-password-file"), "{why}");
-    world.ctl(&["put", "key/1", "goes on"]).await?;
-    let mut reader = world.standby.client().await?;
-    eventually("the key", SOON, async || {
-        let found = reader.get("key/1", None).await?;
-        ensure!(!found.kvs().is_empty(), "not there");
-        Ok(())
-    })
-    .await?;
+    auth.ctl(&["put", "key/1", "v"]).await?;
+    auth.wait_key("key/1").await?;
     // Restart as the same learner, now with a password file.
     let directory = tempfile::tempdir()?;
-    let file = directory.path().join("word");
-    std::fs::write(&file, format!("{OUR_WORD}\n"))?;
+    let file = directory.path().join("password");
+    std::fs::write(&file, format!("{SYNCER_PASSWORD}\n"))?;
     let option = format!("--standby-password-file={}", file.display());
-    world.syncer.add_arg(option);
-    world.syncer.respawn()?;
-    world
-        .wait("it is enabled", |status| {
-            status["standby_users"]["auth_enabled"] == true
-        })
-        .await?;
-    world.wait_users_equal("auth is enabled").await?;
-    world.assert_login("alice", ALICE_WORD, true).await?;
-    world.stop().await
+    auth.pair.syncer.add_arg(option);
+    auth.pair.syncer.respawn()?;
+    auth.wait("auth is enabled", |status| {
+        status["standby_users"]["auth_enabled"] == true
+    })
+    .await?;
+    auth.wait_users_equal("auth is enabled").await?;
+    auth.assert_login("alice", ALICE_PASSWORD, true).await?;
+    auth.stop().await
 }
 
 /// Users from a snapshot are reconciled in the same way as users from the raft log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
-    let cut = Cluster::builder(Version::V3_6);
-    let cut = cut
+    let primary = cluster(Version::V3_6)
         .snapshot_count(50)
-        .catch_up_entries(10)
-        .extra_args(["--bcrypt-cost=4"]);
-    let (primary, standby) = tokio::try_join!(cut.start(), cluster(Version::V3_7))?;
-    wait_version(&standby).await?;
-    let builder = builder(&primary, &standby)?;
-    primary.add_learner(&builder.peer_url()).await?;
-    let root = ("root", ROOT_WORD);
-    let bare = |primary, standby, syncer, root| World {
-        primary,
-        standby,
-        syncer,
-        root,
-        puts: 0,
-    };
-    let mut world = bare(primary, standby, builder.spawn()?, None);
-    world
-        .wait("the stream", |status| status["phase"] == "streaming")
-        .await?;
-    world.syncer.kill()?;
-    world.populate().await?;
-    let mut writer = client(&world.primary, Some(root)).await?;
+        .catch_up_entries(10);
+    let mut auth = AuthPair::start(primary, cluster(Version::V3_7)).await?;
+    let root = ("root", ROOT_PASSWORD);
+    auth.pair.syncer.kill()?;
+    auth.populate().await?;
+    let mut writer = client(&auth.pair.primary, Some(root)).await?;
     for number in 0..200 {
         writer.put(format!("key/many/{number}"), "", None).await?;
     }
-    world.syncer.respawn()?;
-    world.wait_users_equal("the snapshot is installed").await?;
-    world.assert_login("alice", ALICE_WORD, true).await?;
-    world.assert_login("root", ROOT_WORD, true).await?;
+    auth.pair.syncer.respawn()?;
+    auth.wait_users_equal("the snapshot is installed").await?;
+    auth.assert_login("alice", ALICE_PASSWORD, true).await?;
+    auth.assert_login("root", ROOT_PASSWORD, true).await?;
     // Install a second snapshot, now that the ledger has digests of the passwords.
-    world.syncer.kill()?;
-    let mut writer = client(&world.primary, Some(root)).await?;
+    auth.pair.syncer.kill()?;
+    let mut writer = client(&auth.pair.primary, Some(root)).await?;
     writer
         .auth_client()
         .user_change_password("alice", "alice-2")
@@ -645,105 +609,105 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
     for number in 0..200 {
         writer.put(format!("key/more/{number}"), "", None).await?;
     }
-    world.syncer.respawn()?;
-    world
-        .wait_users_equal("another snapshot is installed")
+    auth.pair.syncer.respawn()?;
+    auth.wait_users_equal("another snapshot is installed")
         .await?;
-    world.assert_login("alice", "alice-2", true).await?;
-    world.assert_login("root", ROOT_WORD, true).await?;
-    world.stop().await
+    auth.assert_login("alice", "alice-2", true).await?;
+    auth.assert_login("root", ROOT_PASSWORD, true).await?;
+    auth.stop().await
 }
 
 /// The standby must converge although the instance is repeatedly killed during changes of users.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_changes_are_replicated_across_kills() -> Result<()> {
     // With the default bcrypt cost, the standby needs about 60 ms for each new user.
-    let slow = World::start_with(Version::V3_7, Version::V3_6, &[], |builder| builder);
-    let mut world = slow.await?;
-    world.populate().await?;
-    let mut words = BTreeMap::new();
+    let mut auth = AuthPair::start(cluster(Version::V3_7), Version::V3_6.into()).await?;
+    auth.populate().await?;
+    let mut passwords = BTreeMap::new();
     for round in 0..6 {
         let mut changes = Vec::new();
         for number in 0..4 {
             let name = format!("u{}", (round + number) % 5);
-            let word = format!("word-{round}-{number}");
-            if words.remove(&name).is_some() {
+            let password = format!("password-{round}-{number}");
+            if passwords.remove(&name).is_some() {
                 changes.push(format!("user delete {name}"));
             }
-            changes.push(format!("user add {name}:{word}"));
+            changes.push(format!("user add {name}:{password}"));
             changes.push(format!("user grant-role {name} app"));
-            words.insert(name, word);
+            passwords.insert(name, password);
         }
         let lines: Vec<&str> = changes.iter().map(String::as_str).collect();
-        let (done, ()) = tokio::join!(world.etcdctl_all(&lines), async {
-            tokio::time::sleep(Duration::from_millis(150 + 70 * round)).await;
-        });
-        done?;
-        world.syncer.kill()?;
-        world.syncer.respawn()?;
+        // Deliver all changes at once, and kill the instance at a different point in each round.
+        wait_phase(&mut auth.pair.syncer, "streaming").await?;
+        auth.pair.syncer.pause()?;
+        auth.etcdctl_all(&lines).await?;
+        auth.pair.syncer.resume()?;
+        tokio::time::sleep(Duration::from_millis(40 + 70 * round)).await;
+        auth.pair.syncer.kill()?;
+        auth.pair.syncer.respawn()?;
     }
-    world.wait_users_equal("after all that").await?;
-    for (name, word) in &words {
-        world.assert_login(name, word, true).await?;
+    auth.wait_users_equal("the changes are replicated").await?;
+    for (name, password) in &passwords {
+        auth.assert_login(name, password, true).await?;
     }
-    let status = world
+    let status = auth
         .wait("users", |status| status["standby_users"].is_object())
         .await?;
     let users = &status["standby_users"];
     ensure!(users["not_carried"] == serde_json::json!([]), "{users}");
-    world.stop().await
+    auth.stop().await
 }
 
 /// The forms in which a secret could leak: as plain text and as Base64.
-fn forms(word: &str) -> [String; 2] {
-    [word.to_owned(), base64::encode(word.as_bytes())]
+fn forms(password: &str) -> [String; 2] {
+    [password.to_owned(), base64::encode(password.as_bytes())]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn secrets_appear_in_no_output_file_or_ledger_record() -> Result<()> {
-    for from in [Version::V3_4, Version::V3_7] {
-        Box::pin(nothing_secret(from))
-            .await
-            .with_context(|| format!("from {from}"))?;
-    }
-    Ok(())
+async fn secrets_of_3_4_appear_in_no_output_file_or_ledger_record() -> Result<()> {
+    Box::pin(assert_no_secret_leaks(Version::V3_4)).await
 }
 
-async fn nothing_secret(from: Version) -> Result<()> {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn secrets_of_3_7_appear_in_no_output_file_or_ledger_record() -> Result<()> {
+    Box::pin(assert_no_secret_leaks(Version::V3_7)).await
+}
+
+async fn assert_no_secret_leaks(from: Version) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (data, dump) = (directory.path().join("data"), directory.path().join("dump"));
-    let with = |builder: SyncerBuilder| {
-        builder
-            .env("RUST_LOG", "debug,etcd_syncer=trace")
-            .data_dir(&data)
-            .args(["--dump-state".into(), dump.clone().into_os_string()])
+    let verbose = |primary: &Cluster, standby: &Cluster| {
+        anyhow::Ok(
+            builder(primary, standby)?
+                .env("RUST_LOG", "debug,etcd_syncer=trace")
+                .data_dir(&data)
+                .args(["--dump-state".into(), dump.clone().into_os_string()]),
+        )
     };
-    let mut world = World::start_with(from, Version::V3_7, &["--bcrypt-cost=4"], with).await?;
-    world.populate().await?;
-    world.wait_users_equal("auth is enabled").await?;
+    let mut auth = AuthPair::start_with(cluster(from), cluster(Version::V3_7), verbose).await?;
+    auth.populate().await?;
+    auth.wait_users_equal("auth is enabled").await?;
     let (value, new_alice) = ("a-value-of-a-key-8s7d", "another-of-alice-4h2k");
-    let mut root = client(&world.primary, Some(("root", ROOT_WORD))).await?;
+    let mut root = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
     root.auth_client()
         .user_change_password("alice", new_alice)
         .await?;
     root.put("key/secret", value, None).await?;
-    world.etcdctl_all(&["auth disable"]).await?;
-    world.root = None;
-    world.wait_users_equal("auth is off").await?;
-    world.etcdctl_all(&["auth enable"]).await?;
-    world.root = Some(ROOT_WORD.to_owned());
-    world.wait_users_equal("auth is on").await?;
-    world.syncer.respawn()?;
-    world
-        .wait("the stream", |status| status["phase"] == "streaming")
-        .await?;
-    world.wait_users_equal("after a restart").await?;
+    auth.etcdctl_all(&["auth disable"]).await?;
+    auth.root = None;
+    auth.wait_users_equal("auth is off").await?;
+    auth.etcdctl_all(&["auth enable"]).await?;
+    auth.root = Some(ROOT_PASSWORD.to_owned());
+    auth.wait_users_equal("auth is on").await?;
+    auth.pair.syncer.respawn()?;
+    wait_phase(&mut auth.pair.syncer, "streaming").await?;
+    auth.wait_users_equal("after a restart").await?;
 
     let mut shown = BTreeMap::new();
-    shown.insert("status", world.syncer.get("/status").await?.body);
-    shown.insert("metrics", world.syncer.get("/metrics").await?.body);
-    shown.insert("ready", world.syncer.get("/readyz").await?.body);
-    let address = world.syncer.status_address();
+    shown.insert("status", auth.pair.syncer.get("/status").await?.body);
+    shown.insert("metrics", auth.pair.syncer.get("/metrics").await?.body);
+    shown.insert("ready", auth.pair.syncer.get("/readyz").await?.body);
+    let address = auth.pair.syncer.status_address();
     let mut command = tokio::process::Command::new(binary());
     let command = command.args(["status", "--listen-status", &address]);
     let printed = command.output().await?;
@@ -754,19 +718,14 @@ async fn nothing_secret(from: Version) -> Result<()> {
     let mut help = tokio::process::Command::new(binary());
     let help = help
         .args(["run", "--help"])
-        .env("ETCD_SYNCER_STANDBY_PASSWORD", OUR_WORD);
+        .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD);
     let printed = help.output().await?;
     shown.insert(
         "help",
         String::from_utf8_lossy(&printed.stdout).into_owned(),
     );
-    world.syncer.terminate()?;
-    ensure!(
-        world.syncer.wait_exit(SOON).await? == Some(0),
-        "{}",
-        world.syncer.log()?
-    );
-    shown.insert("log", world.syncer.log()?);
+    stop(&mut auth.pair.syncer).await?;
+    shown.insert("log", auth.pair.syncer.log()?);
     shown.insert("dump", std::fs::read_to_string(&dump)?);
     for entry in std::fs::read_dir(&data)? {
         let path = entry?.path();
@@ -776,7 +735,7 @@ async fn nothing_secret(from: Version) -> Result<()> {
             *shown.entry("data").or_default() += &text;
         }
     }
-    let mut reader = client(&world.standby, Some((OURS, OUR_WORD))).await?;
+    let mut reader = client(&auth.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
     let prefix = etcd_client::GetOptions::new().with_prefix();
     let kept = reader
         .get(etcd_syncer::pipeline::reserved::PREFIX, Some(prefix))
@@ -794,10 +753,16 @@ async fn nothing_secret(from: Version) -> Result<()> {
         shown["log"].contains("user passwd"),
         "the log is not that of a full run"
     );
-    let words = [OUR_WORD, ROOT_WORD, ALICE_WORD, new_alice, value];
+    let passwords = [
+        SYNCER_PASSWORD,
+        ROOT_PASSWORD,
+        ALICE_PASSWORD,
+        new_alice,
+        value,
+    ];
     // Search for passwords, values and the bcrypt prefix of every hash, as plain text and as
     // Base64.
-    let mut secrets: Vec<String> = words.into_iter().flat_map(forms).collect();
+    let mut secrets: Vec<String> = passwords.into_iter().flat_map(forms).collect();
     secrets.extend(["$2a$".to_owned(), "JDJhJD".to_owned()]);
     for (place, text) in &shown {
         for secret in &secrets {
@@ -829,69 +794,72 @@ fn tokens(text: &str) -> impl Iterator<Item = &str> {
 
 #[tokio::test]
 async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
-    let (mut primary, standby) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_5))?;
+    let (mut primary, standby) = clusters(cluster(Version::V3_6), cluster(Version::V3_5)).await?;
     for line in [
-        format!("user add root:{ROOT_WORD}"),
+        format!("user add root:{ROOT_PASSWORD}"),
         "user grant-role root root".to_owned(),
-        format!("user add {OURS}:{OUR_WORD}"),
-        format!("user grant-role {OURS} root"),
+        format!("user add {SYNCER_USER}:{SYNCER_PASSWORD}"),
+        format!("user grant-role {SYNCER_USER} root"),
         "user add weak:weak".to_owned(),
         "auth enable".to_owned(),
     ] {
         let args: Vec<&str> = line.split(' ').collect();
         standby.etcdctl(&args).await?;
     }
-    for (user, word, says) in [
-        (OURS, "", "--standby-password-file"),
-        (OURS, "wrong", "rejected the login of user \"etcd-syncer\""),
-        ("weak", "weak", "needs role root"),
+    for (user, password, error, fact) in [
+        (SYNCER_USER, "", None, "--standby-password-file"),
+        (
+            SYNCER_USER,
+            "wrong",
+            Some("login-rejected"),
+            "\"etcd-syncer\"",
+        ),
+        ("weak", "weak", Some("root-role-missing"), "user grant-role"),
     ] {
-        let builder = builder_as(&primary, &standby, user, word)?;
+        let builder = builder_as(&primary, &standby, user, password)?;
         let id = primary.add_learner(&builder.peer_url()).await?;
         let mut syncer = builder.spawn()?;
-        let code = syncer.wait_exit(SOON).await?;
+        let code = syncer.wait_exit(PATIENCE).await?;
         let log = syncer.log()?;
         ensure!(
-            code == Some(22) && log.contains(says),
-            "{says}: {code:?}\n{log}"
+            code == Some(22) && log.contains(fact),
+            "{fact}: {code:?}\n{log}"
+        );
+        ensure!(
+            error.is_none() || error_id(&log) == error,
+            "{error:?}: {log}"
         );
         primary.remove_member(id).await?;
     }
-    let builder = builder_as(&primary, &standby, OURS, OUR_WORD)?;
+    let builder = builder_as(&primary, &standby, SYNCER_USER, SYNCER_PASSWORD)?;
     primary.add_learner(&builder.peer_url()).await?;
     let syncer = builder.spawn()?;
-    let mut world = World::between(primary, standby, syncer).await?;
+    let mut auth = AuthPair::between(primary, standby, syncer).await?;
     // A primary without users leaves the standby's users unchanged.
-    world.ctl(&["put", "key/1", "v"]).await?;
-    let mut reader = client(&world.standby, Some((OURS, OUR_WORD))).await?;
-    eventually("the key", SOON, async || {
-        let found = reader.get("key/1", None).await?;
-        ensure!(!found.kvs().is_empty(), "not there");
-        Ok(())
-    })
-    .await?;
+    auth.ctl(&["put", "key/1", "v"]).await?;
+    auth.wait_key("key/1").await?;
     ensure!(
-        lets_in(&world.standby, "root", ROOT_WORD).await?,
-        "it is still enabled"
+        can_log_in(&auth.pair.standby, "root", ROOT_PASSWORD).await?,
+        "auth was disabled"
     );
     // Once the primary has users, they replace those of the standby.
-    world.populate().await?;
-    world.wait_users_equal("the primary has users").await?;
-    world.assert_login("alice", ALICE_WORD, true).await?;
+    auth.populate().await?;
+    auth.wait_users_equal("the primary has users").await?;
+    auth.assert_login("alice", ALICE_PASSWORD, true).await?;
     ensure!(
-        !lets_in(&world.standby, "weak", "weak").await?,
-        "weak is gone"
+        !can_log_in(&auth.pair.standby, "weak", "weak").await?,
+        "user weak still exists"
     );
-    world.stop().await
+    auth.stop().await
 }
 
 fn builder_as(
     primary: &Cluster,
     standby: &Cluster,
     user: &str,
-    word: &str,
+    password: &str,
 ) -> Result<SyncerBuilder> {
     Ok(Syncer::builder(primary, standby)?
         .args([format!("--standby-user={user}")])
-        .env("ETCD_SYNCER_STANDBY_PASSWORD", word))
+        .env("ETCD_SYNCER_STANDBY_PASSWORD", password))
 }
