@@ -5,15 +5,15 @@ use etcd_client::Permission;
 
 use super::{endpoints, run_subcommand, run_workload, watching};
 use crate::harness::{
-    Cluster, Login, SYNCER, Version, attach, on, put_last, report, run_until_step, wait_in_sync,
+    Cluster, Login, SYNCER, Version, attach, clusters, on, put_last, report, run_until_step,
+    wait_in_sync,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
-        let cluster = || Cluster::builder(version);
-        let standby = cluster().secured(Login::Passwords).start();
-        let (primary, standby) = tokio::try_join!(cluster().start(), standby)?;
+        let standby = Cluster::builder(version).secured(Login::Passwords);
+        let (primary, standby) = clusters(version, standby).await?;
         let mut root = standby.client().await?;
         root.role_add("writer").await?;
         let all_keys = Permission::read_write("\0").with_range_end("\0");
@@ -36,14 +36,14 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
                 .await
                 .map(drop);
         }
-        drop(run_until_step("switch", &standby, &["--yes", &urls], "fenced").await?);
-        let (is_done, text) = run_subcommand("switch", &standby, &["--abort", &urls]).await?;
-        ensure!(is_done, "{text}");
+        drop(run_until_step("switch", &standby, &["--yes", &urls], "standby-fenced").await?);
+        let (succeeded, text) = run_subcommand("switch", &standby, &["--abort", &urls]).await?;
+        ensure!(succeeded, "{text}");
         put_last(&primary.client().await?).await?;
         let done = report("promote", &standby, &["--yes", "--force"]).await?;
         ensure!(done["user"].is_null(), "{done}");
-        let (is_done, text) = run_subcommand("promote", &standby, &["--yes", "--forget"]).await?;
-        ensure!(is_done, "{text}");
+        let (succeeded, text) = run_subcommand("promote", &standby, &["--yes", "--forget"]).await?;
+        ensure!(succeeded, "{text}");
         Ok(())
     })
     .await
@@ -51,10 +51,8 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_of_a_shared_stream_reports_lost_keys_and_auth() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6);
-    let standby = Cluster::builder(Version::V3_7).start();
-    let (mut primary, standby) =
-        tokio::try_join!(primary.secured(Login::Passwords).start(), standby)?;
+    let primary = Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let (mut primary, standby) = clusters(primary, Version::V3_7).await?;
     primary.client().await?.put("both", "primary", None).await?;
     let mut client = standby.client().await?;
     client.put("both", "standby", None).await?;

@@ -1,17 +1,17 @@
 //! Tests several streams that split one primary by prefix: their cost in the standby, the table of
 //! `status`, and `--all-streams`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{GetOptions, PutOptions};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
-use super::{SOON, clusters, endpoints};
+use super::endpoints;
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, binary, command, eventually, read_keys, wait_in_sync,
-    wait_phase, wait_same_keys_and_values,
+    Cluster, Fatal, Login, PATIENCE, Source, Syncer, Version, as_strs, binary, clusters, command,
+    eventually, primary_args, read_keys, wait_in_sync, wait_phase, wait_same_keys_and_values,
 };
 
 /// The first stream starts on an empty standby, and is aligned until the others write.
@@ -32,7 +32,12 @@ async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<V
                 .spawn()?,
         );
     }
-    try_join_all(syncers.iter_mut().map(|it| wait_in_sync(it, primary))).await?;
+    try_join_all(
+        syncers
+            .iter_mut()
+            .map(|syncer| wait_in_sync(syncer, primary)),
+    )
+    .await?;
     Ok(syncers)
 }
 
@@ -46,7 +51,7 @@ async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> 
         command.envs(
             security
                 .password()
-                .map(|it| ("ETCD_SYNCER_STANDBY_PASSWORD", it)),
+                .map(|password| ("ETCD_SYNCER_STANDBY_PASSWORD", password)),
         );
     }
     let output = command.arg(endpoints).output().await?;
@@ -54,10 +59,28 @@ async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> 
     Ok((output.status.code(), text))
 }
 
+/// The streams in the output of `status --json`.
+async fn stream_reports(standby: &Cluster) -> Result<Vec<Value>> {
+    let (_, text) = run(standby, &["status", "--json"]).await?;
+    // Log lines may follow the report.
+    let report = serde_json::Deserializer::from_str(&text).into_iter().next();
+    let mut report: Value = report.context("no output")?.with_context(|| text.clone())?;
+    Ok(serde_json::from_value(report["streams"].take())?)
+}
+
 async fn states(standby: &Cluster) -> Result<Vec<Value>> {
-    let shown: Value = serde_json::from_str(&run(standby, &["status", "--json"]).await?.1)?;
-    let streams = shown["streams"].as_array().into_iter().flatten();
-    Ok(streams.map(|stream| stream["state"].clone()).collect())
+    let streams = stream_reports(standby).await?.into_iter();
+    Ok(streams.map(|mut stream| stream["state"].take()).collect())
+}
+
+/// The streams for which the table of `status` has this value in the column "IN SYNC".
+fn rows_with<'a>(table: &'a str, in_sync: &str) -> Vec<&'a str> {
+    let rows = table.lines().filter_map(|line| {
+        let mut cells = line.split_whitespace();
+        let stream = cells.next()?;
+        (cells.next()? == in_sync).then_some(stream)
+    });
+    rows.collect()
 }
 
 async fn assert_leases_attached(standby: &Cluster, count: usize) -> Result<()> {
@@ -72,53 +95,67 @@ async fn assert_leases_attached(standby: &Cluster, count: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> {
     const WRITES: i64 = 60;
-    let (primary, standby) = clusters(Version::V3_6).await?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let mut syncers = streams(&primary, &standby, 8).await?;
-    let (mut client, theirs) = (primary.client().await?, standby.client().await?);
-    let (before, _) = read_keys(&theirs).await?;
+    let (mut client, standby_client) = (primary.client().await?, standby.client().await?);
+    let (before, _) = read_keys(&standby_client).await?;
     for number in 0..WRITES {
         client.put("/7/key", number.to_string(), None).await?;
+        // Paces the writes, so that batching cannot hide a checkpoint per write.
         tokio::time::sleep(Duration::from_millis(125)).await;
     }
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
-    let transactions = read_keys(&theirs).await?.0 - before;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    let transactions = read_keys(&standby_client).await?.0 - before;
     ensure!(transactions <= 2 * WRITES, "{transactions} transactions");
-    let all_in_sync = eventually("all are in sync", SOON, async || {
+    let all_in_sync = eventually("all are in sync", PATIENCE, async || {
         let (code, table) = run(&standby, &["status"]).await?;
-        ensure!(code == Some(0) && table.lines().count() == 10, "{table}");
+        ensure!(
+            code == Some(0) && rows_with(&table, "yes").len() == 8,
+            "{table}"
+        );
         Ok(())
     });
     all_in_sync.await?;
 
-    // A command does not wait for the deferred checkpoint's time limit.
-    let started = Instant::now();
-    let (code, text) = run(&standby, &["check", "--stream=s3", &endpoints(&primary)]).await?;
-    ensure!(
-        code == Some(0) && started.elapsed().as_secs() < 20,
-        "{text}"
-    );
+    // A command does not wait for the deferred checkpoint's time limit: `check` of one idle stream
+    // completes while the other idle streams still defer theirs.
+    eventually("check precedes the time limit", PATIENCE, async || {
+        let put = client.put("/7/key", "checked", None).await?;
+        let revision = put.header().context("no header")?.revision();
+        let (code, text) = run(&standby, &["check", "--stream=s3", &endpoints(&primary)]).await?;
+        if code != Some(0) {
+            return Err(Fatal::because(&anyhow::anyhow!(text)));
+        }
+        let streams = stream_reports(&standby).await?;
+        let stored = |number: usize| streams[number]["checkpoint"]["revision"].as_i64();
+        ensure!(
+            stored(4).context("no checkpoint")? < revision,
+            "{streams:?}"
+        );
+        Ok(())
+    })
+    .await?;
 
     // A killed stream resumes from its older checkpoint, and misses nothing.
     client.put("/7/key", "last", None).await?;
     syncers[2].kill()?;
     client.put("/2/key", "", None).await?;
-    let only_that_one = eventually("status names the stream", SOON, async || {
+    let one_is_reported = eventually("status reports the stream", PATIENCE, async || {
         let (code, table) = run(&standby, &["status"]).await?;
-        let broken: Vec<_> = table.lines().filter(|line| line.contains(" no ")).collect();
         ensure!(
-            code == Some(1) && broken.len() == 1 && broken[0].starts_with("s2 "),
+            code == Some(1) && rows_with(&table, "no") == ["s2"],
             "{table}"
         );
         Ok(())
     });
-    only_that_one.await?;
+    one_is_reported.await?;
     syncers[2].respawn()?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6).await?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let _syncers = streams(&primary, &standby, 2).await?;
     let (directory, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
     let closed = format!("http://127.0.0.1:{}", crate::harness::free_port()?);
@@ -126,36 +163,45 @@ async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
         let text = format!("stream: {stream}\nsource: watch\nstandby-endpoints: {url}\n");
         std::fs::write(directory.path().join(format!("{stream}.yaml")), text)?;
     }
-    for (args, code, words) in [
-        (&["s0.yaml"][..], 0, "2 streams, 2 in sync"),
-        (
-            &["--config=s0.yaml", "--all-streams"],
-            0,
-            "2 streams, 2 in sync",
-        ),
-        (&["s0.yaml", "late.yaml"], 1, "never started"),
-        (&["far.yaml", "s0.yaml"], 2, "2 streams, 2 in sync"),
-        (&["far.yaml", "s0.yaml", "--json"], 2, "\"standbys\""),
-        (&["./absent.yaml"], 64, "absent.yaml"),
-    ] {
-        let mut command = tokio::process::Command::new(binary());
-        let command = command
+    let status = async |args: &[&str]| {
+        let mut status = tokio::process::Command::new(binary());
+        let output = status
             .arg("status")
             .args(args)
-            .current_dir(directory.path());
-        let output = command.output().await?;
+            .current_dir(&directory)
+            .output()
+            .await?;
         let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(
-            output.status.code() == Some(code) && text.contains(words),
-            "{args:?}: {text}"
-        );
+        anyhow::Ok((output.status.code(), text))
+    };
+    for (args, expected, not_in_sync) in [
+        (&["s0.yaml"][..], 0, &[][..]),
+        (&["--config=s0.yaml", "--all-streams"], 0, &[]),
+        (&["s0.yaml", "late.yaml"], 1, &["late"]),
+        (&["far.yaml", "s0.yaml"], 2, &[]),
+    ] {
+        eventually("both streams are in sync", PATIENCE, async || {
+            let (code, table) = status(args).await?;
+            ensure!(code == Some(expected), "{args:?}: {code:?} {table}");
+            ensure!(
+                rows_with(&table, "yes") == ["s0", "s1"],
+                "{args:?}: {table}"
+            );
+            ensure!(rows_with(&table, "no") == not_in_sync, "{args:?}: {table}");
+            Ok(())
+        })
+        .await?;
     }
+    let (code, text) = status(&["far.yaml", "s0.yaml", "--json"]).await?;
+    ensure!(code == Some(2) && text.contains("\"standbys\""), "{text}");
+    let (code, text) = status(&["./absent.yaml"]).await?;
+    ensure!(code == Some(64) && text.contains("absent.yaml"), "{text}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_names_the_other_streams_or_takes_all() -> Result<()> {
-    let (mut primary, standby) = clusters(Version::V3_6).await?;
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let _syncers = streams(&primary, &standby, 4).await?;
     let (code, text) = run(&standby, &["promote", "--all-streams", "--yes"]).await?;
     ensure!(code == Some(1) && text.contains("split brain"), "{text}");
@@ -181,7 +227,7 @@ async fn a_failover_names_the_other_streams_or_takes_all() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_5).await?;
+    let (primary, standby) = clusters(Version::V3_5, Version::V3_7).await?;
     let mut syncers = streams(&primary, &standby, 4).await?;
     let from = endpoints(&primary);
     let switch = ["switch", "--all-streams", "--yes", &from];
@@ -193,7 +239,7 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
 
     // One stream that cannot follow stops all, before the primary is frozen.
     syncers[2].terminate()?;
-    syncers[2].wait_exit(SOON).await?;
+    syncers[2].wait_exit(PATIENCE).await?;
     let (code, text) = run(&standby, &switch).await?;
     ensure!(code == Some(1) && text.contains("stream \"s2\""), "{text}");
     ensure!(states(&standby).await? == ["streaming"; 4]);
@@ -212,29 +258,37 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
         }
         std::future::pending().await
     };
+    let switching = async {
+        eventually("the writes have started", PATIENCE, async || {
+            ensure!(standby.client().await?.get("/1/1", None).await?.count() == 1);
+            Ok(())
+        })
+        .await?;
+        run(&standby, &switch).await
+    };
     let (code, text) = tokio::select! {
-        switched = run(&standby, &switch) => switched?,
+        switched = switching => switched?,
         never = writing => never,
     };
     ensure!(code == Some(0), "{text}");
     ensure!(client.put("/0/late", "", None).await.is_err());
     ensure!(states(&standby).await? == ["promoted"; 4]);
     assert_leases_attached(&standby, 4).await?;
-    // Attaching a lease raises a key's version, so compare only the names.
-    let names = async |cluster: &Cluster| {
+    // Attaching a lease raises a key's version, so compare only the key names.
+    let keys = async |cluster: &Cluster| {
         let all = Some(GetOptions::new().with_prefix().with_keys_only());
         let found = cluster.client().await?.get("/", all).await?;
         anyhow::Ok(Vec::from_iter(
             found.kvs().iter().map(|kv| kv.key().to_vec()),
         ))
     };
-    let moved = names(&standby).await?;
-    ensure!(moved.len() > 5 && moved == names(&primary).await?);
+    let moved = keys(&standby).await?;
+    ensure!(moved.len() > 5 && moved == keys(&primary).await?);
 
     // A client's write to the promoted cluster is not a stray write.
     standby.client().await?.put("/0/new", "", None).await?;
     wait_phase(&mut syncers[0], "promoted").await?;
-    ensure!(!syncers[0].log()?.contains("stray write"));
+    ensure!(!syncers[0].has_logged("stray-write")? && !syncers[0].has_logged("keys-differ")?);
 
     for abort in ["--all-streams", "--stream=s0"] {
         let (code, text) = run(&standby, &["switch", "--abort", abort, &from]).await?;
@@ -246,7 +300,7 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
-    let (old, new) = clusters(Version::V3_7).await?;
+    let (old, new) = clusters(Version::V3_7, Version::V3_7).await?;
     let syncers = streams(&old, &new, 2).await?;
     let (from_old, from_new) = (endpoints(&old), endpoints(&new));
     // The remaining streams can follow a switchover of one.
@@ -276,14 +330,14 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
 
     // Only s0 replicates back.
     let first = fail_back((&old, &new), 0).await?;
-    let home = ["switch", "--all-streams", "--yes", &from_new];
-    let (code, text) = run(&old, &home).await?;
+    let switch_home = ["switch", "--all-streams", "--yes", &from_new];
+    let (code, text) = run(&old, &switch_home).await?;
     ensure!(
         code == Some(1) && text.contains("replicate back: s1"),
         "{text}"
     );
     let second = fail_back((&old, &new), 1).await?;
-    let (code, text) = run(&old, &home).await?;
+    let (code, text) = run(&old, &switch_home).await?;
     ensure!(code == Some(0), "{text}");
     drop((first, second));
 
@@ -297,8 +351,9 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abort_never_unfreezes_the_primary_of_a_forgotten_stream() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6).await?;
-    let other = Cluster::builder(Version::V3_6).start().await?;
+    let other = Box::pin(Cluster::builder(Version::V3_6).start());
+    let ((primary, standby), other) =
+        tokio::try_join!(clusters(Version::V3_6, Version::V3_7), other)?;
     let moved = streams(&primary, &standby, 1).await?;
     let builder = Syncer::builder(&other, &standby)?.source(Source::Watch);
     let mut syncer = builder.args(["--include-prefix=/other/"]).spawn()?;
@@ -328,11 +383,11 @@ async fn an_abort_never_unfreezes_the_primary_of_a_forgotten_stream() -> Result<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_with_one_login_are_switched_together() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
-    let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
+    let (primary, standby) = clusters(cluster(), cluster()).await?;
     let _syncers = streams(&primary, &standby, 3).await?;
-    let mut args = primary.security().context("not secured")?.primary_args()?;
-    args.extend([endpoints(&primary), "--yes".into()]);
-    let mut args: Vec<_> = args.iter().map(String::as_str).collect();
+    let args = primary_args(&primary)?;
+    let mut args = as_strs(&args);
+    args.push("--yes");
     let (code, text) = run(&standby, &[&["switch", "--stream=s0"], &args[..]].concat()).await?;
     ensure!(
         code == Some(1) && text.contains("pass --all-streams"),
@@ -343,7 +398,6 @@ async fn streams_with_one_login_are_switched_together() -> Result<()> {
     ensure!(output.status.success(), "{output:?}");
     assert_leases_attached(&standby, 3).await?;
     // The promotion has replaced the user that `status` logs in as.
-    let (_, table) = run(&standby, &["status"]).await?;
-    ensure!(table.contains("3 streams, 3 promoted"), "{table}");
+    ensure!(states(&standby).await? == ["promoted"; 3]);
     Ok(())
 }

@@ -10,24 +10,25 @@ mod snapshots;
 mod stale_recovery;
 mod subcommands;
 
-use std::time::Duration;
-
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Source, Syncer, Version, Workload, assert_aligned, attach_both, command, eventually,
-    on, put_last, read_keys, seed, wait_in_sync, wait_phase, wait_same, wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, Source, Syncer, Version, Workload, assert_aligned, attach_both,
+    clusters, command, on, put_last, read_keys, seed, wait_in_sync, wait_phase, wait_same,
+    wait_same_keys_and_values,
 };
 
-const SOON: Duration = Duration::from_secs(60);
-
-async fn clusters(from: Version) -> Result<(Cluster, Cluster)> {
-    let start = |version| Cluster::builder(version).start();
-    tokio::try_join!(start(from), start(Version::V3_7))
+/// Starts a pair with the watch source, and waits until the standby is in sync.
+async fn watching_pair(primary: Version, args: &[&str]) -> Result<Pair> {
+    let builder = Pair::builder(primary, Version::V3_7).source(Source::Watch);
+    let mut pair = builder.args(args).start().await?;
+    pair.wait_in_sync().await?;
+    Ok(pair)
 }
 
+/// Starts an instance with the watch source, and waits until the standby is in sync.
 async fn watching(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result<Syncer> {
     let mut syncer = Syncer::builder(primary, standby)?
         .source(Source::Watch)
@@ -43,24 +44,29 @@ async fn run_workload(primary: &Cluster, seed: u64) -> Result<()> {
     put_last(&primary.client().await?).await
 }
 
-/// Puts `values` values of 500 kB each.
-async fn fill(primary: &Cluster, values: usize) -> Result<()> {
+/// Puts `values` values of `bytes` each.
+async fn fill(primary: &Cluster, values: usize, bytes: usize) -> Result<()> {
     let mut client = primary.client().await?;
     for number in 0..values {
-        client
-            .put(format!("large/{number}"), vec![0; 500_000], None)
-            .await?;
+        let key = format!("large/{number}");
+        client.put(key, vec![0; bytes], None).await?;
     }
     Ok(())
 }
 
-async fn wait_logged(syncer: &Syncer, text: &str) -> Result<()> {
-    eventually(text, SOON, async || {
-        let log = syncer.log()?;
-        ensure!(log.contains(text), "{log}");
-        Ok(())
-    })
-    .await
+/// Waits until the stream halts, and checks the identifier of the reason.
+async fn wait_halted(syncer: &mut Syncer, id: &str) -> Result<()> {
+    let is_halted = |status: &Value| status["phase"] == "halted";
+    let status = syncer.wait_status(id, PATIENCE, is_halted).await?;
+    ensure!(status["halted"]["id"] == id, "not {id}: {status}");
+    Ok(())
+}
+
+/// The primary's revision and the replicated one, from the source's evidence in `/status`.
+fn head_and_replicated(status: &Value) -> Vec<i64> {
+    let evidence = status["source"]["evidence"].as_str().unwrap_or_default();
+    let numbers = evidence.split(|letter: char| !letter.is_ascii_digit());
+    numbers.filter_map(|number| number.parse().ok()).collect()
 }
 
 async fn compact(primary: &Cluster) -> Result<i64> {
@@ -79,8 +85,12 @@ async fn comparisons(syncer: &mut Syncer, primary: &Cluster) -> Result<Value> {
 }
 
 /// Runs a subcommand. Returns whether it succeeded, and its output joined into one line.
-async fn run_subcommand(verb: &str, standby: &Cluster, args: &[&str]) -> Result<(bool, String)> {
-    let output = command(verb, standby, args).await?;
+async fn run_subcommand(
+    subcommand: &str,
+    standby: &Cluster,
+    args: &[&str],
+) -> Result<(bool, String)> {
+    let output = command(subcommand, standby, args).await?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     Ok((
         output.status.success(),
@@ -88,9 +98,25 @@ async fn run_subcommand(verb: &str, standby: &Cluster, args: &[&str]) -> Result<
     ))
 }
 
+/// Runs `attach`. Returns whether it succeeded, and its check named `what` with this outcome.
+async fn attach_check(
+    standby: &Cluster,
+    args: &[&str],
+    (what, outcome): (&str, &str),
+) -> Result<(bool, String)> {
+    let output = command("attach", standby, &[args, &["--json"]].concat()).await?;
+    let report: Value =
+        serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+    let mut checks = report["checks"].as_array().into_iter().flatten();
+    let check = checks.find(|check| check["what"] == what && check["outcome"] == outcome);
+    let check = check.with_context(|| format!("no {outcome} for {what}: {report}"))?;
+    Ok((output.status.success(), check.to_string()))
+}
+
+/// Above 100,000 missing keys, the instance copies the primary instead of watching it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_keys_in_few_revisions_are_copied() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6).await?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let mut client = primary.client().await?;
     for txn in 0..801 {
         let puts = (0..125).map(|put| TxnOp::put(format!("{txn}/{put}"), "", None));
@@ -108,32 +134,32 @@ async fn many_keys_in_few_revisions_are_copied() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_resumes_from_events_or_from_a_full_copy() -> Result<()> {
     on(&[Version::V3_4], async |version| {
-        let (primary, mut standby) = clusters(version).await?;
+        let (primary, mut standby) = clusters(version, Version::V3_7).await?;
         run_workload(&primary, 1).await?;
         seed(&primary, &mut standby, &["--source=watch"]).await?;
         let mut syncer = watching(&primary, &standby, &[]).await?;
         run_workload(&primary, 2).await?;
-        for (most, compared) in [(10_000, 0), (10, 1)] {
+        for (limit, compared) in [(10_000, 0), (10, 1)] {
             syncer.kill()?;
-            run_workload(&primary, most).await?;
-            syncer.respawn_with([format!("--watch-catch-up-max={most}")])?;
+            run_workload(&primary, limit).await?;
+            syncer.respawn_with([format!("--watch-catch-up-max={limit}")])?;
             assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
             assert_aligned(&primary, &standby).await?;
         }
         // A compaction at the checkpoint's revision drops only replicated events. One at the next
         // revision drops unreplicated events, and forces a comparison.
-        for (is_held, compared) in [(true, 0), (false, 1)] {
-            if !is_held {
+        for (is_replicated, compared) in [(true, 0), (false, 1)] {
+            if !is_replicated {
                 syncer.kill()?;
             }
             primary.client().await?.delete("last", None).await?;
-            if is_held {
+            if is_replicated {
                 wait_in_sync(&mut syncer, &primary).await?;
             }
             let compacted = compact(&primary).await?;
             syncer.respawn_with::<&str>([])?;
             assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
-            wait_same(&primary, &standby, SOON).await?;
+            wait_same(&primary, &standby, PATIENCE).await?;
             let status = wait_in_sync(&mut syncer, &primary).await?;
             assert_eq!(status["revision"]["primary_compact"], compacted);
         }
@@ -142,66 +168,74 @@ async fn watch_resumes_from_events_or_from_a_full_copy() -> Result<()> {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restored_primary_halts_the_watch_without_modifying_the_standby() -> Result<()> {
-    let (mut primary, standby) = clusters(Version::V3_6).await?;
-    let mut syncer = watching(&primary, &standby, &[]).await?;
-    let backup = tempfile::NamedTempFile::new()?;
-    primary.save(0, backup.path()).await?;
-    // After a restore with a bumped revision, no key of the primary contradicts the standby.
-    let bump: &[&str] = &["--bump-revision=1000000", "--mark-compacted"];
-    for (writes, args, why) in [
-        (5, &[][..], "has different events"),
-        (0, &[], "the primary is at revision 1"),
-        (0, bump, "log is too short"),
-    ] {
-        primary.client().await?.put("only here", "", None).await?;
-        wait_in_sync(&mut syncer, &primary).await?;
-        syncer.kill()?;
-        primary.restore_with(backup.path(), args).await?;
-        let mut client = primary.client().await?;
-        for _ in 0..writes {
-            put_last(&client).await?;
-            // Entries without a revision lengthen the raft log, which hides that it is new.
-            client.lease_grant(600, None).await?;
-        }
-        for why in [why, "an earlier run detected"] {
-            syncer.respawn_with::<&str>([])?;
-            wait_phase(&mut syncer, "halted").await?;
-            ensure!(syncer.log()?.contains(why), "{}", syncer.log()?);
-        }
-        for args in [&["check"][..], &["switch", "--dry-run"]] {
-            let urls = endpoints(&primary);
-            let (is_done, text) =
-                run_subcommand(args[0], &standby, &[&args[1..], &[&urls]].concat()).await?;
-            ensure!(!is_done && text.contains("a different history"), "{text}");
-        }
-        assert_eq!(
-            standby
-                .client()
-                .await?
-                .get("only here", None)
-                .await?
-                .count(),
-            1
-        );
-        syncer.respawn_with(["--on-new-history=copy", "--revisions=any"])?;
-        wait_same_keys_and_values(&primary, &standby, SOON).await?;
+/// Unlike a kill, a clean exit releases the lock for the next start.
+async fn stop_if_running(syncer: &mut Syncer) -> Result<()> {
+    if syncer.exit_status()?.is_none() {
+        syncer.terminate()?;
+        syncer.wait_exit(PATIENCE).await?;
     }
     Ok(())
 }
 
+/// Restores the primary with `args`, and makes `writes` writes. The stream must halt with `id`, and
+/// leave the standby unmodified until it is allowed to copy the new history.
+async fn halts_after_restore(args: &[&str], writes: usize, id: &str) -> Result<()> {
+    let Pair {
+        mut syncer,
+        mut primary,
+        standby,
+    } = watching_pair(Version::V3_6, &[]).await?;
+    let backup = tempfile::NamedTempFile::new()?;
+    primary.save(0, backup.path()).await?;
+    primary.client().await?.put("only here", "", None).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    syncer.kill()?;
+    primary.restore_with(backup.path(), args).await?;
+    let mut client = primary.client().await?;
+    for _ in 0..writes {
+        put_last(&client).await?;
+        // Entries without a revision lengthen the raft log, which hides the restore.
+        client.lease_grant(600, None).await?;
+    }
+    for id in [id, "history-detected-earlier"] {
+        stop_if_running(&mut syncer).await?;
+        syncer.respawn()?;
+        wait_halted(&mut syncer, id).await?;
+    }
+    let urls = endpoints(&primary);
+    let (is_equal, text) = run_subcommand("check", &standby, &[&urls]).await?;
+    ensure!(!is_equal && text.contains("etcd-syncer resync"), "{text}");
+    let (is_ready, text) = run_subcommand("switch", &standby, &["--dry-run", &urls]).await?;
+    ensure!(!is_ready && text.contains("a different history"), "{text}");
+    let kept = standby.client().await?.get("only here", None).await?;
+    assert_eq!(kept.count(), 1);
+    stop_if_running(&mut syncer).await?;
+    syncer.respawn_with(["--on-new-history=copy", "--revisions=any"])?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_primary_with_other_events_halts_the_watch() -> Result<()> {
+    Box::pin(halts_after_restore(&[], 5, "history-other-events")).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_primary_with_a_lower_revision_halts_the_watch() -> Result<()> {
+    Box::pin(halts_after_restore(&[], 0, "history-lower-revision")).await
+}
+
+/// After a restore with a bumped revision, no key of the primary contradicts the standby.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_primary_with_a_bumped_revision_halts_the_watch() -> Result<()> {
+    let bump = ["--bump-revision=1000000", "--mark-compacted"];
+    Box::pin(halts_after_restore(&bump, 0, "history-log-too-short")).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn second_instance_takes_over() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_5).await?;
-    let replica = || {
-        anyhow::Ok(
-            Syncer::builder(&primary, &standby)?
-                .source(Source::Watch)
-                .args(["--lock-ttl=3s"]),
-        )
-    };
-    let [mut first, mut second] = attach_both(&primary, [replica()?, replica()?]).await?;
+    let (primary, standby) = clusters(Version::V3_5, Version::V3_7).await?;
+    let instance = || anyhow::Ok(Syncer::builder(&primary, &standby)?.source(Source::Watch));
+    let [mut first, mut second] = attach_both(&primary, [instance()?, instance()?]).await?;
     wait_in_sync(&mut first, &primary).await?;
     first.pause()?;
     run_workload(&primary, 1).await?;
@@ -211,17 +245,14 @@ async fn second_instance_takes_over() -> Result<()> {
     second.kill()?;
     put_last(&primary.client().await?).await?;
     wait_in_sync(&mut first, &primary).await?;
-    wait_same(&primary, &standby, SOON).await
+    wait_same(&primary, &standby, PATIENCE).await
 }
 
 /// The member names and a key imitate k3s, and the test promotes the learner as k3s does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
-    let builder = Cluster::builder(Version::V3_6);
-    let (primary, mut standby) = tokio::try_join!(
-        builder.clone().name_suffix("-3f9a01bc").start(),
-        builder.start()
-    )?;
+    let k3s = Cluster::builder(Version::V3_6).name_suffix("-3f9a01bc");
+    let (primary, mut standby) = clusters(k3s, Version::V3_6).await?;
     primary
         .client()
         .await?
@@ -232,29 +263,26 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
     let builder = Syncer::builder(&primary, &standby)?
         .source(Source::Raft)
         .args([&urls]);
-    let (ours, peers) = (builder.peer_url(), primary.peer_urls().join(","));
+    let (peer_url, peers) = (builder.peer_url(), primary.peer_urls().join(","));
     let args = [
         "--yes",
         &urls,
         "--primary-peer-urls",
         &peers,
         "--listen-peer-url",
-        &ours,
+        &peer_url,
         "--advertise-peer-url",
-        &ours,
+        &peer_url,
     ];
-    let (is_attached, text) = run_subcommand("attach", &standby, &args).await?;
-    ensure!(
-        !is_attached && text.contains("use --source watch"),
-        "{text}"
-    );
+    let (is_attached, check) = attach_check(&standby, &args, ("learner", "error")).await?;
+    ensure!(!is_attached && check.contains("--source watch"), "{check}");
 
-    let learner = primary.add_learner(&ours).await?;
+    let learner = primary.add_learner(&peer_url).await?;
     let mut syncer = builder.spawn()?;
     run_workload(&primary, 1).await?;
     wait_in_sync(&mut syncer, &primary).await?;
     primary.promote(learner).await?;
-    assert_eq!(syncer.wait_exit(SOON).await?, Some(17));
+    assert_eq!(syncer.wait_exit(PATIENCE).await?, Some(17));
     let (is_ready, text) = run_subcommand("attach", &standby, &["--source=watch", &urls]).await?;
     ensure!(is_ready, "{text}");
     syncer.respawn_with(["--source=watch", &urls])?;
@@ -269,7 +297,7 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
 
     syncer.kill()?;
     run_workload(&primary, 3).await?;
-    primary.add_learner(&ours).await?;
+    primary.add_learner(&peer_url).await?;
     syncer.respawn_with([&urls])?;
     wait_in_sync(&mut syncer, &primary).await?;
     run_workload(&primary, 4).await?;

@@ -1,20 +1,21 @@
 //! Tests the watch source with different permissions on the primary: reading one prefix, reading
 //! all keys, and role root.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::{Permission, UserAddOptions};
 
-use super::{SOON, compact, comparisons, endpoints, run_subcommand, run_workload, watching};
+use super::{
+    attach_check, compact, comparisons, endpoints, run_subcommand, run_workload, watching,
+};
 use crate::harness::{
-    Cluster, Login, SYNCER, Version, assert_aligned, eventually, key_differences, on, read_keys,
-    seed, wait_in_sync, wait_same_keys_and_values,
+    Cluster, Login, PATIENCE, SYNCER, Version, as_strs, assert_aligned, clusters, eventually,
+    key_differences, on, primary_args, read_keys, seed, wait_in_sync, wait_same_keys_and_values,
 };
 
 /// Starts clusters in which etcd-syncer's user on the primary has only `permission`.
 async fn limited(version: Version, permission: Permission) -> Result<(Cluster, Cluster)> {
     let primary = Cluster::builder(version).secured(Login::Certificates);
-    let (primary, standby) =
-        tokio::try_join!(primary.start(), Cluster::builder(Version::V3_7).start())?;
+    let (primary, standby) = clusters(primary, Version::V3_7).await?;
     let mut root = primary.client().await?;
     root.role_add("reader").await?;
     root.role_grant_permission("reader", permission).await?;
@@ -22,24 +23,6 @@ async fn limited(version: Version, permission: Permission) -> Result<(Cluster, C
     root.user_revoke_role(SYNCER, "root").await?;
     run_workload(&primary, 1).await?;
     Ok((primary, standby))
-}
-
-async fn says(
-    verb: &str,
-    (primary, standby): (&Cluster, &Cluster),
-    more: &[&str],
-    words: &str,
-) -> Result<bool> {
-    let mut args = primary.security().expect("it is secured").primary_args()?;
-    args.push(endpoints(primary));
-    let args: Vec<&str> = args
-        .iter()
-        .map(String::as_str)
-        .chain(more.iter().copied())
-        .collect();
-    let (is_done, text) = run_subcommand(verb, standby, &args).await?;
-    ensure!(text.contains(words), "{verb}: {text}");
-    Ok(is_done)
 }
 
 fn all_keys() -> Permission {
@@ -54,27 +37,18 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
             seed(&primary, &mut standby, &["--source", "watch"]),
             run_workload(&primary, 2)
         )?;
-        let both = (&primary, &standby);
-        ensure!(
-            says(
-                "attach",
-                both,
-                &["--source", "watch"],
-                "grant role root to --primary-user"
-            )
-            .await?
-        );
+        let login = primary_args(&primary)?;
+        let args_with = |more: &'static str| [as_strs(&login), vec![more]].concat();
+        let args = args_with("--source=watch");
+        let (is_ready, check) = attach_check(&standby, &args, ("users", "warning")).await?;
+        ensure!(is_ready && check.contains("--primary-user"), "{check}");
         let mut syncer = watching(&primary, &standby, &[]).await?;
         assert_aligned(&primary, &standby).await?;
         assert_eq!(syncer.metric("etcd_syncer_source_warnings").await?, 1.0);
+        let (succeeded, text) = run_subcommand("switch", &standby, &args_with("--yes")).await?;
         ensure!(
-            !says(
-                "switch",
-                both,
-                &["--yes"],
-                "must have role root to freeze the primary"
-            )
-            .await?
+            !succeeded && text.contains("must have role root to freeze the primary"),
+            "{text}"
         );
 
         let mut root = primary.client().await?;
@@ -82,7 +56,7 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
             .await?;
         root.user_grant_role(SYNCER, "root").await?;
         let has_user = async || Ok(standby.client().await?.user_get("app").await?);
-        eventually("the standby has the user", SOON, has_user).await?;
+        eventually("the standby has the user", PATIENCE, has_user).await?;
         run_workload(&primary, 3).await?;
         wait_in_sync(&mut syncer, &primary).await?;
 
@@ -94,7 +68,7 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
         run_workload(&primary, 5).await?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
         has_user().await?;
-        wait_same_keys_and_values(&primary, &standby, SOON).await
+        wait_same_keys_and_values(&primary, &standby, PATIENCE).await
     })
     .await
 }
@@ -104,7 +78,7 @@ async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Res
     let (primary, standby) = limited(Version::V3_6, all_keys()).await?;
     let _syncer = watching(&primary, &standby, &[]).await?;
     standby.client().await?.user_add("app", "-", None).await?;
-    let security = primary.security().expect("it is secured");
+    let security = primary.security().context("the primary is not secured")?;
     let root = security.issue("root")?;
     let args = [
         "--dry-run",
@@ -124,30 +98,22 @@ async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Res
 async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
         let (primary, standby) = limited(version, Permission::read("work/").with_prefix()).await?;
-        let (both, prefix) = ((&primary, &standby), "--include-prefix=work/");
-        ensure!(
-            !says(
-                "attach",
-                both,
-                &["--source=watch"],
-                "one stream per readable prefix"
-            )
-            .await?
-        );
-        ensure!(
-            says(
-                "attach",
-                both,
-                &["--source=watch", prefix],
-                "grant --primary-user permission to read all keys"
-            )
-            .await?
-        );
+        let (login, prefix) = (primary_args(&primary)?, "--include-prefix=work/");
+        let mut args = as_strs(&login);
+        args.push("--source=watch");
+        let (is_ready, check) = attach_check(&standby, &args, ("primary", "error")).await?;
+        ensure!(!is_ready && check.contains("--include-prefix"), "{check}");
+        args.push(prefix);
+        let (is_ready, check) = attach_check(&standby, &args, ("keys", "warning")).await?;
+        ensure!(is_ready && check.contains("--primary-user"), "{check}");
         compact(&primary).await?;
         let mut syncer = watching(&primary, &standby, &[prefix]).await?;
         run_workload(&primary, 2).await?;
+        // A last write outside the prefix would defer the checkpoint for 30 s.
+        primary.client().await?.put("work/last", "", None).await?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
-        says("check", both, &[], "needs role root").await?;
+        let (_, text) = run_subcommand("check", &standby, &as_strs(&login)).await?;
+        ensure!(text.contains("user grant-role"), "{text}");
         let mut root = primary.client().await?;
         let differences = key_differences(
             &read_keys(&root).await?.1,

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use etcd_client::{Client, ConnectOptions, GetOptions, Permission};
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, ConnectOptions, GetOptions, Permission, WatchOptions};
 
-use super::{SOON, clusters, comparisons, run_subcommand, wait_logged};
+use super::{comparisons, head_and_replicated, run_subcommand, wait_halted};
 use crate::harness::{
-    Cluster, GrpcProxy, Source, Syncer, Version, connect, put_last, wait_in_sync, wait_phase,
+    Cluster, GrpcProxy, PATIENCE, Source, Syncer, Version, clusters, connect, eventually, put_last,
+    wait_in_sync,
 };
 
 fn through(proxy: &GrpcProxy, both: (&Cluster, &Cluster), args: &[&str]) -> Result<Syncer> {
@@ -22,8 +23,8 @@ fn through(proxy: &GrpcProxy, both: (&Cluster, &Cluster), args: &[&str]) -> Resu
 /// between raft index and revision, which the next member to respond is checked against.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_behind_a_proxy_is_distinguished_from_a_lagging_member() -> Result<()> {
-    let start = |members| Cluster::builder(Version::V3_6).members(members).start();
-    let (mut primary, standby) = tokio::try_join!(start(3), start(1))?;
+    let primary = Cluster::builder(Version::V3_6).members(3);
+    let (mut primary, standby) = clusters(primary, Version::V3_6).await?;
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;
@@ -34,9 +35,14 @@ async fn restore_behind_a_proxy_is_distinguished_from_a_lagging_member() -> Resu
     for _ in 0..8 {
         primary.pause(late)?;
         for _ in 0..30 {
-            client.lease_grant(600, None).await?;
-            put_last(&client).await?;
+            // An election fails the requests that are in flight.
+            eventually("the primary accepts writes", PATIENCE, async || {
+                client.lease_grant(600, None).await?;
+                put_last(&client).await
+            })
+            .await?;
         }
+        // The pauses let polls reach the member while it is stopped, and while it catches up.
         tokio::time::sleep(Duration::from_millis(200)).await;
         primary.resume(late)?;
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -48,13 +54,7 @@ async fn restore_behind_a_proxy_is_distinguished_from_a_lagging_member() -> Resu
     primary.restore_with(backup.path(), &bump).await?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;
     syncer.respawn_with([format!("--primary-endpoints={}", proxy.url)])?;
-    wait_phase(&mut syncer, "halted").await?;
-    ensure!(
-        syncer.log()?.contains("log is too short"),
-        "{}",
-        syncer.log()?
-    );
-    Ok(())
+    wait_halted(&mut syncer, "history-log-too-short").await
 }
 
 /// Enables auth, with a user `app` that may read `app/`. Returns a client for root.
@@ -92,68 +92,81 @@ fn as_user(user: &str, proxy: &GrpcProxy, both: (&Cluster, &Cluster)) -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6).await?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;
     let mut root = enable_auth(&primary).await?;
     root.put("app/a", "", None).await?;
     let mut syncer = as_user("app", &proxy, (&primary, &standby))?;
+    let mut revision = 0;
     for round in 0..3 {
         let put = root.put("other", "", None).await?;
-        let revision = put.header().map_or(0, |header| header.revision());
+        revision = put.header().context("no header")?.revision();
         if round > 0 {
             root.compact(revision, None).await?;
         }
         let is_current = |status: &serde_json::Value| {
-            status["not_in_sync"].is_null() && status["revision"]["primary"] == revision
+            status["not_in_sync"].is_null() && head_and_replicated(status) == [revision; 2]
         };
-        let status = syncer.wait_status("in sync", SOON, is_current).await?;
-        assert_eq!(status["source"]["figures"]["comparisons"], 0);
+        syncer.wait_status("in sync", PATIENCE, is_current).await?;
     }
+    // The checkpoint of a quiet prefix is deferred for 30 s.
+    let is_stored = |status: &serde_json::Value| {
+        status["not_in_sync"].is_null() && status["revision"]["primary"] == revision
+    };
+    let status = syncer
+        .wait_status("the checkpoint", 2 * PATIENCE, is_stored)
+        .await?;
+    assert_eq!(status["source"]["figures"]["comparisons"], 0);
     Ok(())
 }
 
-/// grpc-proxy opens every watch with the token of its first watcher, which has expired here.
+/// grpc-proxy opens every watch with the token of its first watcher, which is no longer valid here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6);
-    let primary = cluster().extra_args(["--auth-token-ttl=2"]).start();
-    let (primary, standby) = tokio::try_join!(primary, cluster().start())?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;
-    enable_auth(&primary).await?;
-    let _first_watcher = root(&proxy.url).await?.watch("other", None).await?;
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    let mut direct = enable_auth(&primary).await?;
+    direct.put("other", "", None).await?;
+    let from_start = Some(WatchOptions::new().with_start_revision(1));
+    let mut first_watcher = root(&proxy.url).await?.watch("other", from_start).await?;
+    // An event proves that the proxy has opened its own watch.
+    loop {
+        let response = first_watcher.message().await?;
+        if !response.context("the watch has ended")?.events().is_empty() {
+            break;
+        }
+    }
+    // Setting a password invalidates the user's tokens.
+    direct.user_change_password("root", "changed").await?;
     let mut syncer = as_user("app", &proxy, (&primary, &standby))?;
-    let is_reported = |status: &serde_json::Value| {
-        let why = status["not_in_sync"].to_string();
-        why.contains("serves reads, but a watch does not open")
-    };
+    let is_reported = |status: &serde_json::Value| status["not_in_sync_id"] == "watch-not-opened";
     syncer
-        .wait_status("the reason", SOON, is_reported)
+        .wait_status("the reason", PATIENCE, is_reported)
         .await
         .map(drop)
 }
 
 /// The standby's keys, without etcd-syncer's metadata.
-async fn names(standby: &Cluster) -> Result<Vec<String>> {
+async fn standby_keys(standby: &Cluster) -> Result<Vec<String>> {
     let from = Some(GetOptions::new().with_from_key());
     let found = standby.client().await?.get("a", from).await?;
-    let names = found.kvs().iter().map(|kv| Ok(kv.key_str()?.to_owned()));
-    names.collect()
+    let keys = found.kvs().iter().map(|kv| Ok(kv.key_str()?.to_owned()));
+    keys.collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6).await?;
-    let proxy = GrpcProxy::start(&primary, &["--namespace=ours/"]).await?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
+    let proxy = GrpcProxy::start(&primary, &["--namespace=tenant/"]).await?;
     let (mut all, mut tenant) = (primary.client().await?, connect(&[&proxy.url]).await?);
     tenant.put("a", "", None).await?;
-    all.put("theirs/secret", "", None).await?;
+    all.put("foreign/secret", "", None).await?;
     let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
-    wait_logged(&syncer, "a snapshot and a range read return different keys").await?;
+    syncer.wait_logged("namespace-detected").await?;
     tenant.put("b", "", None).await?;
-    all.put("theirs/secret", "", None).await?;
+    all.put("foreign/secret", "", None).await?;
     wait_in_sync(&mut syncer, &primary).await?;
-    assert_eq!(names(&standby).await?, ["a", "b"]);
+    assert_eq!(standby_keys(&standby).await?, ["a", "b"]);
 
     // A restarted instance sees first a gap in the revisions, then a last revision without any
     // event.
@@ -162,19 +175,19 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
         tenant.put("b", "", None).await?;
         wait_in_sync(&mut syncer, &primary).await?;
         syncer.kill()?;
-        all.put("theirs/secret", "", None).await?;
+        all.put("foreign/secret", "", None).await?;
         if is_gap {
             tenant.delete("a", None).await?;
         }
         syncer.respawn_with([&endpoints])?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
-        assert_eq!(names(&standby).await?, ["b"]);
+        assert_eq!(standby_keys(&standby).await?, ["b"]);
     }
 
-    let (is_done, text) =
+    let (succeeded, text) =
         run_subcommand("promote", &standby, &["--yes", "--force", &endpoints]).await?;
-    ensure!(is_done && text.contains("--namespace"), "{text}");
-    assert_eq!(names(&standby).await?, ["b"]);
+    ensure!(succeeded && text.contains("--namespace"), "{text}");
+    assert_eq!(standby_keys(&standby).await?, ["b"]);
     Ok(())
 }
 
@@ -182,25 +195,25 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
 async fn a_data_directory_is_refused_for_the_standby_of_a_namespace() -> Result<()> {
     // If the tenant has no keys, the standby contains nothing that could reveal the namespace.
     for tenant_keys in [&["a"][..], &[]] {
-        let (mut primary, standby) = clusters(Version::V3_6).await?;
-        let proxy = GrpcProxy::start(&primary, &["--namespace=ours/"]).await?;
+        let (mut primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
+        let proxy = GrpcProxy::start(&primary, &["--namespace=tenant/"]).await?;
         let (mut all, mut tenant) = (primary.client().await?, connect(&[&proxy.url]).await?);
         for key in tenant_keys {
             tenant.put(*key, "", None).await?;
         }
-        all.put("theirs/secret", "", None).await?;
+        all.put("foreign/secret", "", None).await?;
         let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
         wait_in_sync(&mut syncer, &primary).await?;
         syncer.kill()?;
-        all.put("theirs/secret", "", None).await?;
+        all.put("foreign/secret", "", None).await?;
         tenant.put("b", "", None).await?;
         // Requesting a snapshot makes etcd commit its database to disk.
         all.snapshot().await?.message().await?;
         primary.kill(0)?;
         let directory = format!("--data-dir={}", primary.data_dir(0)?.display());
-        let (is_done, text) = run_subcommand("promote", &standby, &["--yes", &directory]).await?;
-        ensure!(!is_done && text.contains("--namespace"), "{text}");
-        assert_eq!(names(&standby).await?, tenant_keys);
+        let (succeeded, text) = run_subcommand("promote", &standby, &["--yes", &directory]).await?;
+        ensure!(!succeeded && text.contains("--namespace"), "{text}");
+        assert_eq!(standby_keys(&standby).await?, tenant_keys);
     }
     Ok(())
 }

@@ -5,9 +5,9 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions};
 use etcd_syncer::etcd::ids::ClusterId;
 use etcd_syncer::pipeline::freeze;
 
-use super::{SOON, clusters, endpoints, run_subcommand, run_workload, watching};
+use super::{endpoints, run_subcommand, run_workload, watching};
 use crate::harness::{
-    Cluster, Version, assert_aligned, on, read_keys, read_leases, report, seed,
+    Cluster, PATIENCE, Version, assert_aligned, clusters, on, read_keys, read_leases, report, seed,
     wait_same_keys_and_values,
 };
 
@@ -16,11 +16,14 @@ use crate::harness::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
     on(&[Version::V3_6], async |version| {
-        let (primary, mut standby) = clusters(version).await?;
+        let (primary, mut standby) = clusters(version, Version::V3_7).await?;
         seed(&primary, &mut standby, &["--source=watch"]).await?;
         let urls = endpoints(&primary);
-        let (is_done, text) = run_subcommand("switch", &standby, &["--yes", &urls]).await?;
-        ensure!(!is_done && text.contains("instance is watching"), "{text}");
+        let (succeeded, text) = run_subcommand("switch", &standby, &["--yes", &urls]).await?;
+        ensure!(
+            !succeeded && text.contains("instance is watching"),
+            "{text}"
+        );
         let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
         run_workload(&primary, 1).await?;
         assert_aligned(&primary, &standby).await?;
@@ -33,7 +36,7 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         let leases = read_leases(&client).await?;
         let done = report("switch", &standby, &["--yes", &urls]).await?;
         ensure!(done["clients"] == "same", "{done}");
-        assert_eq!(syncer.wait_exit(SOON).await?, Some(18));
+        assert_eq!(syncer.wait_exit(PATIENCE).await?, Some(18));
         let mut new = standby.client().await?;
         let moved = read_leases(&new).await?;
         ensure!(
@@ -57,7 +60,7 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
             run_subcommand("switch", &primary, &["--dry-run", &endpoints(&standby)]).await?;
         ensure!(is_ready, "{text}");
         run_workload(&standby, 2).await?;
-        wait_same_keys_and_values(&standby, &primary, SOON).await?;
+        wait_same_keys_and_values(&standby, &primary, PATIENCE).await?;
         drop(back);
         new.auth_enable().await?;
         let login = ConnectOptions::new().with_user("root", "second");
@@ -72,20 +75,21 @@ async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Re
     let start = |members| Cluster::builder(Version::V3_4).members(members).start();
     let (mut primary, first, second) = tokio::try_join!(start(2), start(1), start(1))?;
     run_workload(&primary, 1).await?;
-    for standby in [&first, &second] {
-        watching(&primary, standby, &[]).await?;
-    }
-    let programs = format!(
+    drop(tokio::try_join!(
+        watching(&primary, &first, &[]),
+        watching(&primary, &second, &[])
+    )?);
+    let etcd_dir = format!(
         "--etcd-dir={}",
         first.binaries()?.etcd.with_file_name("").display()
     );
-    report("drill", &first, &[&programs]).await?;
+    report("drill", &first, &[&etcd_dir]).await?;
     run_workload(&primary, 2).await?;
     let (revision, keys) = read_keys(&primary.client_of(0).await?).await?;
-    let disk = format!("--data-dir={}", primary.data_dir(0)?.display());
-    for (standby, lost, remains) in [(&first, 1, endpoints(&primary)), (&second, 0, disk)] {
+    let data_dir = format!("--data-dir={}", primary.data_dir(0)?.display());
+    for (standby, lost, source) in [(&first, 1, endpoints(&primary)), (&second, 0, data_dir)] {
         primary.kill(lost)?;
-        let done = report("promote", standby, &["--yes", &remains]).await?;
+        let done = report("promote", standby, &["--yes", &source]).await?;
         ensure!(
             done["revision"] == revision && done["brought_over"].as_u64() > Some(0),
             "{done}"
@@ -103,7 +107,7 @@ async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_and_a_freeze_are_seen_without_a_revision() -> Result<()> {
-    let (primary, mut standby) = clusters(Version::V3_6).await?;
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_7).await?;
     seed(&primary, &mut standby, &["--source=watch"]).await?;
     let (mut client, mut copy) = (primary.client().await?, standby.client().await?);
     client.role_add("early").await?;
@@ -119,7 +123,7 @@ async fn users_and_a_freeze_are_seen_without_a_revision() -> Result<()> {
             .alarm(action, AlarmType::Corrupt, Some(options))
             .await?;
         syncer
-            .wait_status("the freeze", SOON, |status| {
+            .wait_status("the freeze", PATIENCE, |status| {
                 status["is_frozen"] == is_frozen && status["not_in_sync"].is_string() == is_frozen
             })
             .await?;

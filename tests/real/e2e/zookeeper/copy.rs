@@ -7,14 +7,14 @@ use etcd_syncer::etcd::secret::{Credentials, Secret};
 use etcd_syncer::standby::lock_lease_id;
 use etcd_syncer::zookeeper::codec::Request;
 
-use super::outcome;
+use super::{findings, wait_figures, wait_not_in_sync};
 use crate::harness::zookeeper::{
-    Kind, Nodes, PATIENCE, Relay, Tree, ZooKeeper, create, delete, etcd, keys, restrict, set,
-    stream, wait_in_sync, wait_keys, wait_reason,
+    Kind, Nodes, Relay, Tree, ZooKeeper, create, delete, etcd, keys, restrict, set, stream,
+    wait_in_sync, wait_keys, wait_reason,
 };
 use crate::harness::{
-    Authority, CertificateSpec, Cluster, Login, STREAM, Version, cases, eventually, free_port,
-    report,
+    Authority, CertificateSpec, Cluster, Login, PATIENCE, STREAM, Version, cases, eventually,
+    free_port, report, wait_phase,
 };
 
 async fn change(nodes: &mut Nodes, round: usize) -> Result<Tree> {
@@ -36,14 +36,18 @@ async fn change(nodes: &mut Nodes, round: usize) -> Result<Tree> {
     Ok(tree)
 }
 
-async fn follows(release: &str, version: Version) -> Result<()> {
-    let (zookeeper, mut etcd) = tokio::try_join!(ZooKeeper::start(release), etcd(version))?;
+async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
+    let (zookeeper, mut etcd) =
+        tokio::try_join!(ZooKeeper::start(zookeeper_version), etcd(version))?;
     let (server, mut nodes) = (zookeeper.connect_string(), zookeeper.client().await?);
     let relay = Relay::to(&server).await?;
     let mut syncer = stream(&relay.address, &etcd)?.spawn()?;
-    wait_reason(&mut syncer, "has no node for any prefix").await?;
+    wait_not_in_sync(&mut syncer, "zookeeper-no-nodes").await?;
     let status = syncer.status().await?.to_string();
-    ensure!(status.contains("one-shot") == (release < "3.6"), "{status}");
+    ensure!(
+        status.contains("one-shot") == (zookeeper_version < "3.6"),
+        "{status}"
+    );
     nodes
         .add(&[
             "/dubbo",
@@ -62,7 +66,7 @@ async fn follows(release: &str, version: Version) -> Result<()> {
 
     let before = keys(&etcd.client().await?, "/").await?;
     relay.redirect_to(None);
-    wait_reason(&mut syncer, "cannot connect to ZooKeeper").await?;
+    wait_not_in_sync(&mut syncer, "zookeeper-unreachable").await?;
     let tree = change(&mut nodes, 2).await?;
     // Deleted keys are restored even while ZooKeeper is unreachable.
     let all = Some(DeleteOptions::new().with_prefix());
@@ -84,11 +88,7 @@ async fn follows(release: &str, version: Version) -> Result<()> {
     .await?;
 
     let mut second = stream(&relay.address, &etcd)?.spawn()?;
-    second
-        .wait_status("a replica waits", PATIENCE, |status| {
-            status["phase"] == "waiting"
-        })
-        .await?;
+    wait_phase(&mut second, "waiting").await?;
     syncer.kill()?;
     wait_keys(&etcd, &change(&mut nodes, 4).await?).await?;
 
@@ -121,20 +121,20 @@ async fn follows(release: &str, version: Version) -> Result<()> {
 
 #[tokio::test]
 async fn recursive_watches_follow_through_outages() -> Result<()> {
-    for (release, version) in cases(&[
+    for (zookeeper_version, version) in cases(&[
         ("3.9", Version::V3_7),
         ("3.8", Version::V3_6),
         ("3.6", Version::V3_5),
     ]) {
-        Box::pin(follows(release, *version)).await?;
+        Box::pin(follows(zookeeper_version, *version)).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn one_shot_watches_follow_through_outages() -> Result<()> {
-    for release in cases(&["3.4", "3.5"]) {
-        Box::pin(follows(release, Version::V3_4)).await?;
+    for zookeeper_version in cases(&["3.4", "3.5"]) {
+        Box::pin(follows(zookeeper_version, Version::V3_4)).await?;
     }
     Ok(())
 }
@@ -166,11 +166,9 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
         store.display(),
         ca.display()
     );
-    let zookeeper = ZooKeeper::start_with("3.9", 1, &settings).await?;
-    let etcd = Cluster::builder(Version::V3_6)
-        .secured(Login::Passwords)
-        .start()
-        .await?;
+    let zookeeper = ZooKeeper::start_with("3.9", 1, &settings);
+    let etcd = Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let (zookeeper, etcd) = tokio::try_join!(zookeeper, Box::pin(etcd.start()))?;
     let mut nodes = zookeeper.client().await?;
     nodes
         .add(&["/prod", "/prod/a", "/prod/a/b", "/other"])
@@ -207,25 +205,28 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
     nodes
         .send([
             set("/prod/a", &"x".repeat(1_000_000)),
-            set("/prod/a/b", "goes on"),
+            set("/prod/a/b", "replicated"),
         ])
         .await?;
-    let reason = wait_reason(&mut syncer, "cannot write 1 key (/a)").await?;
+    let reason = wait_reason(&mut syncer, "(/a)").await?;
+    wait_figures(&mut syncer, &[("oversized_nodes", 1)]).await?;
     ensure!(reason.contains("--max-request-bytes=20"), "{reason}");
-    tree.insert("/a/b".to_owned(), "goes on".to_owned());
+    tree.insert("/a/b".to_owned(), "replicated".to_owned());
     wait_keys(&etcd, &tree).await?;
     tree.insert("/a".to_owned(), "x".repeat(700_000));
     nodes.send([set("/prod/a", &tree["/a"])]).await?;
     wait_in_sync(&mut syncer).await?;
 
     syncer.respawn_with(wrong?)?;
-    wait_reason(&mut syncer, "denies reading the nodes of 1 key (/a)").await?;
+    let reason = wait_reason(&mut syncer, "(/a)").await?;
+    wait_figures(&mut syncer, &[("unreadable_nodes", 1)]).await?;
+    ensure!(reason.contains("--zookeeper-user"), "{reason}");
     wait_keys(&etcd, &tree).await?;
     let plain = format!("--zookeeper-servers={}/prod", zookeeper.connect_string());
-    let (code, text) = outcome("check", &etcd, &[&plain]).await?;
+    let (code, found) = findings(&etcd, &plain).await?;
     ensure!(
-        code == Some(2) && text.contains("whose node cannot be read"),
-        "{text}"
+        code == Some(2) && found["unreadable"].is_array(),
+        "{code:?} {found}"
     );
     ensure!(!syncer.log()?.contains("s3cret"));
     Ok(())

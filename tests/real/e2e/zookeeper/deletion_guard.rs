@@ -4,12 +4,11 @@
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
-use super::outcome;
+use super::{outcome, wait_figures, wait_not_in_sync};
 use crate::harness::zookeeper::{
-    Kind, Nodes, PATIENCE, Relay, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync,
-    wait_keys, wait_reason,
+    Kind, Nodes, Relay, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync, wait_keys,
 };
-use crate::harness::{Terminal, Version, eventually, run_quoted_commands};
+use crate::harness::{PATIENCE, Terminal, Version, eventually, run_quoted_commands};
 
 async fn register(zookeeper: &ZooKeeper) -> Result<Nodes> {
     let mut session = zookeeper.client().await?;
@@ -21,22 +20,23 @@ async fn register(zookeeper: &ZooKeeper) -> Result<Nodes> {
 
 #[tokio::test]
 async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
-    let (ours, other, etcd) = tokio::try_join!(
+    let (original, other, etcd) = tokio::try_join!(
         ZooKeeper::start("3.9"),
         ZooKeeper::start("3.9"),
         etcd(Version::V3_6)
     )?;
-    ours.client().await?.add_services(4).await?;
-    let mut providers = register(&ours).await?;
+    original.client().await?.add_services(4).await?;
+    let mut providers = register(&original).await?;
     let tree = providers.tree("/dubbo").await?;
-    let name = Relay::to(&ours.connect_string()).await?;
-    let mut syncer = stream(&name.address, &etcd)?
+    let relay = Relay::to(&original.connect_string()).await?;
+    let mut syncer = stream(&relay.address, &etcd)?
         .args(["--hold-deletions=0s"])
         .spawn()?;
     wait_in_sync(&mut syncer).await?;
 
-    name.redirect_to(Some(&other.connect_string()));
-    wait_reason(&mut syncer, "109 keys: ZooKeeper has no node /dubbo").await?;
+    relay.redirect_to(Some(&other.connect_string()));
+    wait_not_in_sync(&mut syncer, "zookeeper-tree-emptied").await?;
+    wait_figures(&mut syncer, &[("held_keys", 109)]).await?;
     for alerting in [
         "etcd_syncer_zookeeper_other_tree",
         "etcd_syncer_zookeeper_holding",
@@ -44,43 +44,37 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
         ensure!(syncer.metric(alerting).await? == 1.0);
     }
     wait_keys(&etcd, &tree).await?;
-    name.redirect_to(Some(&ours.connect_string()));
+    relay.redirect_to(Some(&original.connect_string()));
     wait_in_sync(&mut syncer).await?;
 
     syncer.kill()?;
-    let mut strangers = other.client().await?;
-    strangers.add(&["/dubbo"]).await?;
-    name.redirect_to(Some(&other.connect_string()));
+    let mut other_nodes = other.client().await?;
+    other_nodes.add(&["/dubbo"]).await?;
+    relay.redirect_to(Some(&other.connect_string()));
     syncer.respawn()?;
-    let reason = wait_reason(
-        &mut syncer,
-        "108 keys: /dubbo is not the node that was replicated",
-    )
-    .await?;
+    wait_not_in_sync(&mut syncer, "zookeeper-tree-recreated").await?;
+    let reason = wait_figures(&mut syncer, &[("held_keys", 108)]).await?;
     let (code, text) = outcome("allow-deletions", &etcd, &[]).await?;
-    ensure!(
-        code == Some(1) && text.contains("deletion of 108 keys"),
-        "{text}"
-    );
+    ensure!(code == Some(1) && text.contains(" 108 "), "{text}");
 
     // Ctrl-C withdraws an `allow-deletions` request that is waiting for ZooKeeper.
-    name.redirect_to(None);
-    wait_reason(&mut syncer, "cannot connect").await?;
+    relay.redirect_to(None);
+    wait_not_in_sync(&mut syncer, "zookeeper-unreachable").await?;
     let (terminal, client) = (Terminal::new(etcd.binaries()?)?, etcd.client().await?);
     let allow = reason.split('`').nth(1).unwrap_or_default();
     let mut waiting = terminal.start(&format!("{allow} --yes"))?;
     let requests = async || keys(&client, "-etcd-syncer-meta-/test/request/").await;
-    eventually("the request is there", PATIENCE, async || {
+    eventually("the request is stored", PATIENCE, async || {
         ensure!(requests().await?.len() == 1);
         Ok(())
     })
     .await?;
     waiting.signal(Signal::INT)?;
     ensure!(waiting.wait_exit(PATIENCE).await?.code() == Some(1) && requests().await?.is_empty());
-    name.redirect_to(Some(&other.connect_string()));
+    relay.redirect_to(Some(&other.connect_string()));
     wait_keys(&etcd, &tree).await?;
     run_quoted_commands(&reason.replace("allow-deletions", "allow-deletions --yes")).await?;
-    wait_keys(&etcd, &strangers.tree("/dubbo").await?).await?;
+    wait_keys(&etcd, &other_nodes.tree("/dubbo").await?).await?;
     wait_in_sync(&mut syncer).await.map(drop)
 }
 
@@ -94,7 +88,7 @@ async fn vanished_providers_are_kept_until_they_return_or_the_hold_expires() -> 
     wait_in_sync(&mut syncer).await?;
 
     drop(providers);
-    wait_reason(&mut syncer, " 0 of 100 ephemeral").await?;
+    wait_figures(&mut syncer, &[("holding", 1), ("ephemeral_nodes", 0)]).await?;
     ensure!(syncer.metric("etcd_syncer_zookeeper_held_keys").await? >= 90.0);
     let providers = register(&zookeeper).await?;
     wait_in_sync(&mut syncer).await?;
@@ -103,7 +97,7 @@ async fn vanished_providers_are_kept_until_they_return_or_the_hold_expires() -> 
     syncer.kill()?;
     drop(providers);
     syncer.respawn()?;
-    wait_reason(&mut syncer, "deletion of 100 keys for another").await?;
+    wait_figures(&mut syncer, &[("held_keys", 100), ("other_tree", 0)]).await?;
     nodes.add(&["/dubbo/new"]).await?;
     tree.extend(nodes.tree("/dubbo/new").await?);
     wait_keys(&etcd, &tree).await?;

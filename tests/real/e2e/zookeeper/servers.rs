@@ -6,12 +6,12 @@ use anyhow::{Context as _, Result, ensure};
 use etcd_client::GetOptions;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, RecordedSource};
 use etcd_syncer::pipeline::reserved::checkpoint_key;
-use etcd_syncer::zookeeper::codec::{NodePart, ReadOutcome};
+use etcd_syncer::zookeeper::codec::{BadResponse, NodePart, ReadOutcome};
 
 use crate::harness::zookeeper::{
-    Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,
+    Kind, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,
 };
-use crate::harness::{Cluster, STREAM, Version, cases, eventually, free_port};
+use crate::harness::{Cluster, PATIENCE, STREAM, Version, cases, eventually, free_port};
 
 #[tokio::test]
 async fn split_batch_is_marked_as_copied_only_with_its_last_part() -> Result<()> {
@@ -86,8 +86,8 @@ async fn container_node_as_prefix_may_be_deleted_and_recreated() -> Result<()> {
 #[tokio::test]
 async fn servers_that_fail_or_ignore_a_recursive_watch_are_followed() -> Result<()> {
     let optimized = "watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized";
-    for (release, settings) in cases(&[("3.9", optimized), ("3.4.5", "")]) {
-        let zookeeper = ZooKeeper::start_with(release, 1, settings);
+    for (zookeeper_version, settings) in cases(&[("3.9", optimized), ("3.4.5", "")]) {
+        let zookeeper = ZooKeeper::start_with(zookeeper_version, 1, settings);
         let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
         let mut nodes = zookeeper.client().await?;
         nodes.add(&["/dubbo", "/dubbo/a", "/dubbo/a/old"]).await?;
@@ -107,9 +107,12 @@ async fn an_enforced_login_is_reported_with_its_option() -> Result<()> {
     let zookeeper = ZooKeeper::start_with("3.9", 1, settings);
     let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
     let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
-    wait_reason(&mut syncer, "requires a login; hint: set --zookeeper-user")
-        .await
-        .map(drop)
+    let reason = wait_reason(&mut syncer, "--zookeeper-user").await?;
+    ensure!(
+        reason.contains(&BadResponse::NeedsLogin.to_string()),
+        "{reason}"
+    );
+    Ok(())
 }
 
 #[tokio::test]
@@ -125,7 +128,7 @@ async fn a_response_above_the_limit_is_refused() -> Result<()> {
         .args([format!("--receive-bytes-max={}", 16 << 20)])
         .spawn()?;
     eventually("the list is refused", PATIENCE, async || {
-        ensure!(syncer.log()?.contains("bytes exceeds --receive-bytes-max"));
+        ensure!(syncer.log()?.contains("--receive-bytes-max"));
         Ok(())
     })
     .await?;
@@ -142,12 +145,12 @@ async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Resul
         "-genkeypair -keyalg RSA -keysize 2048 -dname cn=zk.test -keypass secret",
         "-exportcert -rfc -file ca.pem",
     ] {
-        let made = Command::new("keytool")
+        let output = Command::new("keytool")
             .args(action.split(' '))
             .args("-alias zk -keystore store.jks -storepass secret -storetype JKS".split(' '))
             .current_dir(&directory)
             .output()?;
-        ensure!(made.status.success(), "{made:?}");
+        ensure!(output.status.success(), "{output:?}");
     }
     let settings = format!(
         "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none\n\

@@ -6,12 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use etcd_client::{DeleteOptions, PutOptions, Txn, TxnOp, UserAddOptions};
 
-use super::outcome;
+use super::{outcome, wait_not_in_sync};
 use crate::harness::zookeeper::{
-    PATIENCE, Tree, ZooKeeper, delete, etcd, keys, provider, stream, three_writers, wait_in_sync,
-    wait_keys, wait_reason,
+    Tree, ZooKeeper, delete, etcd, keys, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
-use crate::harness::{Version, attach, command, free_port, on, report};
+use crate::harness::{PATIENCE, Version, attach, clusters, command, free_port, on, report};
 
 #[tokio::test]
 async fn two_streams_and_another_client_keep_their_own_keys() -> Result<()> {
@@ -25,18 +24,18 @@ async fn two_streams_and_another_client_keep_their_own_keys() -> Result<()> {
 
 #[tokio::test]
 async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<()> {
-    let (mut primary, standby) = tokio::try_join!(etcd(Version::V3_6), etcd(Version::V3_7))?;
-    let (mut writer, mut person) = (primary.client().await?, standby.client().await?);
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
+    let (mut writer, mut other_client) = (primary.client().await?, standby.client().await?);
     let mut expected = Tree::new();
     for key in [
         provider(7, 1),
         "/dubbo/own".to_owned(),
         "/leased/a".to_owned(),
     ] {
-        person.put(key.as_str(), "by hand", None).await?;
-        expected.insert(key, "by hand".to_owned());
+        other_client.put(key.as_str(), "foreign", None).await?;
+        expected.insert(key, "foreign".to_owned());
     }
-    person
+    other_client
         .user_add("app", "", Some(UserAddOptions::new().with_no_pwd()))
         .await?;
     writer.role_add("of-the-primary").await?;
@@ -64,7 +63,7 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
         .member_list()
         .await?
         .iter()
-        .filter(|it| it.is_learner())
+        .filter(|member| member.is_learner())
     {
         primary.remove_member(learner.id()).await?;
     }
@@ -86,9 +85,9 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     syncer.respawn_with(["--history=last"])?;
     ensure!(
         syncer.wait_exit(PATIENCE).await? == Some(15),
-        "it ran without --shared"
+        "the instance ran without --shared"
     );
-    person.delete("/leased/b", None).await?;
+    other_client.delete("/leased/b", None).await?;
     let checked = report("check", &standby, &[&endpoints, "--repair"]).await?;
     ensure!(
         checked["repaired"]["differences"]["missing"]["count"] == 1,
@@ -99,12 +98,12 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     report("promote", &standby, &["--yes"]).await?;
     wait_keys(&standby, &all).await?;
     ensure!(
-        keys(&person, "-etcd-syncer-meta-/test/copy/")
+        keys(&other_client, "-etcd-syncer-meta-/test/copy/")
             .await?
             .is_empty()
     );
-    ensure!(person.user_list().await?.users() == ["app"]);
-    person.lease_revoke(lease).await?;
+    ensure!(other_client.user_list().await?.users() == ["app"]);
+    other_client.lease_revoke(lease).await?;
     wait_keys(&standby, &expected).await
 }
 
@@ -146,14 +145,14 @@ async fn a_promotion_keeps_keys_that_zookeeper_had_too() -> Result<()> {
 
 #[tokio::test]
 async fn failback_is_refused_into_a_cluster_that_another_stream_writes() -> Result<()> {
-    let (old, new) = tokio::try_join!(etcd(Version::V3_6), etcd(Version::V3_6))?;
+    let (old, new) = clusters(Version::V3_6, Version::V3_6).await?;
     let mut other = stream(&format!("127.0.0.1:{}", free_port()?), &old)?
         .stream("zk")
         .spawn()?;
-    wait_reason(&mut other, "cannot connect").await?;
+    wait_not_in_sync(&mut other, "zookeeper-unreachable").await?;
     let _syncer = attach(&old, &new, &[]).await?;
     let [from_old, from_new] =
-        [&old, &new].map(|it| format!("--primary-endpoints={}", it.endpoints()));
+        [&old, &new].map(|cluster| format!("--primary-endpoints={}", cluster.endpoints()));
     report("switch", &new, &["--yes", &from_old]).await?;
     let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
     ensure!(

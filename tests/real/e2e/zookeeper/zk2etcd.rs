@@ -5,11 +5,11 @@ use anyhow::{Result, ensure};
 use etcd_client::PutOptions;
 use serde_json::json;
 
-use super::outcome;
-use crate::harness::zookeeper::{
-    PATIENCE, ZooKeeper, delete, etcd, keys, stream, wait_in_sync, wait_keys, wait_reason,
+use super::{findings, outcome, wait_not_in_sync};
+use crate::harness::zookeeper::{ZooKeeper, delete, etcd, keys, stream, wait_in_sync, wait_keys};
+use crate::harness::{
+    PATIENCE, Syncer, Terminal, Version, eventually, free_port, read_keys, report,
 };
-use crate::harness::{Syncer, Terminal, Version, eventually, free_port, read_keys, report};
 
 #[tokio::test]
 async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
@@ -45,32 +45,33 @@ async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
     let syncer = terminal.start(&format!(
         "etcd-syncer sync {flags} --fullsync-interval=5m --leader-elect {status}"
     ))?;
-    eventually("the log names all that is left", PATIENCE, async || {
-        let log = syncer.log()?;
-        let words = [
-            "redis-password",
-            "leader-elect",
-            "(/dubbo/left)",
-            "(/dubbo/stale)",
-            "put key=/dubbo/same",
-        ];
-        ensure!(
-            words.iter().all(|word| log.contains(word)) && !log.contains("hello"),
-            "{log}"
-        );
-        Ok(())
-    })
+    eventually(
+        "the log lists the ignored flags and keys",
+        PATIENCE,
+        async || {
+            let log = syncer.log()?;
+            let words = [
+                "redis-password",
+                "leader-elect",
+                "(/dubbo/left)",
+                "(/dubbo/stale)",
+                "put key=/dubbo/same",
+            ];
+            ensure!(
+                words.iter().all(|word| log.contains(word)) && !log.contains("hello"),
+                "{log}"
+            );
+            Ok(())
+        },
+    )
     .await?;
-    let shown = terminal
-        .run(
-            &format!("etcd-syncer config {flags}; etcd-syncer diff {flags} --max-round=2 --fullsync-interval=5m"),
-            "",
-        )
-        .await?;
-    ensure!(
-        !shown.contains("hello") && shown.contains("2 keys of other clients"),
-        "{shown}"
-    );
+    let diff = format!("etcd-syncer diff {flags} --max-round=2 --fullsync-interval=5m");
+    let script = format!("etcd-syncer config {flags}; {diff}");
+    let shown = terminal.run(&script, "").await?;
+    ensure!(!shown.contains("hello"), "{shown}");
+    for shadowed in ["/dubbo/leased", "/dubbo/stale"] {
+        ensure!(shown.contains(shadowed), "{shown}");
+    }
     wait_keys(&etcd, &expected).await?;
 
     // A second stream adopts none of these keys, although their values match.
@@ -101,45 +102,50 @@ async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
     wait_keys(&etcd, &expected).await?;
 
     let primary = format!("--primary-endpoints=127.0.0.1:{}", free_port()?);
-    let tools = format!(
+    let etcd_dir = format!(
         "--etcd-dir={}",
         etcd.binaries()?.etcd.with_file_name("").display()
     );
-    for (verb, args, reason) in [
-        ("promote", vec!["--yes"], "replicates ZooKeeper"),
-        ("switch", vec!["--yes", &primary], "replicates ZooKeeper"),
-        ("drill", vec![&tools], "replicates ZooKeeper"),
-        ("resync", vec![], "replicates ZooKeeper"),
-        ("attach", vec![&servers], "needs no learner"),
-        ("run", vec![&servers, &primary], "is for an etcd primary"),
+    for (subcommand, args, mentioned) in [
+        ("promote", vec!["--yes"], "ZooKeeper"),
+        ("switch", vec!["--yes", &primary], "ZooKeeper"),
+        ("drill", vec![&etcd_dir], "ZooKeeper"),
+        ("resync", vec![], "ZooKeeper"),
+        ("attach", vec![&servers], "`etcd-syncer run"),
+        ("run", vec![&servers, &primary], "--primary-endpoints"),
         (
             "run",
             vec![&servers, "--include-prefix=/a"],
-            "use --zookeeper-prefix",
+            "--zookeeper-prefix",
         ),
     ] {
-        let (code, text) = outcome(verb, &etcd, &args).await?;
-        ensure!(code == Some(64) && text.contains(reason), "{verb}: {text}");
+        let (code, text) = outcome(subcommand, &etcd, &args).await?;
+        ensure!(
+            code == Some(64) && text.contains(mentioned),
+            "{subcommand}: {text}"
+        );
     }
     let nowhere = vec![format!("http://127.0.0.1:{}", free_port()?)];
-    let mut namesake = Syncer::builder(&etcd, &etcd)?
+    let mut same_name = Syncer::builder(&etcd, &etcd)?
         .primary_peer_urls(nowhere)
         .spawn()?;
-    ensure!(namesake.wait_exit(PATIENCE).await? == Some(15));
+    ensure!(same_name.wait_exit(PATIENCE).await? == Some(15));
 
     drop(syncer);
     nodes.add(&["/dubbo/late"]).await?;
-    let (code, text) = outcome("check", &etcd, &[&servers]).await?;
+    let (code, found) = findings(&etcd, &servers).await?;
     ensure!(
-        code == Some(1) && text.contains("1 key missing in etcd"),
-        "{text}"
+        code == Some(1) && found["missing"] == json!(["/dubbo/late"]),
+        "{code:?} {found}"
     );
 
     // A stream with another name is blocked by the keys of the stopped stream.
     let mut second = stream(&zookeeper.connect_string(), &etcd)?
         .stream("second")
         .spawn()?;
-    wait_reason(&mut second, "stream \"test\" has no running instance").await?;
+    let status = wait_not_in_sync(&mut second, "keys-shadowed-by-stopped-stream").await?;
+    let reason = status["not_in_sync"].as_str().unwrap_or_default();
+    ensure!(reason.contains("\"test\""), "{reason}");
     let flags = flags.replace("--stream=test", "--stream=second");
     terminal
         .run(&format!("etcd-syncer check --repair --take {flags}"), "")
