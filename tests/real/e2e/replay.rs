@@ -17,7 +17,10 @@ use std::process::Output;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::harness::{Cluster, META_PREFIX, command, read_keys, report};
+use crate::harness::{
+    Cluster, ClusterBuilder, META_PREFIX, Version, assert_fails, clusters, command, read_keys,
+    report,
+};
 
 /// Runs `replay --json` into `standby`, and returns its output.
 async fn replay(standby: &Cluster, args: &[&str]) -> Result<Output> {
@@ -29,27 +32,52 @@ pub(crate) async fn replay_report(standby: &Cluster, args: &[&str]) -> Result<Va
     report("replay", standby, args).await
 }
 
-/// Asserts that `replay` exits with `code`, prints all of `words`, and does not modify the standby.
-async fn assert_replay_refused(
-    standby: &Cluster,
-    args: &[&str],
-    code: i32,
-    words: &[&str],
-) -> Result<()> {
+/// Runs `replay`, checks that it did not modify the standby, and returns its output.
+async fn replay_without_effect(standby: &Cluster, args: &[&str]) -> Result<Output> {
     let client = standby.client().await?;
     let before = read_keys(&client).await?;
     let output = replay(standby, args).await?;
+    ensure!(
+        read_keys(&client).await? == before,
+        "{args:?} modified the standby"
+    );
+    Ok(output)
+}
+
+/// Asserts that `replay` fails with this exit code and error identifier, mentions each of the
+/// options or keys in `mentioned`, and does not modify the standby.
+async fn assert_replay_refused(
+    standby: &Cluster,
+    args: &[&str],
+    (code, id): (i32, &str),
+    mentioned: &[&str],
+) -> Result<()> {
+    let output = replay_without_effect(standby, args).await?;
+    assert_fails(&output, code, id).with_context(|| format!("{args:?}"))?;
+    assert_mentions(&output, code, mentioned)
+}
+
+fn assert_mentions(output: &Output, code: i32, mentioned: &[&str]) -> Result<()> {
+    ensure!(output.status.code() == Some(code), "{output:?}");
     let printed = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(code), "{args:?}: {output:?}");
-    for word in words {
+    for word in mentioned {
         ensure!(printed.contains(word), "no {word:?} in {printed}");
     }
-    ensure!(read_keys(&client).await? == before, "something was written");
     Ok(())
 }
 
+/// Starts a primary and two standbys at once.
+async fn with_two_standbys(
+    primary: impl Into<ClusterBuilder>,
+    standbys: [Version; 2],
+) -> Result<(Cluster, Cluster, Cluster)> {
+    let primary = Box::pin(primary.into().start());
+    let (primary, (first, second)) = tokio::try_join!(primary, clusters(standbys[0], standbys[1]))?;
+    Ok((primary, first, second))
+}
+
 fn path(path: &Path) -> Result<&str> {
-    path.to_str().context("a path")
+    path.to_str().context("the path is not UTF-8")
 }
 
 /// The standby's keys, without etcd-syncer's metadata.

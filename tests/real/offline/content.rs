@@ -8,7 +8,7 @@ use etcd_client::Client;
 use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry;
 use etcd_syncer::pipeline::resolve::{
-    DigestKey, Position, PrimaryState, ResolverSettings, Rules, Value, Version as Release,
+    DigestKey, Position, PrimaryState, ResolverSettings, Rules, Value, Version as EtcdVersion,
 };
 use etcd_syncer::source::files::offline::{ComparedKeys, OfflineResolver, Recovery};
 
@@ -38,7 +38,7 @@ impl Content {
 
     /// Computes the content by evaluating the log from its first entry.
     pub(super) fn of_log(cluster: &Cluster, recovery: &Recovery) -> Result<Self> {
-        let release = cluster.binaries()?.version.clone();
+        let full_version = cluster.binaries()?.version.clone();
         let entries = || recovery.entries_after(&empty_checkpoint(recovery.cluster()));
         let mut compared = ComparedKeys::default();
         for committed in entries()? {
@@ -47,7 +47,7 @@ impl Content {
         let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
             lease_ttl_min: 2,
-            rules: Rules::of(Release::parse(&release).context("a release")?)?,
+            rules: Rules::of(EtcdVersion::parse(&full_version).context("not an etcd version")?)?,
             voters: 1,
         };
         let state = PrimaryState::new(settings, Position::START);
@@ -71,7 +71,10 @@ impl Content {
                 }
             }
         }
-        ensure!(expected == recovery.bound().0 + 1, "it ends at {expected}");
+        ensure!(
+            expected == recovery.bound().0 + 1,
+            "the log ends at {expected}"
+        );
         let state = effects.state();
         let keys = state.keys().map(|(key, meta)| {
             let stored = Stored {

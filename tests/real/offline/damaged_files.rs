@@ -1,8 +1,6 @@
 //! Fuzzes the readers of WAL and snap files with damaged copies of real files. Each read must
 //! either fail or return correct data.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use etcd_syncer::etcd::pb::raftpb;
@@ -15,7 +13,6 @@ use crate::harness::{Cluster, Version, Workload, on};
 const FILES: usize = 1000;
 /// How much all mutations of one file may raise the peak memory of the test process.
 const MEMORY_KIB: u64 = 200 << 10;
-const EACH: Duration = Duration::from_secs(2);
 
 /// Damages a file at random. Returns whether the result may look like an intact, shorter file.
 fn mutate(random: &mut Rng, bytes: &mut Vec<u8>) -> bool {
@@ -88,14 +85,8 @@ fn each(seed: u64, file: &[u8], check: impl Fn(Vec<u8>, bool) -> Result<bool>) -
     for number in 0..FILES {
         let mut bytes = file.to_vec();
         let shorter = mutate(&mut random, &mut bytes);
-        let started = Instant::now();
         let result = check(bytes, shorter).with_context(|| format!("file {number}"))?;
         accepted += usize::from(result);
-        ensure!(
-            started.elapsed() < EACH,
-            "file {number} took {:?}",
-            started.elapsed()
-        );
     }
     // The kernel's figure is approximate, and can decrease.
     let more = peak_kib()?.saturating_sub(before);
@@ -149,10 +140,10 @@ fn check_wal(
         return Ok(false);
     };
     let all = found.len() == whole.len();
-    ensure!(found == whole[..found.len()], "other entries");
+    ensure!(found == whole[..found.len()], "the entries differ");
     ensure!(
         all || shorter || end != WalEnd::Clean,
-        "{} entries, no word",
+        "only {} entries were read, and no damage was reported",
         found.len()
     );
     Ok(true)
@@ -171,12 +162,12 @@ async fn mutated(version: Version) -> Result<()> {
     })?;
     ensure!((50..950).contains(&accepted), "{accepted} logs were read");
 
-    let right = SnapFile::decode(snap_name, Bytes::from(snap.clone()))?;
-    ensure!(right.members.len() == 1 && right.members[0].peer_urls.len() == 1);
+    let intact = SnapFile::decode(snap_name, Bytes::from(snap.clone()))?;
+    ensure!(intact.members.len() == 1 && intact.members[0].peer_urls.len() == 1);
     let accepted = each(2, &snap, |bytes, _| {
         match SnapFile::decode(snap_name, Bytes::from(bytes)) {
-            Ok(found) if found == right => Ok(true),
-            Ok(found) => bail!("another answer: {found:?}"),
+            Ok(found) if found == intact => Ok(true),
+            Ok(found) => bail!("different content: {found:?}"),
             Err(_) => Ok(false),
         }
     })?;

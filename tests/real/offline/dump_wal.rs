@@ -6,11 +6,11 @@ use std::process::Output;
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::etcd::version::Version as Release;
+use etcd_syncer::etcd::version::Version as EtcdVersion;
 use etcd_syncer::etcd::wal::{self, HardState, SegmentName, Snapshot, Wal, WalWriter};
 use serde_json::Value;
 
-use crate::harness::{Cluster, Version, binary, on};
+use crate::harness::{Cluster, Version, assert_fails, binary, on};
 
 pub(super) async fn dump(args: &[&str], path: &Path) -> Result<Output> {
     let mut command = tokio::process::Command::new(binary());
@@ -64,14 +64,14 @@ fn of_kind<'a>(lines: &'a [Value], kind: &str) -> Vec<&'a Value> {
 async fn check(version: Version) -> Result<()> {
     let cluster = written(version).await?;
     let dir = cluster.data_dir(0)?;
-    let release = cluster.binaries()?.version.clone();
-    let with_effects = ["wal", "--json", "--etcd-version", &release];
+    let full_version = cluster.binaries()?.version.clone();
+    let with_effects = ["wal", "--json", "--etcd-version", &full_version];
     let lines = dump_json(&with_effects, dir).await?;
     let entries = super::committed_entries(dir)?;
     ensure!(lines.len() == entries.len() + 2);
     ensure!(lines[0]["wal"]["end"] == "clean", "{}", lines[0]);
     ensure!(lines[0]["wal"]["last"] == entries.len(), "{}", lines[0]);
-    ensure!(lines.last().context("totals")?["totals"]["put"]["with_effect"] == 2);
+    ensure!(lines.last().context("no totals")?["totals"]["put"]["with_effect"] == 2);
 
     let puts = of_kind(&lines, "put");
     ensure!(puts[0]["request"]["key"] == "a/key" && puts[1]["request"]["key"] == "b\\x01");
@@ -95,7 +95,7 @@ async fn check(version: Version) -> Result<()> {
     ensure!(of_kind(&lines, "auth_user_add")[0]["request"]["name"] == "alice");
     ensure!(of_kind(&lines, "conf_change")[0]["request"]["change"] == "add_node");
 
-    let plain = dump(&["wal", "--etcd-version", &release], dir).await?;
+    let plain = dump(&["wal", "--etcd-version", &full_version], dir).await?;
     let plain = String::from_utf8(plain.stdout)?;
     ensure!(
         plain.contains("key=\"a/key\"") && plain.contains("end           \"clean\""),
@@ -121,19 +121,19 @@ async fn check(version: Version) -> Result<()> {
     }
     ensure!(
         !all.contains("| effect="),
-        "nothing says how etcd applies it"
+        "effects are shown although the etcd version is unknown"
     );
-    captured(cluster, &release, &lines).await
+    captured(cluster, &full_version, &lines).await
 }
 
 /// Rewrites the entries as a captured log. Its dump must be the same, and a member that starts from
 /// it must have the same data.
-async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Result<()> {
+async fn captured(mut cluster: Cluster, full_version: &str, expected: &[Value]) -> Result<()> {
     let dir = cluster.data_dir(0)?.to_owned();
     let entries = super::committed_entries(&dir)?;
     let mut writer = WalWriter::new(Wal::open(wal::locate(&dir)?)?.metadata(), 0);
     let start = Snapshot {
-        etcd_version: Release::parse(release),
+        etcd_version: EtcdVersion::parse(full_version),
         ..Snapshot::default()
     };
     let mut bytes = Vec::new();
@@ -141,7 +141,7 @@ async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Re
     for entry in &entries {
         writer.entry(entry, &mut bytes);
     }
-    let last = entries.last().context("an entry")?;
+    let last = entries.last().context("no entry")?;
     let state = HardState {
         term: Term(last.term),
         commit: RaftIndex(last.index),
@@ -159,7 +159,11 @@ async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Re
     );
     std::fs::write(dir.join(name), &bytes)?;
     let lines = dump_json(&["wal", "--json"], &dir).await?;
-    ensure!(lines[0]["wal"]["etcd_version"] == release, "{}", lines[0]);
+    ensure!(
+        lines[0]["wal"]["etcd_version"] == full_version,
+        "{}",
+        lines[0]
+    );
     ensure!(lines[0]["wal"]["undetermined"] == 0, "{}", lines[0]);
     ensure!(lines[1..] == expected[1..]);
 
@@ -167,7 +171,7 @@ async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Re
     let mut client = cluster.client().await?;
     for (key, value) in [("a/key", "top-value"), ("c", "in txn")] {
         let found = client.get(key, None).await?;
-        let found = found.kvs().first().context("a key")?;
+        let found = found.kvs().first().context("no key")?;
         ensure!(found.value_str()? == value, "{found:?}");
     }
     ensure!(client.user_list().await?.users() == ["alice"]);
@@ -183,19 +187,15 @@ async fn dump_wal_shows_entries_and_effects_and_hides_secrets() -> Result<()> {
 #[tokio::test]
 async fn dump_wal_reports_unusable_input() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    for (args, code, words) in [
-        (&["wal"][..], 1, "contains no WAL"),
-        (&["wal", "--etcd-version", "3.5.33"], 1, "contains no WAL"),
-        (
-            &["wal", "--etcd-version", "4"],
-            64,
-            "expected an etcd version",
-        ),
-    ] {
-        let output = dump(args, directory.path()).await?;
-        let printed = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.code() == Some(code), "{args:?}: {printed}");
-        ensure!(printed.contains(words), "{args:?}: {printed}");
+    for args in [&["wal"][..], &["wal", "--etcd-version", "3.5.33"]] {
+        assert_fails(&dump(args, directory.path()).await?, 1, "no-wal")?;
     }
+    let output = dump(&["wal", "--etcd-version", "4"], directory.path()).await?;
+    let printed = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(64), "{printed}");
+    ensure!(
+        printed.contains("--etcd-version") && printed.contains("3.5.33"),
+        "{printed}"
+    );
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Tests reading data directories that real members wrote, against the members' responses after a
 //! restart. The modules cover one member, three members, gaps, restores, damaged files and `dump
-//! wal`; `load` and `content` are helpers.
+//! wal`; `load`, `content` and `uncommitted` are helpers.
 
 mod content;
 mod damaged_files;
@@ -9,6 +9,7 @@ mod load;
 mod restored;
 mod single_member;
 mod three_members;
+mod uncommitted;
 mod wal_gap;
 
 use std::path::Path;
@@ -22,6 +23,8 @@ use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::source::files::offline::{MemberDir, Recovery};
 
 use crate::harness::Cluster;
+
+pub(super) use uncommitted::kill_with_uncommitted_puts;
 
 /// Opens the data directories of `members` as one `Recovery`.
 fn recovery(cluster: &Cluster, members: &[usize]) -> Result<Recovery> {

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::dump_wal::{dump, dump_json};
 use super::empty_checkpoint;
-use crate::harness::{Cluster, Version, Workload, on};
+use crate::harness::{Cluster, Version, Workload, assert_fails, on};
 
 /// Restores a saved snapshot as the only member of a new cluster.
 async fn restore(cluster: &Cluster, saved: &Path, into: &Path) -> Result<()> {
@@ -32,35 +32,39 @@ async fn check(version: Version) -> Result<()> {
     Workload::new(11).operations(300).run(&cluster).await?;
     let directory = tempfile::tempdir()?;
     let saved = directory.path().join("saved.db");
-    let saved_text = saved.to_str().context("a path")?;
+    let saved_text = saved.to_str().context("the path is not UTF-8")?;
     cluster.etcdctl(&["snapshot", "save", saved_text]).await?;
     Workload::new(12).operations(300).run(&cluster).await?;
     cluster.stop(0).await?;
 
     // Each entry after the snapshot must have the same effect as when the whole log is evaluated.
-    let release = cluster.binaries()?.version.clone();
+    let full_version = cluster.binaries()?.version.clone();
     let dir = cluster.data_dir(0)?;
-    let args = ["wal", "--json", "--etcd-version", &release];
+    let args = ["wal", "--json", "--etcd-version", &full_version];
     let whole = dump_json(&args, dir).await?;
     let args = [&args[..], &["--state", saved_text]].concat();
-    let behind = dump_json(&args, dir).await?;
-    ensure!(behind.len() == whole.len());
+    let from_snapshot = dump_json(&args, dir).await?;
+    ensure!(from_snapshot.len() == whole.len());
     let mut compared = 0;
     // etcd 3.4 stores its consistent index only when keys change, so the snapshot's leases may be
     // ahead of that index until the next put.
     let mut leases_are_ahead = version == Version::V3_4;
     let entry = |line: &&Value| line.get("index").is_some();
-    for (one, other) in behind.iter().filter(entry).zip(whole.iter().filter(entry)) {
-        let is_worked_out = one.get("effect").is_some() || one.get("no_effect").is_some();
-        leases_are_ahead &= !is_worked_out || one["effect"]["puts"].is_null();
+    for (one, other) in from_snapshot
+        .iter()
+        .filter(entry)
+        .zip(whole.iter().filter(entry))
+    {
+        let is_evaluated = one.get("effect").is_some() || one.get("no_effect").is_some();
+        leases_are_ahead &= !is_evaluated || one["effect"]["puts"].is_null();
         let is_lease = one["kind"]
             .as_str()
             .is_some_and(|kind| kind.starts_with("lease_"));
         ensure!(
-            one == other || (!is_worked_out && compared == 0) || (is_lease && leases_are_ahead),
+            one == other || (!is_evaluated && compared == 0) || (is_lease && leases_are_ahead),
             "{one} {other}"
         );
-        compared += usize::from(is_worked_out);
+        compared += usize::from(is_evaluated);
     }
     let all = whole.len();
     ensure!((100..all - 100).contains(&compared), "{compared} of {all}");
@@ -81,13 +85,8 @@ async fn check(version: Version) -> Result<()> {
     let members: Vec<_> = members.members().collect();
     ensure!(members.len() == 1 && members[0].peer_urls == ["http://127.0.0.1:1"]);
     drop(found);
-    let output = dump(&["wal", "--etcd-version", &release], &restored).await?;
-    let printed = String::from_utf8(output.stderr)?;
-    ensure!(
-        output.status.code() == Some(64) && printed.contains("was restored"),
-        "{printed}"
-    );
-    Ok(())
+    let output = dump(&["wal", "--etcd-version", &full_version], &restored).await?;
+    assert_fails(&output, 64, "restored-member-needs-state")
 }
 
 #[tokio::test]

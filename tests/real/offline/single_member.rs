@@ -1,17 +1,16 @@
 //! Tests reading the data directory of a single member: after a shutdown, after a kill, and with a
 //! WAL of several files or etcd versions.
 
-use std::time::Duration;
-
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::CompactionOptions;
 use etcd_syncer::etcd::wal::WalEnd;
-use etcd_syncer::source::files::offline::CommitEvidence;
+use etcd_syncer::snapshot::FileError;
+use etcd_syncer::source::files::offline::{CommitEvidence, RecoveryError};
 
 use super::content::Content;
-use super::load::Load;
+use super::load::kill_under_load;
 use super::recovery;
-use crate::harness::{Cluster, Version, Workload, eventually, http_get, on};
+use crate::harness::{Cluster, PATIENCE, Version, Workload, eventually, http_get, on};
 
 async fn busy(version: Version) -> Result<Cluster> {
     let cluster = Cluster::builder(version).start().await?;
@@ -38,35 +37,31 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     ensure!(*dir.wal().end() == WalEnd::Clean, "{:?}", dir.wal().end());
     ensure!(
         dir.commit() == dir.last().1,
-        "a clean stop leaves nothing open"
+        "a clean stop leaves no undetermined entry"
     );
     ensure!(found.bound().0 >= applied && applied > 700, "{applied}");
     let entries = super::committed_entries(cluster.data_dir(0)?)?;
     ensure!(entries.len() as u64 == found.bound().0);
-    let ours = Content::of_log(&cluster, &found)?;
+    let from_log = Content::of_log(&cluster, &found)?;
     drop(found);
     cluster.restart(0).await?;
-    ours.ensure_equals(&Content::of_members(&cluster.client().await?).await?)?;
-    ensure!(ours.keys.len() > 50, "{} keys", ours.keys.len());
+    from_log.ensure_equals(&Content::of_members(&cluster.client().await?).await?)?;
+    ensure!(from_log.keys.len() > 50, "{} keys", from_log.keys.len());
 
-    let load = Load::start(&cluster.client().await?);
-    tokio::time::sleep(Duration::from_millis(800)).await;
-    cluster.kill(0)?;
-    let acknowledged = load.join().await?;
-    ensure!(acknowledged.len() > 100, "{} puts", acknowledged.len());
+    let acknowledged = kill_under_load(&mut cluster).await?;
     let found = recovery(&cluster, &[0])?;
     // A sole voter commits every entry in its log.
     ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
     ensure!(found.bound() == found.dirs()[0].last().1);
     ensure!(found.undetermined().is_empty());
-    let ours = Content::of_log(&cluster, &found)?;
+    let from_log = Content::of_log(&cluster, &found)?;
     for (key, revision) in &acknowledged {
-        let held = ours.keys.get(key).map(|stored| stored.mod_revision);
-        ensure!(held == Some(*revision), "{key:?}: {held:?}");
+        let found = from_log.keys.get(key).map(|stored| stored.mod_revision);
+        ensure!(found == Some(*revision), "{key:?}: {found:?}");
     }
     drop(found);
     cluster.restart(0).await?;
-    ours.ensure_equals(&Content::of_members(&cluster.client().await?).await?)
+    from_log.ensure_equals(&Content::of_members(&cluster.client().await?).await?)
 }
 
 #[tokio::test]
@@ -87,11 +82,11 @@ async fn cut(version: Version) -> Result<()> {
     let found = recovery(&cluster, &[0])?;
     let files = found.dirs()[0].wal().files().len();
     ensure!(files == 2, "{files} files");
-    let ours = Content::of_log(&cluster, &found)?;
+    let from_log = Content::of_log(&cluster, &found)?;
     drop(found);
     cluster.restart(0).await?;
-    ours.ensure_equals(&Content::of_members(&cluster.client().await?).await?)?;
-    ensure!(ours.keys.len() == 5 && ours.revision == 76);
+    from_log.ensure_equals(&Content::of_members(&cluster.client().await?).await?)?;
+    ensure!(from_log.keys.len() == 5 && from_log.revision == 76);
     Ok(())
 }
 
@@ -116,8 +111,8 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
         work.run(&cluster).await?;
         // The next etcd version starts only after the cluster version has been raised.
         let wanted = format!("\"{}.0\"", version.minor());
-        let address = cluster.client_endpoints()[0].replace("http://", "");
-        eventually("the version rises", Duration::from_secs(20), async || {
+        let address = cluster.client_address(0)?;
+        eventually("the version rises", PATIENCE, async || {
             let response = http_get(&address, "/version").await?.body;
             ensure!(
                 response.contains(&format!("\"etcdcluster\":{wanted}")),
@@ -127,20 +122,21 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
         })
         .await?;
     }
-    let theirs = Content::of_members(&cluster.client().await?).await?;
+    let from_members = Content::of_members(&cluster.client().await?).await?;
     cluster.stop(0).await?;
     let found = recovery(&cluster, &[0])?;
     ensure!(found.dirs()[0].wal().files().len() == 1);
-    Content::of_log(&cluster, &found)?.ensure_equals(&theirs)
+    Content::of_log(&cluster, &found)?.ensure_equals(&from_members)
 }
 
 #[tokio::test]
 async fn data_directory_of_a_running_member_is_refused() -> Result<()> {
     let cluster = Cluster::builder(Version::V3_6).start().await?;
-    let error = recovery(&cluster, &[0])
-        .err()
-        .map(|error| error.to_string());
-    let error = error.unwrap_or_default();
-    ensure!(error.contains("is in use by a running etcd"), "{error:?}");
+    let error = recovery(&cluster, &[0]).err().context("no error")?;
+    let is_in_use = matches!(
+        error.downcast_ref(),
+        Some(RecoveryError::DatabaseFile(FileError::InUse(_)))
+    );
+    ensure!(is_in_use, "{error:?}");
     Ok(())
 }

@@ -1,16 +1,14 @@
 //! Tests which entries can be proven committed from one, two or all data directories of a
 //! three-member cluster whose members were killed at once.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::wal::{self, Wal};
 use etcd_syncer::source::files::offline::{CommitEvidence, Recovery, RecoveryError};
 
 use super::content::Content;
-use super::load::Load;
-use super::recovery;
-use crate::harness::{Cluster, Version, Workload, on};
+use super::load::kill_under_load;
+use super::{kill_with_uncommitted_puts, recovery};
+use crate::harness::{Cluster, Version, Workload, clusters, on};
 
 /// Kills all members under load. Any two data directories must contain every acknowledged write,
 /// and must agree with the cluster that restarts from only those two.
@@ -18,36 +16,30 @@ async fn all_killed(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version).members(3).start().await?;
     Workload::new(3).operations(200).run(&cluster).await?;
     for pair in [[0, 1], [0, 2], [1, 2]] {
-        let load = Load::start(&cluster.client().await?);
-        tokio::time::sleep(Duration::from_millis(700)).await;
-        for member in 0..3 {
-            cluster.kill(member)?;
-        }
-        let acknowledged = load.join().await?;
-        ensure!(!acknowledged.is_empty());
+        let acknowledged = kill_under_load(&mut cluster).await?;
         let everything = recovery(&cluster, &[0, 1, 2])?;
         for pair in [[0, 1], [0, 2], [1, 2]] {
             let found = recovery(&cluster, &pair)?;
             ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
             ensure!(found.bound() >= everything.known());
-            let held = Content::of_log(&cluster, &found)?.keys;
+            let keys = Content::of_log(&cluster, &found)?.keys;
             for (key, revision) in &acknowledged {
-                let ours = held.get(key).map(|stored| stored.mod_revision);
-                ensure!(ours == Some(*revision), "{pair:?} {key:?}: {ours:?}");
+                let found = keys.get(key).map(|stored| stored.mod_revision);
+                ensure!(found == Some(*revision), "{pair:?} {key:?}: {found:?}");
             }
         }
         for member in 0..3 {
             one_alone(&recovery(&cluster, &[member])?, &everything)?;
         }
         drop(everything);
-        let ours = Content::of_log(&cluster, &recovery(&cluster, &pair)?)?;
+        let from_log = Content::of_log(&cluster, &recovery(&cluster, &pair)?)?;
         // Of the two members, only the one with the more recent log can win the election.
         for member in pair {
             cluster.spawn(member)?;
         }
         cluster.wait_ready().await?;
         let client = cluster.client_of(pair[0]).await?;
-        ours.ensure_equals(&Content::of_members(&client).await?)?;
+        from_log.ensure_equals(&Content::of_members(&client).await?)?;
         let third = 3 - pair[0] - pair[1];
         cluster.restart(third).await?;
     }
@@ -77,25 +69,12 @@ async fn any_two_of_three_members_contain_every_acknowledged_write() -> Result<(
 async fn overwritten(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version).members(3).start().await?;
     Workload::new(4).operations(100).run(&cluster).await?;
-    let leader = cluster.leader().await?;
+    let lost = ["lost/0", "lost/1", "lost/2", "lost/3", "lost/4"];
+    let leader = kill_with_uncommitted_puts(&mut cluster, &lost, "never committed").await?;
     let others: Vec<usize> = (0..3).filter(|member| *member != leader).collect();
-    for other in &others {
-        cluster.kill(*other)?;
-    }
-    let client = cluster.client_of(leader).await?;
-    for number in 0..5 {
-        let put = client.clone();
-        let put = async move {
-            let key = format!("lost/{number}");
-            put.kv_client().put(key, "never committed", None).await
-        };
-        let response = tokio::time::timeout(Duration::from_millis(50), put).await;
-        ensure!(!matches!(response, Ok(Ok(_))), "it was committed");
-    }
-    cluster.kill(leader)?;
     let alone = recovery(&cluster, &[leader])?;
     let tail = alone.undetermined();
-    let tail = tail.first().context("nothing is open")?;
+    let tail = tail.first().context("no entry is undetermined")?;
     ensure!(tail.last.0 - tail.first.0 >= 3, "{tail:?}");
     drop(alone);
     for other in &others {
@@ -120,20 +99,20 @@ async fn overwritten(version: Version) -> Result<()> {
     };
     let loser = all.dirs()[leader].member();
     ensure!(member != loser);
-    let ours = Content::of_log(&cluster, &all)?;
-    ensure!(!ours.keys.contains_key(b"lost/0".as_slice()));
+    let from_log = Content::of_log(&cluster, &all)?;
+    ensure!(!from_log.keys.contains_key(b"lost/0".as_slice()));
     drop(all);
     for member in 0..3 {
         cluster.spawn(member)?;
     }
     cluster.wait_ready().await?;
-    let theirs = Content::of_members(&cluster.client_of(leader).await?).await?;
-    ours.ensure_equals(&theirs)?;
+    let from_members = Content::of_members(&cluster.client_of(leader).await?).await?;
+    from_log.ensure_equals(&from_members)?;
     cluster.stop(leader).await?;
     let wal = Wal::open(wal::locate(cluster.data_dir(leader)?)?)?;
     ensure!(wal.overwritten() >= 4, "{} overwritten", wal.overwritten());
     let alone = Content::of_log(&cluster, &recovery(&cluster, &[leader])?)?;
-    alone.ensure_equals(&theirs)
+    alone.ensure_equals(&from_members)
 }
 
 #[tokio::test]
@@ -143,8 +122,7 @@ async fn uncommitted_tail_of_an_old_leader_is_not_recovered() -> Result<()> {
 
 #[tokio::test]
 async fn mismatched_data_directories_are_refused() -> Result<()> {
-    let mut one = Cluster::builder(Version::V3_6).start().await?;
-    let mut other = Cluster::builder(Version::V3_6).start().await?;
+    let (mut one, mut other) = clusters(Version::V3_6, Version::V3_6).await?;
     one.stop(0).await?;
     other.stop(0).await?;
     let open = |cluster: &Cluster| -> Result<_> {

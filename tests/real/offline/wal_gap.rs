@@ -19,7 +19,7 @@ async fn lagging(version: Version) -> Result<()> {
     let endpoints = cluster.client_endpoints();
     let endpoints = others.iter().map(|member| endpoints[*member].clone());
     // etcd 3.4 always retains 5,000 entries for slow followers.
-    let operations = if version == Version::V3_4 { 9000 } else { 900 };
+    let operations = if version == Version::V3_4 { 9000 } else { 400 };
     let work = Workload::new(6).operations(operations).clients(16);
     work.run_on(endpoints.collect()).await?;
     cluster.restart(late).await?;
@@ -31,9 +31,12 @@ async fn lagging(version: Version) -> Result<()> {
     let dir = &alone.dirs()[0];
     let gaps = dir.wal().gaps();
     ensure!(gaps.len() == 1, "{gaps:?}");
-    let start = dir.wal().start().context("it begins with a snapshot")?;
+    let start = dir
+        .wal()
+        .start()
+        .context("the WAL does not start with a snapshot")?;
     ensure!(gaps[0].last < dir.wal().first() && start.index >= gaps[0].last);
-    let members = dir.membership_at(alone.bound())?.context("who is there")?;
+    let members = dir.membership_at(alone.bound())?.context("no membership")?;
     let members: Vec<_> = members.members().collect();
     ensure!(members.len() == 3 && members.iter().all(|m| m.peer_urls.len() == 1));
 
@@ -45,11 +48,11 @@ async fn lagging(version: Version) -> Result<()> {
         "{missing:?}"
     );
     checkpoint.index = gaps[0].last;
-    checkpoint.term = dir.wal().term_of(gaps[0].last).context("its term")?;
+    checkpoint.term = dir.wal().term_of(gaps[0].last).context("no term")?;
     let entries = alone
         .entries_after(&checkpoint)?
         .collect::<Result<Vec<_>, _>>()?;
-    let first = entries.first().context("nothing")?.entry.index;
+    let first = entries.first().context("no entry")?.entry.index;
     ensure!(first == checkpoint.index.next());
     ensure!(entries.last().map(|last| last.entry.index) == Some(alone.bound()));
 

@@ -1,50 +1,73 @@
 //! Tests `replay` of a log that `run --capture` recorded.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
-use super::{assert_replay_refused, keys, path, replay_report};
+use super::{assert_replay_refused, keys, path, replay_report, with_two_standbys};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
-    Cluster, Syncer, Version, Workload, assert_same_keys_and_values, attach, on,
-    wait_same_keys_and_values,
+    Cluster, PATIENCE, Syncer, Version, Workload, assert_same_keys_and_values, attach, on,
+    wait_phase, wait_same, wait_same_keys_and_values,
 };
 
-async fn captured(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).members(3);
-    let mut primary = primary.start().await?;
-    let standby = Cluster::builder(Version::V3_7).start().await?;
-    let other = Cluster::builder(Version::V3_5).start().await?;
-    let directory = tempfile::tempdir()?;
-    let (file, dump) = (directory.path().join("log"), directory.path().join("state"));
-    let (file, dump) = (path(&file)?, path(&dump)?);
-    let mut syncer = attach(&primary, &standby, &["--capture", file]).await?;
-    let work = Workload::new(12).operations(1_000);
-    let working = tokio::spawn(work.run_on(primary.client_endpoints()));
-    // The capture must continue across clean restarts, kills and a leader election.
+/// Restarts the instance four times, with SIGKILL or SIGTERM, and kills the leader once. Each run
+/// replicates some writes first. Returns the killed member.
+async fn disrupt(syncer: &mut Syncer, primary: &mut Cluster) -> Result<usize> {
     let mut killed = 0;
     for round in 0..4 {
-        tokio::time::sleep(Duration::from_millis(400)).await;
+        let revision = |status: &Value| status["revision"]["primary"].as_i64().unwrap_or_default();
+        wait_phase(syncer, "streaming").await?;
+        let target = revision(&syncer.status().await?) + 100;
+        let has_progressed = |status: &Value| revision(status) >= target;
+        syncer
+            .wait_status("writes are replicated", PATIENCE, has_progressed)
+            .await?;
         if round == 1 {
             killed = primary.leader().await?;
             primary.kill(killed)?;
         }
-        if round % 2 == 0 {
-            syncer.kill()?;
-        } else {
+        if round % 2 == 1 {
             syncer.terminate()?;
-            syncer.wait_exit(Duration::from_secs(15)).await?;
+            syncer.wait_exit(PATIENCE).await?;
         }
         syncer.respawn()?;
     }
-    working.await??;
+    Ok(killed)
+}
+
+async fn captured(version: Version) -> Result<()> {
+    let primary = Cluster::builder(version).members(3);
+    let (mut primary, standby, other) =
+        with_two_standbys(primary, [Version::V3_7, Version::V3_5]).await?;
+    let directory = tempfile::tempdir()?;
+    let (file, dump) = (directory.path().join("log"), directory.path().join("state"));
+    let (file, dump) = (path(&file)?, path(&dump)?);
+    let mut syncer = attach(&primary, &standby, &["--capture", file]).await?;
+    // The capture must continue across clean restarts, kills and a leader election.
+    let (endpoints, is_writing) = (primary.client_endpoints(), Cell::new(true));
+    let writing = async {
+        for seed in (12..).take_while(|_| is_writing.get()) {
+            let workload = Workload::new(seed).operations(200);
+            let workload = workload.pause(Duration::from_millis(20));
+            workload.run_on(endpoints.clone()).await?;
+        }
+        anyhow::Ok(())
+    };
+    let disrupting = async {
+        let killed = disrupt(&mut syncer, &mut primary).await;
+        is_writing.set(false);
+        killed
+    };
+    let ((), killed) = tokio::try_join!(writing, disrupting)?;
     primary.restart(killed).await?;
-    streaming(&mut syncer).await?;
-    let same = wait_same_keys_and_values(&primary, &standby, Duration::from_secs(30)).await;
+    wait_phase(&mut syncer, "streaming").await?;
+    let same = wait_same(&primary, &standby, PATIENCE).await;
     same.with_context(|| syncer.log().unwrap_or_default())?;
     syncer.terminate()?;
-    let code = syncer.wait_exit(Duration::from_secs(15)).await?;
+    let code = syncer.wait_exit(PATIENCE).await?;
     let log = syncer.log()?;
     ensure!(code == Some(0) && !log.contains("ERROR"), "{code:?} {log}");
 
@@ -59,26 +82,24 @@ async fn captured(version: Version) -> Result<()> {
     let client = primary.client().await?;
     client.kv_client().put("later/1", "", None).await?;
     syncer.respawn()?;
-    streaming(&mut syncer).await?;
+    wait_phase(&mut syncer, "streaming").await?;
     client.kv_client().put("later/2", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, Duration::from_secs(30)).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     syncer.terminate()?;
-    syncer.wait_exit(Duration::from_secs(15)).await?;
+    syncer.wait_exit(PATIENCE).await?;
     let empty = Cluster::builder(Version::V3_7).start().await?;
-    let words = ["is in none of the data directories", "install a snapshot"];
-    assert_replay_refused(&empty, &["--data-dir", file], 16, &words).await?;
+    assert_replay_refused(
+        &empty,
+        &["--data-dir", file],
+        (16, "entry-not-in-logs"),
+        &[],
+    )
+    .await?;
     let report = replay_report(&other, &["--data-dir", file]).await?;
     ensure!(report["from_index"].as_u64() > Some(0), "{report}");
-    let held = keys(&other).await?;
-    ensure!(held.iter().any(|key| key == "later/2"), "{held:?}");
+    let replayed = keys(&other).await?;
+    ensure!(replayed.iter().any(|key| key == "later/2"), "{replayed:?}");
     assert_same_keys_and_values(&primary, &other).await
-}
-
-async fn streaming(syncer: &mut Syncer) -> Result<()> {
-    let streams = |status: &serde_json::Value| status["phase"] == "streaming";
-    let within = Duration::from_secs(30);
-    let waiting = syncer.wait_status("the stream to begin", within, streams);
-    waiting.await.map(drop)
 }
 
 #[tokio::test]

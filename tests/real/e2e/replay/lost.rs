@@ -1,39 +1,50 @@
 //! Tests `replay` from the data directories of members that were killed.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-use super::{keys, path, replay, replay_report};
+use super::{keys, path, replay, replay_report, with_two_standbys};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
-    Cluster, Version, Workload, assert_same_keys_and_values, attach, on, read_keys,
-    wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, Version, Workload, assert_same_keys_and_values, clusters, eventually,
+    on, read_keys, wait_same_keys_and_values,
 };
+use crate::real::offline::kill_with_uncommitted_puts;
 
 /// Runs a workload, and kills the member in the middle of it.
 async fn killed_under_load(primary: &mut Cluster, seed: u64) -> Result<()> {
-    let work = Workload::new(seed).clients(4).operations(50_000).keys(200);
-    let working = tokio::spawn(work.run_on(primary.client_endpoints()));
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
-    primary.kill(0)?;
-    working.abort();
-    let _ended = working.await;
-    Ok(())
+    let mut client = primary.client().await?;
+    let mut revision = async || {
+        let response = client.get("any", None).await?;
+        anyhow::Ok(response.header().context("no header")?.revision())
+    };
+    let target = revision().await? + 500;
+    let workload = Workload::new(seed).clients(4).operations(usize::MAX);
+    let writing = workload.run_on(primary.client_endpoints());
+    let progress = eventually("the workload is under way", PATIENCE, async || {
+        ensure!(revision().await? >= target);
+        Ok(())
+    });
+    let killing = async {
+        progress.await?;
+        primary.kill(0)
+    };
+    tokio::select! {
+        result = killing => result,
+        result = writing => bail!("the workload ended: {result:?}"),
+    }
 }
 
 /// In a single-member cluster, every entry in the WAL counts as committed.
 async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
-    let mut primary = Cluster::builder(version)
-        .snapshot_count(snapshot_count)
-        .start()
-        .await?;
-    let standby = Cluster::builder(Version::V3_6).start().await?;
-    let by_log = Cluster::builder(Version::V3_7).start().await?;
+    let primary = Cluster::builder(version).snapshot_count(snapshot_count);
+    let (mut primary, standby, by_log) =
+        with_two_standbys(primary, [Version::V3_6, Version::V3_7]).await?;
     Workload::new(1).operations(300).run(&primary).await?;
+    // Requesting a snapshot makes etcd commit its database to disk.
+    primary.client().await?.snapshot().await?.message().await?;
     killed_under_load(&mut primary, 2).await?;
-    let release = primary.binaries()?.version.clone();
+    let full_version = primary.binaries()?.version.clone();
     let directory = tempfile::tempdir()?;
     let (with_database, log_only) = (directory.path().join("a"), directory.path().join("b"));
     let data_dir = primary.data_dir(0)?;
@@ -45,7 +56,7 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
             "--dump-state",
             path(&with_database)?,
             "--primary-version",
-            &release,
+            &full_version,
         ],
     )
     .await?;
@@ -54,8 +65,8 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     ensure!(report["installed_index"].as_u64() > Some(0), "{report}");
 
     // The WAL alone gives the same result, provided that it is complete.
-    let whole = snapshot_count > 10_000;
-    if whole {
+    let is_complete = snapshot_count > 10_000;
+    if is_complete {
         let wal = data_dir.join("member/wal");
         let args = [
             "--data-dir",
@@ -63,7 +74,7 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
             "--dump-state",
             path(&log_only)?,
             "--primary-version",
-            &release,
+            &full_version,
         ];
         let same = replay_report(&by_log, &args).await?;
         ensure!(same["to_index"] == report["to_index"], "{same}");
@@ -77,7 +88,7 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     primary.restart(0).await?;
     assert_same_keys_and_values(&primary, &standby).await?;
     assert_same_state(&Dump::read(&with_database)?, &primary).await?;
-    if whole {
+    if is_complete {
         assert_same_keys_and_values(&primary, &by_log).await?;
         assert_same_state(&Dump::read(&log_only)?, &primary).await?;
     }
@@ -87,16 +98,18 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
 /// The instance is killed, and the primary accepts more writes before it is lost. `replay` recovers
 /// those from its data directory.
 async fn drained(version: Version) -> Result<()> {
-    let mut primary = Cluster::builder(version).start().await?;
-    let standby = Cluster::builder(Version::V3_5).start().await?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let Pair {
+        mut syncer,
+        mut primary,
+        standby,
+    } = Pair::start(version, Version::V3_5).await?;
     Workload::new(3).operations(300).run(&primary).await?;
-    wait_same_keys_and_values(&primary, &standby, Duration::from_secs(20)).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     syncer.kill()?;
     killed_under_load(&mut primary, 4).await?;
-    let release = primary.binaries()?.version.clone();
+    let full_version = primary.binaries()?.version.clone();
     let data_dir = path(primary.data_dir(0)?)?.to_owned();
-    let args = ["--data-dir", &data_dir, "--primary-version", &release];
+    let args = ["--data-dir", &data_dir, "--primary-version", &full_version];
     let report = replay_report(&standby, &args).await?;
     let (from, to) = (&report["from_index"], &report["to_index"]);
     ensure!(
@@ -110,11 +123,11 @@ async fn drained(version: Version) -> Result<()> {
     let client = primary.client().await?;
     client.kv_client().put("later", "", None).await?;
     syncer.respawn()?;
-    let same = wait_same_keys_and_values(&primary, &standby, Duration::from_secs(30)).await;
+    let same = wait_same_keys_and_values(&primary, &standby, PATIENCE).await;
     same.with_context(|| syncer.log().unwrap_or_default())?;
     let (revision, _) = read_keys(&client).await?;
     syncer
-        .wait_status("the last revision", Duration::from_secs(20), |status| {
+        .wait_status("the last revision", PATIENCE, |status| {
             status["revision"]["primary"].as_i64() == Some(revision)
         })
         .await?;
@@ -126,9 +139,9 @@ async fn drained(version: Version) -> Result<()> {
 async fn acknowledged(version: Version) -> Result<()> {
     let rounds = std::env::var("ETCD_SYNCER_TEST_LOSSES");
     let rounds: usize = rounds.ok().map_or(Ok(3), |rounds| rounds.parse())?;
-    let mut primary = Cluster::builder(version).members(3).start().await?;
-    let standby = Cluster::builder(Version::V3_6).start().await?;
-    let release = primary.binaries()?.version.clone();
+    let (mut primary, standby) =
+        clusters(Cluster::builder(version).members(3), Version::V3_6).await?;
+    let full_version = primary.binaries()?.version.clone();
     for round in 0..rounds {
         let key = format!("round/{round:03}");
         let client = primary.client().await?;
@@ -144,13 +157,13 @@ async fn acknowledged(version: Version) -> Result<()> {
             "--data-dir",
             path(other)?,
             "--primary-version",
-            &release,
+            &full_version,
         ];
         let report = replay_report(&standby, &args).await?;
         ensure!(report["undetermined"] == Value::Array(vec![]), "{report}");
-        let held = keys(&standby).await?;
-        ensure!(held.last() == Some(&key), "round {round}: {held:?}");
-        ensure!(held.len() == round + 1, "round {round}: {held:?}");
+        let replayed = keys(&standby).await?;
+        ensure!(replayed.last() == Some(&key), "round {round}: {replayed:?}");
+        ensure!(replayed.len() == round + 1, "round {round}: {replayed:?}");
         for member in 0..3 {
             primary.spawn(member)?;
         }
@@ -162,24 +175,14 @@ async fn acknowledged(version: Version) -> Result<()> {
 
 /// Entries that only the leader has may never have been committed: `replay` lists and skips them.
 async fn undetermined(version: Version) -> Result<()> {
-    let mut primary = Cluster::builder(version).members(3).start().await?;
-    let standby = Cluster::builder(Version::V3_7).start().await?;
+    let (mut primary, standby) =
+        clusters(Cluster::builder(version).members(3), Version::V3_7).await?;
     Workload::new(5).operations(100).run(&primary).await?;
-    let leader = primary.leader().await?;
-    let client = primary.client_of(leader).await?;
-    for other in (0..3).filter(|member| *member != leader) {
-        primary.kill(other)?;
-    }
-    for number in 0..3 {
-        let mut kv = client.kv_client();
-        let put = kv.put(format!("alone/{number}"), "a secret value", None);
-        let response = tokio::time::timeout(Duration::from_millis(100), put).await;
-        ensure!(!matches!(response, Ok(Ok(_))), "it was committed");
-    }
-    primary.kill(leader)?;
-    let release = primary.binaries()?.version.clone();
+    let alone = ["alone/0", "alone/1", "alone/2"];
+    let leader = kill_with_uncommitted_puts(&mut primary, &alone, "a secret value").await?;
+    let full_version = primary.binaries()?.version.clone();
     let dir = path(primary.data_dir(leader)?)?.to_owned();
-    let args = ["--data-dir", &dir, "--primary-version", &release];
+    let args = ["--data-dir", &dir, "--primary-version", &full_version];
     let output = replay(&standby, &args).await?;
     ensure!(output.status.success(), "{output:?}");
     let printed = String::from_utf8(output.stdout)?;
@@ -192,52 +195,52 @@ async fn undetermined(version: Version) -> Result<()> {
         tail["count"].as_u64() == Some(listed.len() as u64),
         "{tail}"
     );
-    let (last, bound) = (listed.last().context("none")?, &report["to_index"]);
+    let (last, bound) = (listed.last().context("no entry")?, &report["to_index"]);
     ensure!(last["keys"] == serde_json::json!(["\"alone/2\""]), "{tail}");
     ensure!(last["kind"] == "put", "{tail}");
-    let first = listed.first().context("none")?["index"].as_u64();
+    let first = listed.first().context("no entry")?["index"].as_u64();
     ensure!(first == bound.as_u64().map(|bound| bound + 1), "{report}");
-    let held = keys(&standby).await?;
+    let replayed = keys(&standby).await?;
     ensure!(
-        !held.iter().any(|key| key.starts_with("alone/")),
-        "{held:?}"
+        !replayed.iter().any(|key| key.starts_with("alone/")),
+        "{replayed:?}"
     );
 
-    let mut taking = args.to_vec();
-    taking.push("--include-undetermined");
-    let report = replay_report(&standby, &taking).await?;
+    let mut including = args.to_vec();
+    including.push("--include-undetermined");
+    let report = replay_report(&standby, &including).await?;
     ensure!(report["undetermined"][0]["applied"] == true, "{report}");
     ensure!(report["to_index"] == last["index"], "{report}");
-    let held = keys(&standby).await?;
-    let alone = held.iter().filter(|key| key.starts_with("alone/"));
-    ensure!(alone.count() == 3, "{held:?}");
+    let replayed = keys(&standby).await?;
+    let alone = replayed.iter().filter(|key| key.starts_with("alone/"));
+    ensure!(alone.count() == 3, "{replayed:?}");
     Ok(())
 }
 
 /// One version suffices: the tests in `offline` read the WAL of every etcd version.
-const RELEASES: [Version; 1] = [Version::V3_6];
+const VERSIONS: [Version; 1] = [Version::V3_6];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whole_wal_of_a_single_member_is_replayed() -> Result<()> {
-    on(&RELEASES, async |version| killed(version, 1_000_000).await).await
+    on(&VERSIONS, async |version| killed(version, 1_000_000).await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compacted_log_is_replayed_on_top_of_the_database() -> Result<()> {
-    on(&RELEASES, async |version| killed(version, 50).await).await
+    on(&VERSIONS, async |version| killed(version, 50).await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replay_recovers_the_writes_of_a_dead_primary() -> Result<()> {
-    on(&RELEASES, drained).await
+    on(&VERSIONS, drained).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_of_three_data_directories_contain_every_acknowledged_write() -> Result<()> {
-    on(&RELEASES, acknowledged).await
+    on(&VERSIONS, acknowledged).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn possibly_uncommitted_entries_are_listed_and_skipped() -> Result<()> {
-    on(&RELEASES, undetermined).await
+    on(&VERSIONS, undetermined).await
 }

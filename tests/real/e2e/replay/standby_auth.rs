@@ -5,18 +5,17 @@ use etcd_client::{Client, ConnectOptions};
 use tokio::process::Command;
 
 use super::path;
-use crate::harness::{Cluster, STREAM, Version, binary};
+use crate::harness::{STREAM, Version, binary, clusters};
 
-const WORD: &str = "a-word-of-our-own";
+const SYNCER_PASSWORD: &str = "password-of-the-syncer";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result<()> {
-    let mut primary = Cluster::builder(Version::V3_6).start().await?;
-    let standby = Cluster::builder(Version::V3_5).start().await?;
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_5).await?;
     for line in [
         "user add root:root",
         "user grant-role root root",
-        &format!("user add syncer:{WORD}"),
+        &format!("user add syncer:{SYNCER_PASSWORD}"),
         "user grant-role syncer root",
         "auth enable",
     ] {
@@ -42,37 +41,40 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
         primary.etcdctl(&args).await?;
     }
     primary.stop(0).await?;
-    let release = primary.binaries()?.version.clone();
+    let full_version = primary.binaries()?.version.clone();
     let directory = tempfile::tempdir()?;
-    let file = directory.path().join("word");
-    std::fs::write(&file, WORD)?;
+    let file = directory.path().join("password");
+    std::fs::write(&file, SYNCER_PASSWORD)?;
     let endpoints = standby.client_endpoints();
     let syncer = |command: &str| {
         let mut process = Command::new(binary());
         process.args([command, "--stream", STREAM, "--standby-user", "syncer"]);
-        process.args(["--standby-endpoints", &endpoints.join(",")]);
+        process.args(["--standby-endpoints", &standby.endpoints()]);
         process.kill_on_drop(true);
         process
     };
     let dir = path(primary.data_dir(0)?)?;
-    let files = ["--data-dir", dir, "--primary-version", &release];
+    let files = ["--data-dir", dir, "--primary-version", &full_version];
     let login = ["--standby-password-file", path(&file)?];
 
-    let nobody = syncer("replay").args(files).output().await?;
-    let printed = String::from_utf8_lossy(&nobody.stderr);
-    ensure!(nobody.status.code() == Some(22), "{printed}");
+    let without_login = syncer("replay").args(files).output().await?;
+    let printed = String::from_utf8_lossy(&without_login.stderr);
+    ensure!(without_login.status.code() == Some(22), "{printed}");
     ensure!(printed.contains("--standby-password-file"), "{printed}");
     let done = syncer("replay").args(files).args(login).output().await?;
     ensure!(done.status.success(), "{done:?}");
     let options = ConnectOptions::new().with_user("root", "rooted");
     let mut client = Client::connect(&endpoints, Some(options)).await?;
-    ensure!(client.get("key", None).await?.kvs().len() == 1, "the key");
+    ensure!(
+        client.get("key", None).await?.kvs().len() == 1,
+        "the key is missing"
+    );
     let mut users = client.user_list().await?.users().to_vec();
     users.sort();
     ensure!(users == ["alice", "root", "syncer"], "{users:?}");
 
-    let nobody = syncer("resync").output().await?;
-    ensure!(nobody.status.code() == Some(22), "{nobody:?}");
+    let without_login = syncer("resync").output().await?;
+    ensure!(without_login.status.code() == Some(22), "{without_login:?}");
     let done = syncer("resync").args(login).output().await?;
     ensure!(done.status.success(), "{done:?}");
     let done = syncer("replay").args(files).args(login).output().await?;
@@ -80,6 +82,9 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     // Log in again: the replay set the password again, which invalidates the user's tokens.
     let options = ConnectOptions::new().with_user("root", "rooted");
     let mut client = Client::connect(&endpoints, Some(options)).await?;
-    ensure!(client.get("key", None).await?.kvs().len() == 1, "the key");
+    ensure!(
+        client.get("key", None).await?.kvs().len() == 1,
+        "the key is missing"
+    );
     Ok(())
 }
