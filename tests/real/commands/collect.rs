@@ -24,26 +24,29 @@ pub(super) struct DocumentedCommand {
 
 /// Collects the commands from the string literals in `src` and from the documentation.
 pub(super) fn commands() -> Result<Vec<DocumentedCommand>> {
-    let mut named = Vec::new();
+    let mut documented = Vec::new();
     for source in sources("src") {
         let place = source.path.display().to_string();
         let lines = source.program().into_iter();
         let code: String = lines.flat_map(|(_, line)| [line, "\n"]).collect();
         let texts = literals(&code);
         let mentioned = texts.iter().flat_map(|(_, text)| in_message(text));
-        named.extend(mentioned.filter_map(|text| DocumentedCommand::new(text, &place)));
-        named.extend(built(&texts).into_iter().filter_map(|command| {
-            let named =
+        documented.extend(mentioned.filter_map(|text| DocumentedCommand::new(text, &place)));
+        documented.extend(built(&texts).into_iter().filter_map(|command| {
+            let documented =
                 DocumentedCommand::new(command.clone().connected(Vec::new()).to_string(), &place)?;
             let built = Some(command);
-            Some(DocumentedCommand { built, ..named })
+            Some(DocumentedCommand {
+                built,
+                ..documented
+            })
         }));
     }
     for (place, page) in pages()? {
         let texts = on_page(&page).into_iter();
-        named.extend(texts.filter_map(|text| DocumentedCommand::new(text, &place)));
+        documented.extend(texts.filter_map(|text| DocumentedCommand::new(text, &place)));
     }
-    Ok(named)
+    Ok(documented)
 }
 
 impl DocumentedCommand {
@@ -175,11 +178,11 @@ fn on_page(page: &str) -> Vec<String> {
 /// joined.
 fn on_lines(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
-    let begins = |line: &&str| {
+    let is_command = |line: &&str| {
         let program = line.split_whitespace().next().unwrap_or_default();
         shape::program(program).is_some()
     };
-    text.lines().filter(begins).map(in_one_line).collect()
+    text.lines().filter(is_command).map(in_one_line).collect()
 }
 
 fn in_one_line(text: &str) -> String {
@@ -235,8 +238,8 @@ fn commands_are_found_in_every_form() {
         ]
     );
 
-    let page = "Run `etcdctl member\nlist`:\n\n   ```sh\n   bin/etcd-syncer run \\\n     --config x\n   \
-                ```\n\netcdctl is a program\n\n    etcdctl defrag\n";
+    let page = "Run `etcdctl member\nlist`:\n\n   ```sh\n   bin/etcd-syncer run \\\n     \
+                --config x\n   ```\n\netcdctl is a program\n\n    etcdctl defrag\n";
     assert_eq!(
         on_page(page),
         [

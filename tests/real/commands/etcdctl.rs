@@ -1,7 +1,5 @@
 //! Runs the etcdctl and etcdutl commands from messages and documentation on each etcd version.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions, GetOptions};
 use etcd_syncer::etcd::command_hints::{ConnectionFlags, Connections};
@@ -11,10 +9,9 @@ use serde_json::Value;
 use super::collect::{self, DocumentedCommand};
 use super::shape::SYNCER;
 use super::{Operator, Shape};
-use crate::harness::{Cluster, PASSWORD, Version, eventually};
+use crate::harness::{Cluster, PASSWORD, PATIENCE, Version, eventually};
 use crate::real::manual_steps;
 
-const SOON: Duration = Duration::from_secs(20);
 /// Peer URLs for a learner that is never started.
 const URL: &str = "http://127.0.0.1:1";
 const OTHER_URL: &str = "http://127.0.0.1:2";
@@ -28,24 +25,24 @@ const SINCE: [(&str, Version); 2] = [
 
 /// A single-member cluster and an operator's terminal.
 struct Scene<'a> {
-    release: Version,
+    version: Version,
     cluster: Cluster,
     client: Client,
     operator: Operator<'a>,
 }
 
 impl<'a> Scene<'a> {
-    async fn start(release: Version, named: &'a [DocumentedCommand]) -> Result<Self> {
-        let cluster = Cluster::builder(release);
+    async fn start(version: Version, documented: &'a [DocumentedCommand]) -> Result<Self> {
+        let cluster = Cluster::builder(version);
         let cluster = cluster.extra_args(["--bcrypt-cost=4"]).start().await?;
-        let mut operator = Operator::new(named, cluster.binaries()?, PASSWORD)?;
+        let mut operator = Operator::new(documented, cluster.binaries()?, PASSWORD)?;
         for variable in ["ETCD", "MEMBER", "OLD", "PRIMARY", "STANDBY"] {
             let endpoint = cluster.endpoints();
             operator.terminal.export(variable, endpoint);
         }
         let client = cluster.client().await?;
         let mut scene = Self {
-            release,
+            version,
             cluster,
             client,
             operator,
@@ -57,14 +54,14 @@ impl<'a> Scene<'a> {
     /// Adds the connection options that an instance logged in as `user` would print to later
     /// commands.
     fn print_for(&mut self, user: Option<&str>) {
-        let reached = ConnectionFlags {
+        let flags = ConnectionFlags {
             endpoints: self.cluster.client_endpoints(),
             user: user.map(str::to_owned),
             ..ConnectionFlags::default()
         };
         self.operator.connections = Connections {
-            standby: reached.clone(),
-            primary: reached,
+            standby: flags.clone(),
+            primary: flags,
             stream: "s".to_owned(),
             is_for_all_streams: false,
             peer_urls: URL.to_owned(),
@@ -84,7 +81,7 @@ impl<'a> Scene<'a> {
         let shown = self.run(get, &[]).await?;
         ensure!(shown.contains("services/web/1"), "{shown}");
 
-        std::fs::write(self.operator.terminal.folder().join("value"), b"\xff\n")?;
+        std::fs::write(self.operator.terminal.directory().join("value"), b"\xff\n")?;
         let restore = "etcdctl --endpoints \"$PRIMARY\" put services/web/1 < value";
         self.run(restore, &[]).await?;
         let restored = self.client.get("services/web/1", None).await?;
@@ -106,8 +103,7 @@ impl<'a> Scene<'a> {
         self.run(health, &[]).await?;
         let status = "etcdctl --endpoints \"$ETCD\" endpoint status --cluster -w table";
         let shown = self.run(status, &[]).await?;
-        let release = self.cluster.full_version(0)?;
-        ensure!(shown.contains(release), "{shown}");
+        ensure!(shown.contains(self.cluster.full_version(0)?), "{shown}");
 
         let shown = self.run("etcdctl endpoint status -w json", &[]).await?;
         // On a busy host, etcdctl logs warnings before and after the JSON.
@@ -128,7 +124,7 @@ impl<'a> Scene<'a> {
         let raise = (AlarmAction::Activate, AlarmType::Nospace);
         maintenance.alarm(raise.0, raise.1, Some(member)).await?;
         let full = self.client.put("a", "", None).await;
-        ensure!(full.is_err(), "the alarm does nothing");
+        ensure!(full.is_err(), "the alarm does not block writes");
         self.run("etcdctl alarm disarm", &[]).await?;
         self.client.put("a", "", None).await?;
         Ok(())
@@ -142,7 +138,7 @@ impl<'a> Scene<'a> {
                        --initial-advertise-peer-urls https://10.1.0.1:2380 \
                        --initial-cluster-token \"b1-$(date +%s)\"";
         // etcd 3.4 has no etcdutl. The output of `etcd-syncer seed` suggests the same substitute.
-        let program = match self.release {
+        let program = match self.version {
             Version::V3_4 => "ETCDCTL_API=3 etcdctl",
             Version::V3_5 | Version::V3_6 | Version::V3_7 => "etcdutl",
         };
@@ -154,7 +150,7 @@ impl<'a> Scene<'a> {
         let database = self
             .operator
             .terminal
-            .folder()
+            .directory()
             .join("standby/member/snap/db");
         ensure!(database.exists(), "nothing was restored");
         Ok(())
@@ -192,7 +188,7 @@ impl<'a> Scene<'a> {
             refused.to_string().contains("in sync with leader"),
             "{refused}"
         );
-        if self.is_named("member update") {
+        if self.is_suggested("member update") {
             let urls = format!("{URL},{OTHER_URL}");
             let update = "etcdctl member update ID --peer-urls=URL1,URL2";
             self.run(update, &[("ID", &id), ("URL1,URL2", &urls)])
@@ -201,7 +197,7 @@ impl<'a> Scene<'a> {
         }
         let remove = "etcdctl --endpoints \"$PRIMARY\" member remove ID";
         self.run(remove, &[("ID", &id)]).await?;
-        ensure!(self.learner().await.is_err(), "it is still there");
+        ensure!(self.learner().await.is_err(), "the learner was not removed");
         // The only member transfers leadership to itself.
         let leader = format!("move-leader {:x}", self.cluster.member_id(0)?);
         let shown = self
@@ -211,9 +207,9 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    fn is_named(&self, subcommand: &str) -> bool {
+    fn is_suggested(&self, subcommand: &str) -> bool {
         let since = SINCE.iter().find(|(name, _)| *name == subcommand);
-        since.is_none_or(|(_, since)| self.release >= *since)
+        since.is_none_or(|(_, since)| self.version >= *since)
     }
 }
 
@@ -264,10 +260,10 @@ impl Scene<'_> {
 
     /// Enables a downgrade to the previous etcd version.
     async fn downgrade(&mut self) -> Result<()> {
-        let older = Version::ALL.iter().rfind(|older| **older < self.release);
-        let enable = format!("downgrade enable {}", older.context("a release")?);
+        let older = Version::ALL.iter().rfind(|older| **older < self.version);
+        let enable = format!("downgrade enable {}", older.context("no older version")?);
         // A new cluster has no cluster version for a few seconds.
-        eventually("the downgrade is enabled", SOON, async || {
+        eventually("the downgrade is enabled", PATIENCE, async || {
             let downgrade = [("downgrade", enable.as_str())];
             self.operator.run("etcdctl downgrade", &downgrade).await
         })
@@ -276,33 +272,34 @@ impl Scene<'_> {
     }
 }
 
-async fn administer(release: Version, named: &[DocumentedCommand]) -> Result<()> {
-    let mut scene = Scene::start(release, named).await?;
+async fn administer(version: Version, documented: &[DocumentedCommand]) -> Result<()> {
+    let mut scene = Scene::start(version, documented).await?;
     scene.keys().await?;
     scene.snapshot().await?;
     scene.members().await?;
     scene.users().await?;
-    if scene.is_named("downgrade") {
+    if scene.is_suggested("downgrade") {
         scene.downgrade().await?;
     }
-    let expected = named.iter().filter(|named| {
+    let expected = documented.iter().filter(|documented| {
         let Shape {
             program,
             subcommand,
             ..
-        } = &named.shape;
-        *program != SYNCER && scene.is_named(subcommand)
+        } = &documented.shape;
+        *program != SYNCER && scene.is_suggested(subcommand)
     });
-    let expected = expected.filter(|named| !manual_steps::runs(&named.place, &named.text));
+    let expected =
+        expected.filter(|documented| !manual_steps::runs(&documented.place, &documented.text));
     scene.operator.assert_covered(expected)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documented_etcd_commands_work_on_every_version() -> Result<()> {
-    let named = collect::commands()?;
-    let on = async |release: Version| {
-        let done = Box::pin(administer(release, &named)).await;
-        done.with_context(|| format!("etcd {release}"))
+    let documented = collect::commands()?;
+    let on = async |version: Version| {
+        let done = Box::pin(administer(version, &documented)).await;
+        done.with_context(|| format!("etcd {version}"))
     };
     let [a, b, c, d] = Version::ALL;
     tokio::try_join!(on(a), on(b), on(c), on(d)).map(drop)

@@ -1,6 +1,6 @@
 //! Runs every command that appears in etcd-syncer's messages or documentation, and fails for a
-//! command that no test runs. `collect` finds the commands and `shape` normalizes them; `etcdctl` runs
-//! those of etcdctl and etcdutl on each etcd version, and `syncer` those of etcd-syncer.
+//! command that no test runs. `collect` finds the commands and `shape` normalizes them; `etcdctl`
+//! runs those of etcdctl and etcdutl on each etcd version, and `syncer` those of etcd-syncer.
 
 mod collect;
 mod etcdctl;
@@ -19,23 +19,27 @@ use crate::harness::{Binaries, Terminal};
 
 /// Runs commands in a terminal and records which ones are covered.
 struct Operator<'a> {
-    named: &'a [DocumentedCommand],
+    documented: &'a [DocumentedCommand],
     terminal: Terminal,
     /// Adds endpoints and logins to the commands that etcd-syncer builds at run time.
     connections: Connections,
     /// The input for a command's prompts.
-    answers: String,
+    input: String,
     covered: BTreeSet<Shape>,
 }
 
 impl<'a> Operator<'a> {
-    fn new(named: &'a [DocumentedCommand], binaries: &Binaries, response: &str) -> Result<Self> {
+    fn new(
+        documented: &'a [DocumentedCommand],
+        binaries: &Binaries,
+        response: &str,
+    ) -> Result<Self> {
         Ok(Self {
-            named,
+            documented,
             terminal: Terminal::new(binaries)?,
             connections: Connections::default(),
             // etcdctl prompts once for the login's password, and twice for a new password.
-            answers: format!("{response}\n").repeat(3),
+            input: format!("{response}\n").repeat(3),
             covered: BTreeSet::new(),
         })
     }
@@ -43,16 +47,20 @@ impl<'a> Operator<'a> {
     /// Runs a documented command, with the substitutions in `values`, and returns its output.
     async fn run(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
         let command = self.command(text, values)?;
-        self.terminal.run(&command, &self.answers).await
+        self.terminal.run(&command, &self.input).await
     }
 
     /// Builds the command line for a documented command, and marks the command as covered.
     fn command(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
-        let same = self.named.iter().filter(|named| named.text == text);
-        let named = same.max_by_key(|named| named.built.is_some());
-        let named = named.with_context(|| format!("no message and no page has {text:?}"))?;
-        self.covered.insert(named.shape.clone());
-        let mut command = match named.built.clone() {
+        let same = self
+            .documented
+            .iter()
+            .filter(|documented| documented.text == text);
+        let documented = same.max_by_key(|documented| documented.built.is_some());
+        let documented =
+            documented.with_context(|| format!("no message and no page has {text:?}"))?;
+        self.covered.insert(documented.shape.clone());
+        let mut command = match documented.built.clone() {
             Some(built) => self.connections.connect(built).to_string(),
             None => text.to_owned(),
         };
@@ -60,7 +68,7 @@ impl<'a> Operator<'a> {
             ensure!(command.contains(word), "no {word:?} in {command:?}");
             command = command.replace(word, value);
         }
-        if named.shape.program == "etcdctl" && !command.contains("--endpoints") {
+        if documented.shape.program == "etcdctl" && !command.contains("--endpoints") {
             // etcdctl's default endpoint could reach an unrelated etcd on this machine.
             command = format!("ETCDCTL_ENDPOINTS=$PRIMARY {command}");
         }
@@ -72,12 +80,12 @@ impl<'a> Operator<'a> {
         &self,
         expected: impl Iterator<Item = &'b DocumentedCommand>,
     ) -> Result<()> {
-        let is_covered = |named: &&DocumentedCommand| {
+        let is_covered = |documented: &&DocumentedCommand| {
             self.covered
                 .iter()
-                .any(|run| named.shape.is_covered_by(run))
+                .any(|run| documented.shape.is_covered_by(run))
         };
-        let left = expected.filter(|named| !is_covered(named));
+        let left = expected.filter(|documented| !is_covered(documented));
         let left: Vec<String> = left.map(ToString::to_string).collect();
         ensure!(left.is_empty(), "no test runs\n  {}", left.join("\n  "));
         Ok(())

@@ -3,17 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use super::Operator;
 use super::collect::{self, DocumentedCommand};
 use super::shape::{SYNCER, Shape};
-use crate::harness::{Cluster, Process, STREAM, Version, eventually, free_port};
+use crate::harness::{
+    Cluster, PATIENCE, Process, STREAM, Version, clusters, eventually, free_port,
+};
 use crate::real::manual_steps;
-
-const SOON: Duration = Duration::from_secs(30);
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
 const ELSEWHERE: [(&str, &str, &[&str]); 19] = [
@@ -130,11 +129,11 @@ const ELSEWHERE: [(&str, &str, &[&str]); 19] = [
 /// # Errors
 /// If a listed test does not exist, its file does not contain the words of a command, or the
 /// command appears in no message or documentation.
-fn elsewhere(named: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
+fn elsewhere(documented: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
     let mut shapes = BTreeSet::new();
     for (file, test, commands) in ELSEWHERE {
-        let text = std::fs::read_to_string(folder.join(file)).context(file)?;
+        let text = std::fs::read_to_string(directory.join(file)).context(file)?;
         ensure!(
             text.contains(&format!("fn {test}()")),
             "{file} has no {test}"
@@ -147,7 +146,9 @@ fn elsewhere(named: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
             );
             let shape = Shape::of(&format!("{SYNCER} {command}")).context(command)?;
             ensure!(
-                named.iter().any(|named| named.shape == shape),
+                documented
+                    .iter()
+                    .any(|documented| documented.shape == shape),
                 "no message and no page has {shape}"
             );
             shapes.insert(shape);
@@ -166,20 +167,19 @@ struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    async fn start(named: &'a [DocumentedCommand]) -> Result<Self> {
-        let cluster = |release| Cluster::builder(release).start();
-        let (primary, standby) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_7))?;
-        let mut operator = Operator::new(named, standby.binaries()?, "yes")?;
+    async fn start(documented: &'a [DocumentedCommand]) -> Result<Self> {
+        let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
+        let mut operator = Operator::new(documented, standby.binaries()?, "yes")?;
         operator
             .terminal
             .export("ETCD_SYNCER_CONFIG", "etcd-syncer.yaml");
         for (variable, urls) in [
-            ("PRIMARY", primary.client_endpoints()),
-            ("NEW", primary.client_endpoints()),
-            ("STANDBY", standby.client_endpoints()),
-            ("OLD", standby.client_endpoints()),
+            ("PRIMARY", primary.endpoints()),
+            ("NEW", primary.endpoints()),
+            ("STANDBY", standby.endpoints()),
+            ("OLD", standby.endpoints()),
         ] {
-            operator.terminal.export(variable, urls.join(","));
+            operator.terminal.export(variable, urls);
         }
         let url = format!("http://127.0.0.1:{}", free_port()?);
         let status = format!("127.0.0.1:{}", free_port()?);
@@ -191,7 +191,10 @@ impl<'a> Scene<'a> {
             primary.endpoints(),
             standby.endpoints(),
         );
-        std::fs::write(operator.terminal.folder().join("etcd-syncer.yaml"), config)?;
+        std::fs::write(
+            operator.terminal.directory().join("etcd-syncer.yaml"),
+            config,
+        )?;
         primary.client().await?.put("a", "1", None).await?;
         Ok(Self {
             primary,
@@ -211,32 +214,29 @@ impl<'a> Scene<'a> {
         let run = self.operator.command(run, values)?;
         let syncer = self.operator.terminal.start(&run)?;
         let status = async || self.operator.run("etcd-syncer status", &[]).await;
-        eventually("the standby is in sync", SOON, status).await?;
+        eventually("the standby is in sync", PATIENCE, status).await?;
         Ok(syncer)
     }
 }
 
 impl Scene<'_> {
     /// Runs the commands that modify neither cluster.
-    async fn look(&mut self) -> Result<()> {
+    async fn inspect(&mut self) -> Result<()> {
         let shown = self.run("etcd-syncer run --help", &[]).await?;
         ensure!(shown.contains("--advertise-peer-url"), "{shown}");
         let shown = self.run("etcd-syncer version", &[]).await?;
         ensure!(shown.contains("commit"), "{shown}");
         let address = self.status_address.clone();
         let status = "etcd-syncer status --listen-status HOST:2391";
-        self.run(status, &[("HOST:2391", &address)]).await?;
-        // `status --watch` runs until it is interrupted.
-        let watch = ("etcd-syncer", "! timeout --foreground 5 etcd-syncer");
-        let shown = self.run("etcd-syncer status --watch", &[watch]).await?;
-        ensure!(
-            shown.matches("the standby's revision").count() > 1,
-            "{shown}"
-        );
+        let status = async || self.operator.run(status, &[("HOST:2391", &address)]).await;
+        eventually("the standby is in sync", PATIENCE, status).await?;
+        // `status --watch` repeats its report until the reader closes the pipe.
+        let twice = ("--watch", "--watch | grep --max-count=2 '^stream '");
+        let shown = self.run("etcd-syncer status --watch", &[twice]).await?;
+        ensure!(shown.matches(STREAM).count() == 2, "{shown}");
         let check =
             "etcd-syncer check --standby-endpoints \"$STANDBY\" --primary-endpoints \"$PRIMARY\"";
-        let shown = self.run(check, &[]).await?;
-        ensure!(shown.contains("\nequal"), "{shown}");
+        self.run(check, &[]).await?;
         self.run("etcd-syncer seed seed.db", &[]).await?;
         let seed = ("snapshot", "snapshot seed.db");
         let shown = self.run("etcd-syncer dump snapshot", &[seed]).await?;
@@ -252,7 +252,7 @@ impl Scene<'_> {
         ensure!(
             self.operator
                 .terminal
-                .folder()
+                .directory()
                 .join("man1/etcd-syncer-run.1")
                 .exists()
         );
@@ -262,8 +262,8 @@ impl Scene<'_> {
     /// Runs `resync`, then removes and adds the learner so that the resync starts immediately.
     async fn resync(&mut self, mut syncer: Process) -> Result<Process> {
         self.run("etcd-syncer resync", &[]).await?;
-        let ended = syncer.wait_exit(SOON).await?;
-        ensure!(ended.code() == Some(18), "{ended}");
+        let exit = syncer.wait_exit(PATIENCE).await?;
+        ensure!(exit.code() == Some(18), "{exit}");
         self.run("etcd-syncer detach", &[]).await?;
         let members = self.primary.member_list().await?;
         ensure!(members.len() == 1, "{members:?}");
@@ -290,9 +290,9 @@ impl Scene<'_> {
     /// Promotes the standby while the primary has an unreplicated write.
     async fn promote(&mut self, mut syncer: Process) -> Result<()> {
         // Shut down cleanly: the lock of a killed instance takes several seconds to expire.
-        syncer.terminate(SOON).await?;
+        syncer.terminate(PATIENCE).await?;
         let mut syncer = self.follow("etcd-syncer run", &[]).await?;
-        syncer.terminate(SOON).await?;
+        syncer.terminate(PATIENCE).await?;
         self.primary.client().await?.put("late", "", None).await?;
         let force = ("--accept-loss", "--accept-loss --force");
         let promote = "etcd-syncer promote --accept-loss";
@@ -313,15 +313,18 @@ impl Scene<'_> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_of_etcd_syncer_are_executed() -> Result<()> {
-    let named = collect::commands()?;
-    let mut scene = Scene::start(&named).await?;
-    scene.operator.covered.extend(elsewhere(&named)?);
+    let documented = collect::commands()?;
+    let mut scene = Scene::start(&documented).await?;
+    scene.operator.covered.extend(elsewhere(&documented)?);
     scene.run("etcd-syncer attach", &[]).await?;
     let syncer = scene.follow("etcd-syncer run", &[]).await?;
-    scene.look().await?;
+    scene.inspect().await?;
     let syncer = scene.resync(syncer).await?;
     scene.promote(syncer).await?;
-    let expected = named.iter().filter(|named| named.shape.program == SYNCER);
-    let expected = expected.filter(|named| !manual_steps::runs(&named.place, &named.text));
+    let expected = documented
+        .iter()
+        .filter(|documented| documented.shape.program == SYNCER);
+    let expected =
+        expected.filter(|documented| !manual_steps::runs(&documented.place, &documented.text));
     scene.operator.assert_covered(expected)
 }

@@ -4,13 +4,11 @@
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Version, binary};
+use crate::harness::{PATIENCE, Version, binary};
 
-const WITHIN: Duration = Duration::from_secs(180);
 /// A line that stands for omitted lines in the output that a page shows.
 const OMISSION: &str = "...\n";
 /// System directories that the test replaces with directories of its own.
@@ -134,13 +132,14 @@ async fn run_script(script: &str, directory: &Path) -> Result<()> {
         .args(["bash", "-c", script])
         .current_dir(directory)
         .env("PATH", std::env::join_paths(path)?)
+        .env("TMPDIR", directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(log)
         .kill_on_drop(true);
-    let ended = tokio::time::timeout(WITHIN, command.status()).await;
+    let exited = tokio::time::timeout(5 * PATIENCE, command.status()).await;
     let errors = std::fs::read_to_string(directory.join("errors.log"))?;
-    let status = ended.with_context(|| format!("the steps timed out: {errors}"))??;
+    let status = exited.with_context(|| format!("the steps timed out: {errors}"))??;
     ensure!(status.success(), "a step failed with {status}: {errors}");
     Ok(())
 }
