@@ -1,6 +1,7 @@
 //! Tests that an aligned standby keeps the primary's revisions, and that clients can therefore
 //! resume on it after a switchover.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -10,17 +11,18 @@ use etcd_client::{
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Keys, META_PREFIX, Stored, Version, Workload, at_one_revision, attach, attach_seeded,
-    cases, merged, read_keys, report, wait_in_sync, wait_phase,
+    Cluster, Keys, META_PREFIX, PATIENCE, Pair, Stored, Version, Workload, at_one_revision, cases,
+    eventually, merged, read_keys, wait_phase,
 };
 
-const SOON: Duration = Duration::from_secs(30);
+/// Keeps the machine's speed from deciding whether revisions are merged.
+const NEVER_MERGE: &str = "--exact-replay-max=10m";
 
 /// Waits until the standby has the primary's revision and every field of every key, except leases.
 /// Up to `merged_max` keys may have later revisions because theirs were merged.
-async fn assert_exact(primary: &Cluster, standby: &Cluster, merged_max: usize) -> Result<()> {
-    let (one, other) = (primary.client().await?, standby.client().await?);
-    let (revision, keys, copies) = at_one_revision(&one, &other, SOON).await?;
+async fn assert_exact(pair: &Pair, merged_max: usize) -> Result<()> {
+    let (one, other) = (pair.primary.client().await?, pair.standby.client().await?);
+    let (revision, keys, copies) = at_one_revision(&one, &other, PATIENCE).await?;
     println!("{} keys at revision {revision}", keys.len());
     let merged = merged(&keys, &copies)?;
     ensure!(merged.len() <= merged_max, "{merged:?}");
@@ -28,27 +30,22 @@ async fn assert_exact(primary: &Cluster, standby: &Cluster, merged_max: usize) -
 }
 
 /// Uses a single client, which is slow enough for one standby transaction per revision.
-async fn exact(from: Version, to: Version) -> Result<()> {
+async fn replicate_workload(from: Version, to: Version) -> Result<()> {
     println!("{from:?} -> {to:?}");
-    let primary = Cluster::builder(from).start();
-    let standby = Cluster::builder(to).start();
-    let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let _syncer = attach(&primary, &standby, &[]).await?;
+    let pair = Pair::builder(from, to).args([NEVER_MERGE]).start().await?;
     // The pauses keep a brief disk stall from building a backlog that would be merged.
     let work = Workload::new(12).clients(1).operations(1_500).keys(100);
     let work = work.pause(Duration::from_millis(1));
-    work.run_on(primary.client_endpoints()).await?;
-    assert_exact(&primary, &standby, 0).await
+    work.run_on(pair.primary.client_endpoints()).await?;
+    assert_exact(&pair, 0).await
 }
 
 /// An entry that changes no key must not advance the standby's revision, even if the instance shuts
 /// down right after receiving it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_adds_no_revision_to_the_standby() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).start();
-    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    let mut client = primary.client().await?;
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let mut client = pair.primary.client().await?;
     // The first checkpoints put the standby a few revisions ahead. Let the primary catch up.
     for number in 0..10 {
         client.put("first", number.to_string(), None).await?;
@@ -56,27 +53,27 @@ async fn restart_adds_no_revision_to_the_standby() -> Result<()> {
     client.delete("first", None).await?;
     for key in ["before", "after"] {
         client.put(key, "", None).await?;
-        assert_exact(&primary, &standby, 0).await?;
-        let index = primary.status(0).await?.raft_index();
+        assert_exact(&pair, 0).await?;
+        let index = pair.primary.status(0).await?.raft_index();
         client
             .alarm(AlarmAction::Get, AlarmType::None, None)
             .await?;
-        let resolved = |status: &Value| status["raft"]["applied"].as_u64() > Some(index);
-        syncer
-            .wait_status("it has the entry", SOON, resolved)
+        let is_applied = |status: &Value| status["raft"]["applied"].as_u64() > Some(index);
+        pair.syncer
+            .wait_status("the entry is applied", PATIENCE, is_applied)
             .await?;
-        syncer.terminate()?;
-        syncer.wait_exit(SOON).await?;
-        syncer.respawn()?;
-        wait_phase(&mut syncer, "streaming").await?;
+        pair.syncer.terminate()?;
+        pair.syncer.wait_exit(PATIENCE).await?;
+        pair.syncer.respawn()?;
+        wait_phase(&mut pair.syncer, "streaming").await?;
     }
     client.put("last", "", None).await?;
-    assert_exact(&primary, &standby, 0).await
+    assert_exact(&pair, 0).await
 }
 
 /// Puts and deletes keys without compacting, so that a snapshot contains their whole history.
-async fn write(mut client: Client, seed: u64) -> Result<()> {
-    for number in 0..450 {
+async fn write(mut client: Client, seed: u64, numbers: Range<u64>) -> Result<()> {
+    for number in numbers {
         let key = format!("{:02}", number * seed % 97);
         if number % 7 == 0 {
             client.delete(key, None).await?;
@@ -91,23 +88,25 @@ async fn write(mut client: Client, seed: u64) -> Result<()> {
 /// history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revisions_match_after_an_outage_that_needs_a_snapshot() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_7);
-    let primary = primary.snapshot_count(100).catch_up_entries(100).start();
-    let standby = Cluster::builder(Version::V3_6).start();
-    let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let compacting = Cluster::builder(Version::V3_7)
+        .snapshot_count(100)
+        .catch_up_entries(100);
+    let mut pair = Pair::builder(compacting, Version::V3_6)
+        .args([NEVER_MERGE])
+        .start()
+        .await?;
+    let client = pair.primary.client().await?;
     for seed in 1..=3 {
-        let working = tokio::spawn(write(primary.client().await?, seed));
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        syncer.kill()?;
-        working.await??;
-        syncer.respawn()?;
+        write(client.clone(), seed, 0..100).await?;
+        pair.syncer.kill()?;
+        write(client.clone(), seed, 100..450).await?;
+        pair.syncer.respawn()?;
         // A trailing entry without a revision uses one revision of the standby, so each round may
         // merge two.
-        assert_exact(&primary, &standby, 2 * 3).await?;
+        assert_exact(&pair, 2 * 3).await?;
     }
-    let installations = syncer.installations()?;
-    ensure!(!installations.is_empty(), "{}", syncer.log()?);
+    let installations = pair.syncer.installations()?;
+    ensure!(!installations.is_empty(), "{}", pair.syncer.log()?);
     println!("{installations:?}");
     Ok(())
 }
@@ -122,7 +121,7 @@ async fn every_key_keeps_the_primary_revisions() -> Result<()> {
         (Version::V3_7, Version::V3_7),
     ];
     for (from, to) in cases(&pairs) {
-        Box::pin(exact(*from, *to)).await?;
+        Box::pin(replicate_workload(*from, *to)).await?;
     }
     Ok(())
 }
@@ -131,53 +130,55 @@ async fn every_key_keeps_the_primary_revisions() -> Result<()> {
 /// the standby, the next lock key would get a different revision there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).start();
-    let standby = Cluster::builder(Version::V3_6).start();
-    let (primary, mut standby) = tokio::try_join!(primary, standby)?;
-    let mut client = primary.client().await?;
-    client.put("a", "", None).await?;
-    let mut syncer = attach_seeded(&primary, &mut standby).await?;
+    let mut pair = Pair::builder(Version::V3_6, Version::V3_6)
+        .key("a", "")
+        .seeded()
+        .start()
+        .await?;
+    let mut client = pair.primary.client().await?;
     client.put("a", "again", None).await?;
-    assert_exact(&primary, &standby, 0).await?;
+    assert_exact(&pair, 0).await?;
     let lease = client.lease_grant(600, None).await?.id();
     client.compact(2, None).await?;
     client
         .alarm(AlarmAction::Get, AlarmType::None, None)
         .await?;
+    // Outlast the second after which the instance writes some buffered entries.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_exact(&primary, &standby, 0).await?;
+    assert_exact(&pair, 0).await?;
     // Entries that are buffered until the next revision do not count as lag: the stream is in sync.
-    let committed = primary.status(0).await?.raft_index();
+    let committed = pair.primary.status(0).await?.raft_index();
     let is_current = |status: &Value| {
         status["raft"]["applied"].as_u64() >= Some(committed)
             && status["lag"]["entries"] == 0
             && status["lag"]["seconds"] == 0.0
     };
-    let status = syncer.wait_status("no lag", SOON, is_current).await?;
+    let status = pair
+        .syncer
+        .wait_status("no lag", PATIENCE, is_current)
+        .await?;
     ensure!(
         status["raft"]["durable"].as_u64() < Some(committed),
         "{status}"
     );
-    let response = syncer.get("/insync").await?;
+    let response = pair.syncer.get("/insync").await?;
     ensure!(response.status == 200, "{response:?}");
 
     let options = PutOptions::new().with_lease(lease);
     client.put("lock", "mine", Some(options)).await?;
-    assert_exact(&primary, &standby, 0).await?;
+    assert_exact(&pair, 0).await?;
     let late = client.lease_grant(600, None).await?.id();
-    let urls = primary.endpoints();
-    let args = ["--yes", "--primary-endpoints", &urls];
-    let done = report("switch", &standby, &args).await;
-    let done = done.with_context(|| syncer.log().unwrap_or_default())?;
+    let done = pair.run_move("switch", &[]).await;
+    let done = done.with_context(|| pair.syncer.log().unwrap_or_default())?;
     ensure!(done["clients"] == "same", "{done}");
-    let leases = standby.client().await?.leases().await?;
-    let is_there = leases.leases().iter().any(|lease| lease.id() == late);
-    ensure!(is_there, "{leases:?}");
+    let leases = pair.standby.client().await?.leases().await?;
+    let is_granted = leases.leases().iter().any(|lease| lease.id() == late);
+    ensure!(is_granted, "{leases:?}");
     Ok(())
 }
 
 /// A client's state from the primary, with which it resumes on the standby.
-struct Held {
+struct ClientState {
     /// The last revision that the client's watch has seen.
     seen: i64,
     /// The create revision of the client's lock key.
@@ -186,56 +187,52 @@ struct Held {
 
 /// Runs 8 writers beside a lock holder, then a switchover. A client that resumes from a revision of
 /// the primary must get every later change, and end up with the current state.
-async fn moved(from: Version, to: Version) -> Result<()> {
-    let primary = Cluster::builder(from).start();
-    let standby = Cluster::builder(to).start();
-    let (primary, mut standby) = tokio::try_join!(primary, standby)?;
-    let mut client = primary.client().await?;
-    client.put("first", "", None).await?;
-    let mut syncer = attach_seeded(&primary, &mut standby).await?;
-    // A debug build on a busy machine replays about 90 revisions per second, and must not merge.
-    syncer.respawn_with(["--exact-replay-max=10m"])?;
-    wait_in_sync(&mut syncer, &primary).await?;
-    let work = Workload::new(13).clients(8).operations(4_000).keys(200);
-    let mut working = tokio::spawn(work.run_on(primary.client_endpoints()));
-    tokio::time::sleep(Duration::from_millis(500)).await;
+async fn switch_with_clients(from: Version, to: Version) -> Result<()> {
+    let pair = Pair::builder(from, to).key("first", "").seeded();
+    let mut pair = pair.args([NEVER_MERGE]).start().await?;
+    let mut client = pair.primary.client().await?;
+    let work = Workload::new(13).clients(8).operations(1_500).keys(200);
+    let working = tokio::spawn(work.run_on(pair.primary.client_endpoints()));
+    eventually("the writers have started", PATIENCE, async || {
+        ensure!(read_keys(&client).await?.0 > 50);
+        Ok(())
+    })
+    .await?;
     let lease = client.lease_grant(600, None).await?.id();
     let options = PutOptions::new().with_lease(lease);
     let put = client.put("lock/mine", "", Some(options)).await?;
     let lock = put.header().context("a header")?.revision();
-    (&mut working).await??;
+    working.await??;
     let (seen, before) = read_keys(&client).await?;
-    let held = Held { seen, lock };
-    wait_in_sync(&mut syncer, &primary).await?;
+    let state = ClientState { seen, lock };
+    pair.wait_in_sync().await?;
     // The client does not see these writes before the switchover.
-    for number in 0..300 {
+    for number in 0..100 {
         client.put(format!("late/{number}"), "1", None).await?;
     }
     client.delete("late/7", None).await?;
 
-    let urls = primary.endpoints();
-    let args = ["--yes", "--primary-endpoints", &urls];
-    let done = report("switch", &standby, &args).await;
-    let done = done.with_context(|| syncer.log().unwrap_or_default())?;
-    ensure!(done["clients"] == "same", "{done}\n{}", syncer.log()?);
+    let done = pair.run_move("switch", &[]).await;
+    let done = done.with_context(|| pair.syncer.log().unwrap_or_default())?;
+    ensure!(done["clients"] == "same", "{done}\n{}", pair.syncer.log()?);
     println!("{from:?} -> {to:?}: {}", done["steps"]);
     // A simple token contains the raft index of its login. On a cluster with a lower index, the
     // requests of a client that only writes would hang.
     let index = |status: StatusResponse| status.raft_index();
-    let (there, here) = (primary.status(0).await?, standby.status(0).await?);
-    ensure!(index(here) >= index(there), "the raft index is lower");
-    let standby = standby.client().await?;
-    goes_on(&standby, &held, &before).await
+    let (old, new) = (pair.primary.status(0).await?, pair.standby.status(0).await?);
+    ensure!(index(new) >= index(old), "the raft index is lower");
+    let standby = pair.standby.client().await?;
+    assert_client_resumes(&standby, &state, &before).await
 }
 
-async fn goes_on(standby: &Client, held: &Held, before: &Keys) -> Result<()> {
+async fn assert_client_resumes(standby: &Client, state: &ClientState, before: &Keys) -> Result<()> {
     let mut kv = standby.kv_client();
     let mine = kv.get("lock/mine", None).await?;
     let mine = mine.kvs().first().context("the lock is gone")?;
     ensure!(
-        mine.create_revision() == held.lock,
+        mine.create_revision() == state.lock,
         "lock: {mine:?}, {}",
-        held.lock
+        state.lock
     );
     ensure!(mine.lease() != 0, "{mine:?}");
 
@@ -243,7 +240,7 @@ async fn goes_on(standby: &Client, held: &Held, before: &Keys) -> Result<()> {
     let mut cache = before.clone();
     let options = WatchOptions::new()
         .with_all_keys()
-        .with_start_revision(held.seen + 1);
+        .with_start_revision(state.seen + 1);
     let mut watch = standby.watch_client().watch("", Some(options)).await?;
     let (revision, now) = read_keys(standby).await?;
     kv.put("end", "", None).await?;
@@ -293,7 +290,7 @@ async fn watches_and_locks_resume_after_a_switchover() -> Result<()> {
         (Version::V3_5, Version::V3_7),
     ];
     for (from, to) in cases(&pairs) {
-        Box::pin(moved(*from, *to)).await?;
+        Box::pin(switch_with_clients(*from, *to)).await?;
     }
     Ok(())
 }

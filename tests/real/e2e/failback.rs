@@ -10,18 +10,19 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::harness::{
-    Cluster, Keys, Login, META_PREFIX, PASSWORD, Syncer, Version, attach, cases, command,
-    eventually, read_keys, report, run_killed_at_each_step, wait_phase, wait_same_keys_and_values,
+    Cluster, Keys, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, Syncer, Version, as_strs, attach,
+    cases, command, error_id, eventually, read_keys, report, run_killed_at_each_step, wait_phase,
+    wait_same_keys_and_values,
 };
 
-const SOON: Duration = Duration::from_secs(30);
 /// A lease that the client keeps alive on whichever cluster it is connected to.
 const LEASE: i64 = 5;
-const LEASE_TTL: i64 = 5;
+/// Outlasts the killed commands, between which nothing renews the lease on the standby.
+const LEASE_TTL: i64 = 15;
 
 /// Returns the options for connecting and logging in to `primary`.
-async fn primary_args(primary: &Cluster, directory: &Path) -> Result<Vec<String>> {
-    let security = primary.security().context("it is secured")?;
+fn login_args(primary: &Cluster, directory: &Path) -> Result<Vec<String>> {
+    let security = primary.security().context("the cluster is not secured")?;
     let password = directory.join("password");
     std::fs::write(&password, PASSWORD)?;
     Ok(vec![
@@ -34,16 +35,12 @@ async fn primary_args(primary: &Cluster, directory: &Path) -> Result<Vec<String>
     ])
 }
 
-fn borrowed(args: &[String]) -> Vec<&str> {
-    args.iter().map(String::as_str).collect()
-}
-
 fn keep_alive(client: Client) -> JoinHandle<Result<()>> {
     tokio::spawn(async move {
         let (mut keeper, mut responses) = client.lease_client().keep_alive(LEASE).await?;
         loop {
             keeper.keep_alive().await?;
-            responses.message().await?.context("an answer")?;
+            responses.message().await?.context("the stream has ended")?;
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     })
@@ -67,17 +64,10 @@ async fn revisions(client: &Client, key: &str) -> Result<(i64, i64)> {
 }
 
 /// Repeating `switch` with `--hold` must renew the leases of clients that have not moved yet.
-async fn held_for_late_clients(new: &Cluster, args: &[&str]) -> Result<()> {
+async fn hold_for_late_clients(new: &Cluster, args: &[&str]) -> Result<()> {
+    let hold = format!("--hold={}s", LEASE_TTL + 2);
+    let held = command("switch", new, &[args, &[hold.as_str()]].concat()).await?;
     let client = new.client().await?;
-    let alive = keep_alive(client.clone());
-    let args = [args, &["--hold=8s"]].concat();
-    let holding = command("switch", new, &args);
-    let leaving = async {
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        alive.abort();
-    };
-    let (held, ()) = tokio::join!(holding, leaving);
-    let held = held?;
     ensure!(held.status.success(), "{held:?}");
     let left = client.lease_client().time_to_live(LEASE, None).await?;
     ensure!(left.ttl() > 0, "{left:?}, {held:?}");
@@ -86,37 +76,49 @@ async fn held_for_late_clients(new: &Cluster, args: &[&str]) -> Result<()> {
 
 /// Runs a switchover that is killed after each step, then `switch --back`: the old primary becomes
 /// the standby and resumes from its existing data.
-async fn switched(old: &Cluster, new: &Cluster, directory: &Path, from: Version) -> Result<Syncer> {
-    let there = old.client().await?;
+async fn switch_and_fail_back(
+    old: &Cluster,
+    new: &Cluster,
+    directory: &Path,
+    from: Version,
+) -> Result<Syncer> {
+    let old_client = old.client().await?;
     let options = LeaseGrantOptions::new().with_id(LEASE);
-    there.lease_client().grant(LEASE_TTL, Some(options)).await?;
-    let alive = keep_alive(there.clone());
-    put_with_lease(&there, "held").await?;
-    there.kv_client().put("old", "1", None).await?;
-    let args = primary_args(old, directory).await?;
-    let args = &borrowed(&args)[..5];
+    old_client
+        .lease_client()
+        .grant(LEASE_TTL, Some(options))
+        .await?;
+    let alive = keep_alive(old_client.clone());
+    put_with_lease(&old_client, "held").await?;
+    old_client.kv_client().put("old", "1", None).await?;
+    let args = login_args(old, directory)?;
+    let args = &as_strs(&args)[..5];
     let steps = run_killed_at_each_step("switch", new, args).await?;
     println!("{steps:#?}");
     ensure!(steps.len() > 8, "{steps:?}");
     alive.abort();
-    let refused = there.kv_client().put("late", "", None).await;
-    ensure!(refused.is_err(), "the old primary takes writes");
-    held_for_late_clients(new, args).await?;
+    let refused = old_client.kv_client().put("late", "", None).await;
+    ensure!(refused.is_err(), "the old primary accepts writes");
+    hold_for_late_clients(new, args).await?;
     // Log in again: replicating a user invalidates its tokens on the standby.
-    let here = new.client().await?;
-    let alive = keep_alive(here.clone());
+    let new_client = new.client().await?;
+    let alive = keep_alive(new_client.clone());
 
-    put_with_lease(&here, "lock").await?;
-    here.kv_client().put("new", "1", None).await?;
-    here.kv_client().delete("old", None).await?;
-    eventually("the lease runs out on the old primary", SOON, async || {
-        let left = there.lease_client().time_to_live(LEASE, None).await?;
-        ensure!(left.ttl() <= 0, "{left:?}");
-        Ok(())
-    })
+    put_with_lease(&new_client, "lock").await?;
+    new_client.kv_client().put("new", "1", None).await?;
+    new_client.kv_client().delete("old", None).await?;
+    eventually(
+        "the lease expires on the old primary",
+        PATIENCE,
+        async || {
+            let left = old_client.lease_client().time_to_live(LEASE, None).await?;
+            ensure!(left.ttl() <= 0, "{left:?}");
+            Ok(())
+        },
+    )
     .await?;
-    let args = primary_args(new, directory).await?;
-    let args = [&["--back"], &borrowed(&args)[..]].concat();
+    let args = login_args(new, directory)?;
+    let args = [&["--back"], &as_strs(&args)[..]].concat();
     let done = report("switch", old, &args).await?;
     println!("{done:#}");
     ensure!(
@@ -126,13 +128,16 @@ async fn switched(old: &Cluster, new: &Cluster, directory: &Path, from: Version)
     ensure!(done["has_other_writers"] == false, "{done}");
     ensure!(done["users_without_password"] == json!([]), "{done}");
     let syncer = attach(new, old, &[]).await?;
-    wait_same_keys_and_values(new, old, SOON).await?;
+    wait_same_keys_and_values(new, old, PATIENCE).await?;
     // Before 3.6, users can still be changed on a frozen primary, so the failback compares
     // everything.
     if from >= Version::V3_6 {
         ensure!(done["revisions"].as_u64() > Some(0), "{done}");
-        let there = old.client().await?;
-        let both = tokio::try_join!(revisions(&here, "lock"), revisions(&there, "lock"))?;
+        let old_client = old.client().await?;
+        let both = tokio::try_join!(
+            revisions(&new_client, "lock"),
+            revisions(&old_client, "lock")
+        )?;
         ensure!(both.0 == both.1, "{both:?}");
     }
     alive.abort();
@@ -142,51 +147,56 @@ async fn switched(old: &Cluster, new: &Cluster, directory: &Path, from: Version)
 /// Returns the keys without a lease, as leased keys may expire at any time.
 async fn without_leases(client: &Client) -> Result<Keys> {
     let (_, mut keys) = read_keys(client).await?;
-    keys.retain(|_, kept| kept.lease == 0);
+    keys.retain(|_, stored| stored.lease == 0);
     Ok(keys)
 }
 
 /// Fails over from the new primary, which then returns with unreplicated writes and is made a
 /// standby.
-async fn lost(
+async fn fail_over_and_back(
     old: &Cluster,
     new: &mut Cluster,
     directory: &Path,
     mut syncer: Syncer,
 ) -> Result<()> {
-    let here = new.client().await?;
+    let new_client = new.client().await?;
     syncer.pause()?;
-    here.kv_client().put("lost", "1", None).await?;
-    here.kv_client().delete("new", None).await?;
+    new_client.kv_client().put("lost", "1", None).await?;
+    new_client.kv_client().delete("new", None).await?;
     new.kill(0)?;
     let steps = run_killed_at_each_step("promote", old, &["--yes"]).await?;
     println!("{steps:#?}");
     ensure!(steps.len() > 6, "{steps:?}");
-    let there = old.client().await?;
-    there.kv_client().put("after", "1", None).await?;
-    let before = without_leases(&there).await?;
+    let old_client = old.client().await?;
+    old_client.kv_client().put("after", "1", None).await?;
+    let before = without_leases(&old_client).await?;
 
     // Neither a resumed instance nor a late `replay` may write to the promoted cluster.
     syncer.resume()?;
-    let disk = new.data_dir(0)?.display().to_string();
-    let late = command("replay", old, &["--data-dir", &disk]).await?;
+    let data_dir = new.data_dir(0)?.display().to_string();
+    let late = command("replay", old, &["--data-dir", &data_dir]).await?;
     let printed = String::from_utf8_lossy(&late.stderr);
-    ensure!(
-        !late.status.success() && printed.contains("was promoted"),
-        "{printed}"
+    // The promotion has also removed the user with which `replay` logs in.
+    let is_refused = matches!(
+        error_id(&printed),
+        Some("standby-promoted" | "login-rejected")
     );
-    eventually("the end of the stream", SOON, async || {
+    ensure!(!late.status.success() && is_refused, "{printed}");
+    eventually("the end of the stream", PATIENCE, async || {
         let log = syncer.log()?;
         ensure!(log.contains("was promoted"), "{log}");
         Ok(())
     })
     .await?;
-    ensure!(without_leases(&there).await? == before, "somebody wrote");
+    ensure!(
+        without_leases(&old_client).await? == before,
+        "the promoted cluster was modified"
+    );
 
     new.spawn(0)?;
     new.wait_ready().await?;
-    let args = primary_args(old, directory).await?;
-    let args = [&["--back"], &borrowed(&args)[..]].concat();
+    let args = login_args(old, directory)?;
+    let args = [&["--back"], &as_strs(&args)[..]].concat();
     let steps = run_killed_at_each_step("switch", new, &args).await?;
     println!("{steps:#?}");
     ensure!(steps.len() > 6, "{steps:?}");
@@ -196,58 +206,55 @@ async fn lost(
 fn saved(directory: &Path) -> Result<Vec<PathBuf>> {
     let files = std::fs::read_dir(directory)?.map(|file| Ok(file?.path()));
     let files = files.collect::<Result<Vec<_>>>()?;
-    let is_database = |file: &PathBuf| file.extension().is_some_and(|ending| ending == "db");
+    let is_database = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "db");
     Ok(files.into_iter().filter(is_database).collect())
 }
 
 /// The writes that the failback overwrote must be recoverable from the snapshot that it saved.
-async fn check_saved(directory: &Path, old: &Cluster, release: Version) -> Result<()> {
+async fn check_saved(directory: &Path, old: &Cluster, version: Version) -> Result<()> {
     let files = saved(directory)?;
     let file = files
         .first()
         .context("nothing was saved")?
         .display()
         .to_string();
-    let empty = Cluster::builder(release).start().await?;
+    let empty = Cluster::builder(version).start().await?;
     let id = format!("{:x}", old.cluster_id().await?);
     let args = ["--snapshot", &file, "--primary-cluster-id", &id];
     let replayed = command("replay", &empty, &args).await?;
     ensure!(replayed.status.success(), "{replayed:?}");
     ensure!(
         count(&empty.client().await?, "lost").await? == 1,
-        "it is not in it"
+        "the saved snapshot is missing the lost write"
     );
     Ok(())
 }
 
 /// After `promote --forget`, a promoted cluster can be replicated like any other primary.
-async fn has_new_standby(old: &mut Cluster, first: Syncer, release: Version) -> Result<()> {
+async fn attach_new_standby(old: &mut Cluster, first: Syncer, version: Version) -> Result<()> {
     let members = old.member_list().await?;
     let learners = members.iter().filter(|member| member.is_learner());
     for learner in learners {
         old.remove_member(learner.id()).await?;
     }
     drop(first);
-    let empty = Cluster::builder(release).start().await?;
+    let empty = Cluster::builder(version).start().await?;
     let _syncer = attach(old, &empty, &[]).await?;
-    wait_same_keys_and_values(old, &empty, SOON).await
+    wait_same_keys_and_values(old, &empty, PATIENCE).await
 }
 
-async fn there_and_back(from: Version, to: Version) -> Result<()> {
+async fn round_trip(from: Version, to: Version) -> Result<()> {
     println!("{from:?} -> {to:?}");
-    let cluster = |version| {
-        let builder = Cluster::builder(version);
-        builder.secured(Login::Passwords).start()
-    };
-    let (mut old, mut new) = tokio::try_join!(cluster(from), cluster(to))?;
+    let secured = |version| Cluster::builder(version).secured(Login::Passwords);
+    let pair = Pair::start(secured(from), secured(to)).await?;
+    let (mut first, mut old, mut new) = (pair.syncer, pair.primary, pair.standby);
     let directory = tempfile::tempdir()?;
-    let mut first = attach(&old, &new, &[]).await?;
-    let back = Box::pin(switched(&old, &new, directory.path(), from)).await?;
-    Box::pin(lost(&old, &mut new, directory.path(), back)).await?;
+    let back = Box::pin(switch_and_fail_back(&old, &new, directory.path(), from)).await?;
+    Box::pin(fail_over_and_back(&old, &mut new, directory.path(), back)).await?;
     // The roles are the original ones again, so the first instance can resume.
     first.respawn()?;
     wait_phase(&mut first, "streaming").await?;
-    wait_same_keys_and_values(&old, &new, SOON).await?;
+    wait_same_keys_and_values(&old, &new, PATIENCE).await?;
     ensure!(count(&new.client().await?, "lost").await? == 0);
     check_saved(directory.path(), &new, to).await?;
 
@@ -255,11 +262,11 @@ async fn there_and_back(from: Version, to: Version) -> Result<()> {
     ensure!(forgotten.status.success(), "{forgotten:?}");
     let client = old.client().await?;
     let (_, keys) = read_keys(&client).await?;
-    let ours = keys.keys().filter(|key| key.starts_with(META_PREFIX));
-    ensure!(ours.count() == 0, "{forgotten:?}");
+    let metadata = keys.keys().filter(|key| key.starts_with(META_PREFIX));
+    ensure!(metadata.count() == 0, "{forgotten:?}");
     let users = client.auth_client().user_list().await?;
     ensure!(users.users() == ["root"], "{users:?}");
-    has_new_standby(&mut old, first, to).await
+    attach_new_standby(&mut old, first, to).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -271,7 +278,7 @@ async fn clients_move_to_the_standby_and_fail_back() -> Result<()> {
         (Version::V3_7, Version::V3_6),
     ];
     for (from, to) in cases(&pairs) {
-        Box::pin(there_and_back(*from, *to)).await?;
+        Box::pin(round_trip(*from, *to)).await?;
     }
     Ok(())
 }

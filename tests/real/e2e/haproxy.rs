@@ -6,11 +6,12 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::WatchStream;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::{Cluster, Haproxy, Sites, Version, eventually, on, run_until_step};
+use crate::harness::{
+    Cluster, Haproxy, PATIENCE, Sites, Version, as_strs, eventually, on, run_until_step,
+};
 
-const SOON: Duration = Duration::from_secs(20);
-/// Long enough for several polls of the routing script.
-const A_WHILE: Duration = Duration::from_millis(1_500);
+/// Several polls of the routing script, during which a connection must stay open.
+const SEVERAL_POLLS: Duration = Duration::from_millis(1_500);
 
 /// A connection through HAProxy that does not reconnect when it is closed.
 struct Session(WatchStream);
@@ -34,7 +35,7 @@ async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()>
     let id = cluster.cluster_id().await?;
     haproxy.restart()?;
     let started = Instant::now();
-    while started.elapsed() < SOON {
+    while started.elapsed() < PATIENCE {
         if let Ok(reached) = haproxy.reached().await {
             ensure!(reached == id, "wrong cluster: {}", haproxy.log());
             return Ok(());
@@ -46,7 +47,7 @@ async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()>
 /// Asserts that no connection succeeds until `text` appears in the log after the offset `logged`.
 async fn refuses_until(haproxy: &Haproxy, logged: usize, text: &str) -> Result<()> {
     let started = Instant::now();
-    while started.elapsed() < SOON {
+    while started.elapsed() < PATIENCE {
         let is_logged = haproxy.log()[logged..].contains(text);
         let reached = haproxy.reached().await;
         ensure!(reached.is_err(), "{reached:x?}: {}", haproxy.log());
@@ -58,8 +59,8 @@ async fn refuses_until(haproxy: &Haproxy, logged: usize, text: &str) -> Result<(
     bail!("no {text:?} in {}", haproxy.log())
 }
 
-/// Restarts HAProxy with the given state file, or none. It must route to no cluster, and log
-/// `reason`.
+/// Restarts HAProxy with the given state file, or none. HAProxy must route to no cluster, and
+/// log `reason`.
 async fn restart_refuses(haproxy: &mut Haproxy, state: Option<&str>, reason: &str) -> Result<()> {
     haproxy.stop();
     match state {
@@ -76,15 +77,18 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
     let mut session = Session::open(&sites.haproxy).await?;
     let mut root = sites.primary.client().await?;
     root.user_revoke_role("haproxy", "haproxy").await?;
-    eventually("the script reports the error", SOON, async || {
+    eventually("the script reports the error", PATIENCE, async || {
         let log = sites.haproxy.log();
         ensure!(log.contains("cannot query cluster a"), "{log}");
         Ok(())
     })
     .await?;
-    ensure!(!session.closes_within(A_WHILE).await, "it was closed");
+    ensure!(
+        !session.closes_within(SEVERAL_POLLS).await,
+        "the connection was closed"
+    );
     root.user_grant_role("haproxy", "haproxy").await?;
-    eventually("the standby has the role again", SOON, async || {
+    eventually("the standby has the role again", PATIENCE, async || {
         let log = sites.haproxy.log();
         ensure!(log.contains("cluster b responds again"), "{log}");
         Ok(())
@@ -97,12 +101,19 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
 async fn switch(sites: &Sites) -> Result<()> {
     let mut session = Session::open(&sites.haproxy).await?;
     let args = sites.args()?;
-    let args = Vec::from_iter(args.iter().map(String::as_str));
-    let switching = run_until_step("switch", &sites.standby, &args, "froze the primary").await?;
-    ensure!(!session.closes_within(A_WHILE).await, "closed too early");
+    let args = as_strs(&args);
+    let switching = run_until_step("switch", &sites.standby, &args, "primary-frozen").await?;
+    ensure!(
+        !session.closes_within(SEVERAL_POLLS).await,
+        "closed too early"
+    );
     let (is_done, output) = switching.finish().await?;
     ensure!(is_done, "{output}");
-    ensure!(session.closes_within(SOON).await, "{}", sites.haproxy.log());
+    ensure!(
+        session.closes_within(PATIENCE).await,
+        "{}",
+        sites.haproxy.log()
+    );
     sites.haproxy.wait_for(&sites.standby).await?;
     sites.haproxy.client().await?.put("moved", "", None).await?;
     Ok(())
@@ -118,7 +129,10 @@ async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
         // switchover.
         let mut session = Session::open(&sites.haproxy).await?;
         sites.haproxy.reload()?;
-        ensure!(session.closes_within(SOON).await, "it outlived the reload");
+        ensure!(
+            session.closes_within(PATIENCE).await,
+            "the connection outlived the reload"
+        );
         sites.haproxy.wait_for(&sites.primary).await?;
 
         switch(&sites).await?;
@@ -135,7 +149,10 @@ async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
 
         let mut session = Session::open(&sites.haproxy).await?;
         Box::pin(sites.reverse_direction()).await?;
-        ensure!(!session.closes_within(A_WHILE).await, "closed by --back");
+        ensure!(
+            !session.closes_within(SEVERAL_POLLS).await,
+            "closed by --back"
+        );
         switch(&sites).await?;
 
         // Both clusters have the open key now.
@@ -169,7 +186,10 @@ async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
         let mut session = Session::open(&sites.haproxy).await?;
         sites.primary.restart_all().await?;
         sites.primary.client().await?.put("stray", "", None).await?;
-        ensure!(!session.closes_within(A_WHILE).await, "it moved back");
+        ensure!(
+            !session.closes_within(SEVERAL_POLLS).await,
+            "HAProxy routed back to the lost primary"
+        );
 
         let logged = sites.haproxy.log().len();
         sites.standby.kill_all()?;

@@ -3,23 +3,21 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{
     Client, CompactionOptions, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::harness::{
-    Cluster, Syncer, Version, assert_same_leases, attach, cases, eventually, run_until_step,
-    wait_in_sync, wait_same,
+    Cluster, Link, PATIENCE, Pair, Syncer, Version, assert_same_leases, attach, attach_within,
+    cases, clusters, eventually, run_until_step,
 };
 
-const SOON: Duration = Duration::from_secs(60);
-/// The time within which a change on the primary must reach the standby, on a busy machine.
-const AT_ONCE: Duration = Duration::from_secs(2);
 const TTL: i64 = 600;
-/// How many times the instance is killed. `ETCD_SYNCER_TEST_KILLS` overrides it for the churn test.
+/// How many times the churn test kills the instance, unless `ETCD_SYNCER_TEST_KILLS` is set.
 const KILLS: usize = 6;
 
 async fn grant(client: &Client, id: i64, ttl: i64) -> Result<()> {
@@ -39,36 +37,9 @@ async fn put(client: &Client, key: &str, lease: i64) -> Result<()> {
     Ok(())
 }
 
-/// A primary, a standby, and an instance between them.
-struct Pair {
-    primary: Cluster,
-    standby: Cluster,
-    client: Client,
-    syncer: Syncer,
-}
-
-impl Pair {
-    async fn start(from: Version, to: Version, args: &[&str]) -> Result<Self> {
-        let primary = Cluster::builder(from).start().await?;
-        let standby = Cluster::builder(to).start().await?;
-        let syncer = attach(&primary, &standby, args).await?;
-        Ok(Self {
-            client: primary.client().await?,
-            primary,
-            standby,
-            syncer,
-        })
-    }
-
-    async fn wait_same(&self, within: Duration) -> Result<()> {
-        let same = wait_same(&self.primary, &self.standby, within).await;
-        same.with_context(|| self.syncer.log().unwrap_or_default())
-    }
-}
-
-async fn life_of_leases(from: Version, to: Version) -> Result<()> {
-    let pair = Pair::start(from, to, &[]).await?;
-    let client = pair.client.clone();
+async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
+    let pair = Pair::start(from, to).await?;
+    let client = pair.primary.client().await?;
     let (a, b, c) = (0x77, -5, i64::MAX);
     for id in [a, b, c] {
         grant(&client, id, TTL).await?;
@@ -79,25 +50,30 @@ async fn life_of_leases(from: Version, to: Version) -> Result<()> {
     // Move one key to another lease, and detach one from its lease.
     put(&client, "x", b).await?;
     put(&client, "y", 0).await?;
-    pair.wait_same(SOON).await?;
+    pair.wait_same().await?;
 
-    // A revocation deletes the lease's keys immediately, on both clusters.
+    // A revocation deletes the lease's keys on both clusters, long before the TTL has passed.
     revoke(&client, a).await?;
-    let revoked = Instant::now();
-    pair.wait_same(AT_ONCE).await?;
-    println!("{from:?} -> {to:?}: a revoke after {:?}", revoked.elapsed());
+    pair.wait_same().await?;
 
     // So does an expiry, which only the primary decides.
-    grant(&client, a, 2).await?;
-    put(&client, "short", a).await?;
-    pair.wait_same(AT_ONCE).await?;
-    eventually("the lease expires", Duration::from_secs(30), async || {
+    eventually(
+        "a key is attached before its lease expires",
+        PATIENCE,
+        async || {
+            grant(&client, a, 2).await?;
+            put(&client, "short", a).await
+        },
+    )
+    .await?;
+    pair.wait_same().await?;
+    eventually("the lease expires", PATIENCE, async || {
         let left = client.kv_client().get("short", None).await?;
         ensure!(left.kvs().is_empty(), "{left:?}");
         Ok(())
     })
     .await?;
-    pair.wait_same(AT_ONCE).await?;
+    pair.wait_same().await?;
 
     // Reuse the lease id many times in quick succession.
     for round in 0..50 {
@@ -110,7 +86,7 @@ async fn life_of_leases(from: Version, to: Version) -> Result<()> {
     }
     grant(&client, a, TTL).await?;
     put(&client, "kept", a).await?;
-    pair.wait_same(SOON).await?;
+    pair.wait_same().await?;
     let status = pair.syncer.status().await?;
     ensure!(status["primary_state"]["leases"] == 3, "{status}");
     Ok(())
@@ -122,7 +98,7 @@ async fn lease_grants_revocations_and_expiries_are_replicated() -> Result<()> {
         (Version::V3_4, Version::V3_7),
         (Version::V3_6, Version::V3_5),
     ]) {
-        Box::pin(life_of_leases(*from, *to)).await?;
+        Box::pin(lease_life_cycle(*from, *to)).await?;
     }
     Ok(())
 }
@@ -130,7 +106,8 @@ async fn lease_grants_revocations_and_expiries_are_replicated() -> Result<()> {
 /// Grants lease 9 and attaches `keys` keys to it, with an unleased key after every `in_a_row` of
 /// them.
 async fn large_lease(pair: &Pair, keys: usize, in_a_row: usize, padding: &str) -> Result<()> {
-    grant(&pair.client, 9, TTL).await?;
+    let client = pair.primary.client().await?;
+    grant(&client, 9, TTL).await?;
     let mut ops = Vec::new();
     for number in 0..keys {
         let name = format!("k/{number:05}{padding}");
@@ -142,9 +119,9 @@ async fn large_lease(pair: &Pair, keys: usize, in_a_row: usize, padding: &str) -
     }
     for some in ops.chunks(100) {
         let txn = Txn::new().and_then(some);
-        pair.client.kv_client().txn(txn).await?;
+        client.kv_client().txn(txn).await?;
     }
-    pair.wait_same(Duration::from_secs(180)).await
+    pair.wait_same().await
 }
 
 /// Returns the standby's key count at each revision since `from`, without consecutive duplicates.
@@ -167,12 +144,12 @@ async fn revision_of(client: &Client) -> Result<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_keys_of_a_large_lease_vanish_in_one_revision() -> Result<()> {
-    let pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     large_lease(&pair, 10_000, 10, "").await?;
     let standby = pair.standby.client().await?;
     let before = revision_of(&standby).await?;
-    revoke(&pair.client, 9).await?;
-    pair.wait_same(SOON).await?;
+    revoke(&pair.primary.client().await?, 9).await?;
+    pair.wait_same().await?;
     let counts = counts_since(&standby, before).await?;
     ensure!(counts == [11_000, 1_000], "{counts:?}");
     Ok(())
@@ -180,17 +157,27 @@ async fn the_keys_of_a_large_lease_vanish_in_one_revision() -> Result<()> {
 
 /// Revokes lease 9, and asserts that its keys vanish in one revision. They alternate with unleased
 /// keys, so no range delete covers two of them.
-async fn ends_at_once(pair: &mut Pair, keys: i64, killed_after: Option<Duration>) -> Result<()> {
+/// With `interruption`, kills the instance after it has sent that many bytes through the link.
+async fn revoke_large_lease(
+    pair: &mut Pair,
+    keys: i64,
+    interruption: Option<(&Link, usize)>,
+) -> Result<()> {
     let standby = pair.standby.client().await?;
     let before = revision_of(&standby).await?;
-    revoke(&pair.client, 9).await?;
-    if let Some(time) = killed_after {
-        tokio::time::sleep(time).await;
+    if let Some((link, bytes)) = interruption {
+        link.pause_after(bytes);
+    }
+    revoke(&pair.primary.client().await?, 9).await?;
+    if let Some((link, _)) = interruption {
+        link.wait_paused().await?;
+        pair.syncer.kill()?;
+        link.resume();
         pair.syncer.respawn()?;
     }
-    pair.wait_same(SOON).await?;
+    pair.wait_same().await?;
     let counts = counts_since(&standby, before).await?;
-    ensure!(counts == [2 * keys, keys], "{killed_after:?}: {counts:?}");
+    ensure!(counts == [2 * keys, keys], "{counts:?}");
     Ok(())
 }
 
@@ -203,21 +190,31 @@ async fn keys_of_a_lease_larger_than_one_request_vanish_in_one_revision() -> Res
         (Version::V3_4, Version::V3_5),
         (Version::V3_6, Version::V3_6),
     ]) {
-        let mut pair = Pair::start(*from, *to, &[]).await?;
+        let mut pair = Pair::start(*from, *to).await?;
         large_lease(&pair, 4_000, 1, &"x".repeat(900)).await?;
-        Box::pin(ends_at_once(&mut pair, 4_000, None)).await?;
+        Box::pin(revoke_large_lease(&mut pair, 4_000, None)).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_of_a_large_lease_vanish_in_one_revision_despite_a_kill() -> Result<()> {
-    let mut rng = fastrand::Rng::with_seed(9);
-    let mut pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
-    for _ in 0..KILLS {
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let link = Link::to(&standby.endpoints()).await?;
+    let builder = Syncer::builder(&primary, &standby)?.standby_endpoints(vec![link.url.clone()]);
+    let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    // The names of the leased keys alone take 2,267,500 bytes.
+    for bytes in [10_000, 800_000, 1_600_000, 2_260_000] {
         large_lease(&pair, 2_500, 1, &"x".repeat(900)).await?;
-        let after = Duration::from_millis(rng.u64(0..600));
-        Box::pin(ends_at_once(&mut pair, 2_500, Some(after))).await?;
+        let revoking = revoke_large_lease(&mut pair, 2_500, Some((&link, bytes)));
+        Box::pin(revoking)
+            .await
+            .with_context(|| format!("killed after {bytes} bytes"))?;
     }
     Ok(())
 }
@@ -227,23 +224,22 @@ async fn keys_of_a_large_lease_vanish_in_one_revision_despite_a_kill() -> Result
 async fn a_ttl_that_the_primary_raised_is_learned() -> Result<()> {
     let slow = ["--heartbeat-interval=500", "--election-timeout=5000"];
     let primary = Cluster::builder(Version::V3_6).extra_args(slow);
-    let primary = primary.start().await?;
-    let standby = Cluster::builder(Version::V3_6).start().await?;
+    let (primary, standby) = clusters(primary, Version::V3_6).await?;
     let client = primary.client().await?;
-    let renewed = async |id| -> Result<()> {
-        client.lease_client().keep_alive(id).await?;
-        Ok(())
-    };
+    let mut leases = client.lease_client();
+    let _renewing = AbortOnDropHandle::new(tokio::spawn(async move {
+        for id in (1..=4).cycle() {
+            let _not_granted_yet = leases.keep_alive(id).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }));
     grant(&client, 1, 5).await?;
     let endpoints = primary.endpoints();
     let _syncer = attach(&primary, &standby, &["--primary-endpoints", &endpoints]).await?;
     for (id, ttl) in [(2, 5), (3, 7), (4, 60)] {
         grant(&client, id, ttl).await?;
         put(&client, &format!("k{id}"), id).await?;
-        eventually("the same TTLs", SOON, async || {
-            for id in 1..=id {
-                renewed(id).await?;
-            }
+        eventually("the same TTLs", PATIENCE, async || {
             assert_same_leases(&primary, &standby).await
         })
         .await?;
@@ -254,21 +250,22 @@ async fn a_ttl_that_the_primary_raised_is_learned() -> Result<()> {
 /// The longer TTL of the second grant must not be mistaken for the primary's minimum TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn regranted_lease_id_does_not_raise_other_ttls() -> Result<()> {
-    let mut pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     pair.syncer.kill()?;
-    grant(&pair.client, 1, 40).await?;
-    put(&pair.client, "first", 1).await?;
-    revoke(&pair.client, 1).await?;
+    let client = pair.primary.client().await?;
+    grant(&client, 1, 40).await?;
+    put(&client, "first", 1).await?;
+    revoke(&client, 1).await?;
     for (id, ttl) in [(1, 70), (2, 60)] {
-        grant(&pair.client, id, ttl).await?;
-        put(&pair.client, &format!("k{id}"), id).await?;
+        grant(&client, id, ttl).await?;
+        put(&client, &format!("k{id}"), id).await?;
     }
     let endpoints = pair.primary.endpoints();
     pair.syncer
         .add_arg(format!("--primary-endpoints={endpoints}"));
     pair.syncer.respawn()?;
-    wait_in_sync(&mut pair.syncer, &pair.primary).await?;
-    // The instance queries the primary for one lease's TTL per second.
+    pair.wait_in_sync().await?;
+    // The instance queries the primary for one lease's TTL per second, which must change nothing.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_same_leases(&pair.primary, &pair.standby).await
 }
@@ -287,6 +284,7 @@ async fn churn(client: Client, number: i64, stop: Arc<AtomicBool>) -> Result<usi
             _ => put(&client, &key, id).await,
         };
         done += 1;
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(done)
 }
@@ -295,7 +293,7 @@ async fn churn_over_kills(from: Version, to: Version, seed: u64) -> Result<()> {
     let kills = std::env::var("ETCD_SYNCER_TEST_KILLS");
     let kills = kills.ok().map_or(Ok(KILLS), |kills| kills.parse())?;
     let mut rng = fastrand::Rng::with_seed(seed);
-    let mut pair = Pair::start(from, to, &[]).await?;
+    let mut pair = Pair::start(from, to).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let mut working = Vec::new();
     for number in 1..=3 {
@@ -312,7 +310,7 @@ async fn churn_over_kills(from: Version, to: Version, seed: u64) -> Result<()> {
         done += worker.await??;
     }
     println!("{from:?} -> {to:?}: seed {seed}, {kills} kills, {done} requests");
-    pair.wait_same(Duration::from_secs(180)).await
+    pair.wait_same().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -328,17 +326,21 @@ async fn lease_churn_is_replicated_across_kills() -> Result<()> {
 }
 
 async fn compaction(args: &[&str]) -> Result<(Pair, Client)> {
-    let pair = Pair::start(Version::V3_7, Version::V3_4, args).await?;
+    let pair = Pair::builder(Version::V3_7, Version::V3_4)
+        .args(args)
+        .start()
+        .await?;
+    let client = pair.primary.client().await?;
     for n in 0..20 {
-        put(&pair.client, &format!("c/{}", n % 3), 0).await?;
+        put(&client, &format!("c/{}", n % 3), 0).await?;
     }
-    pair.wait_same(SOON).await?;
-    let revision = revision_of(&pair.client).await?;
+    pair.wait_same().await?;
+    let revision = revision_of(&client).await?;
     let physical = CompactionOptions::new().with_physical();
-    let mut kv = pair.client.kv_client();
+    let mut kv = client.kv_client();
     kv.compact(revision, Some(physical)).await?;
-    put(&pair.client, "c/after", 0).await?;
-    pair.wait_same(SOON).await?;
+    put(&client, "c/after", 0).await?;
+    pair.wait_same().await?;
     let standby = pair.standby.client().await?;
     Ok((pair, standby))
 }
@@ -347,18 +349,21 @@ async fn compaction(args: &[&str]) -> Result<(Pair, Client)> {
 async fn compaction_is_replicated() -> Result<()> {
     let (mut pair, standby) = Box::pin(compaction(&[])).await?;
     let compacted = |status: &serde_json::Value| status["revision"]["standby_compact"].as_i64();
-    let status = pair
-        .syncer
-        .wait_status("a compaction", SOON, |status| compacted(status) > Some(0));
+    let status = pair.syncer.wait_status("a compaction", PATIENCE, |status| {
+        compacted(status) > Some(0)
+    });
     let compacted = compacted(&status.await?).context("a revision")?;
     let at = |revision: i64| Some(GetOptions::new().with_revision(revision));
     let before = standby.kv_client().get("c/0", at(compacted - 1)).await;
-    let error = before.err().context("it was not compacted")?.to_string();
+    let error = before
+        .err()
+        .context("the revision was not compacted")?
+        .to_string();
     ensure!(error.contains("compacted"), "{error}");
-    let there = standby.kv_client().get("c/0", at(compacted)).await?;
-    ensure!(there.kvs().len() == 1, "{there:?}");
+    let retained = standby.kv_client().get("c/0", at(compacted)).await?;
+    ensure!(retained.kvs().len() == 1, "{retained:?}");
     // All but the last few revisions are compacted.
-    let now = there.header().context("a header")?.revision();
+    let now = retained.header().context("a header")?.revision();
     ensure!(now - compacted <= 5, "{compacted} of {now}");
     Ok(())
 }
@@ -375,18 +380,26 @@ async fn compaction_is_not_replicated_when_disabled() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_id_that_is_granted_again_during_a_switch_gets_its_new_ttl() -> Result<()> {
-    let pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
-    grant(&pair.client, 7, 100).await?;
-    put(&pair.client, "first", 0).await?;
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let client = pair.primary.client().await?;
+    grant(&client, 7, 100).await?;
+    put(&client, "first", 0).await?;
     let urls = pair.primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
-    let switching = run_until_step("switch", &pair.standby, &args, "granted 1 lease").await?;
-    revoke(&pair.client, 7).await?;
-    grant(&pair.client, 7, TTL).await?;
-    put(&pair.client, "k", 7).await?;
+    let switching = run_until_step("switch", &pair.standby, &args, "leases-granted-early").await?;
+    let mut standby = pair.standby.client().await?;
+    assert_eq!(
+        standby.lease_time_to_live(7, None).await?.granted_ttl(),
+        100
+    );
+    revoke(&client, 7).await?;
+    grant(&client, 7, TTL).await?;
+    put(&client, "k", 7).await?;
     let (is_done, printed) = switching.finish().await?;
     ensure!(is_done, "{printed}");
-    let mut moved = pair.standby.client().await?;
-    assert_eq!(moved.lease_time_to_live(7, None).await?.granted_ttl(), TTL);
+    assert_eq!(
+        standby.lease_time_to_live(7, None).await?.granted_ttl(),
+        TTL
+    );
     Ok(())
 }

@@ -1,49 +1,55 @@
 //! Tests losing the primary while an aligned standby has a backlog, when the instance or the
 //! promotion is interrupted as well.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
-use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
+use super::mvcc_history::{
+    PATIENT, advance_until, behind_paused_link, burst, events, seeded_with_stopped_instance,
+};
 use crate::harness::{
-    Cluster, Syncer, Version, attach, binary, cases, command, eventually, primary_args, read_keys,
-    report, run_until_step, wait_in_sync, wait_phase,
+    Cluster, Link, PATIENCE, Pair, Version, binary, cases, command, read_keys, report,
+    run_until_step, wait_in_sync, wait_phase,
 };
 
-const SOON: Duration = Duration::from_secs(60);
-
-/// Kills the primary early in the replay of a backlog of `count` requests. Returns the standby, the
-/// instance and the primary's last revision.
-async fn lost(version: Version, cuts_log: bool, count: usize) -> Result<(Cluster, Syncer, i64)> {
-    let (mut primary, standby, mut syncer) =
-        Box::pin(seeded_with_stopped_instance(version, cuts_log)).await?;
-    let last = burst(&primary.client().await?, count).await?;
-    syncer.add_arg("--exact-replay-max=1h");
-    syncer.respawn()?;
-    let client = standby.client().await?;
-    eventually("the replay has begun", SOON, async || {
-        ensure!(
-            cuts_log
-                || syncer.status().await?["raft"]["committed"].as_u64() > Some(count as u64 + 5)
-        );
-        ensure!(read_keys(&client).await?.0 > 100);
-        Ok(())
+/// Holds the instance early in the replay of a backlog of `count` requests, and kills the primary.
+/// Also returns the paused link to the standby, and the primary's last revision.
+async fn lose_primary(
+    version: Version,
+    compacts_log: bool,
+    count: usize,
+    args: &[&str],
+) -> Result<(Pair, Link, i64)> {
+    let (mut pair, link) = Box::pin(behind_paused_link(version, compacts_log)).await?;
+    let last = burst(&pair.primary.client().await?, count).await?;
+    let index = pair.primary.status(0).await?.raft_index();
+    pair.syncer.respawn_with(args.iter().copied())?;
+    advance_until(&pair, &link, |status, revision| {
+        let is_received = compacts_log || status["raft"]["committed"].as_u64() >= Some(index);
+        is_received && revision > 20
     })
     .await?;
-    primary.kill(0)?;
-    Ok((standby, syncer, last))
+    pair.primary.kill(0)?;
+    let (replayed, _) = read_keys(&pair.standby.client().await?).await?;
+    ensure!(replayed < last / 2, "{replayed} of {last}");
+    Ok((pair, link, last))
 }
 
 /// Clients have seen revisions beyond the margin that a promotion assumes without a known backlog.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_cancels_watches_from_the_lost_backlog() -> Result<()> {
-    let (standby, mut syncer, last) = Box::pin(lost(Version::V3_6, true, 7_000)).await?;
-    syncer.kill()?;
+    let (mut pair, _link, last) =
+        Box::pin(lose_primary(Version::V3_6, true, 5_500, &PATIENT)).await?;
+    pair.syncer.kill()?;
+    let standby = pair.standby;
     let done = report("promote", &standby, &["--yes"]).await?;
-    let held = done["revision"].as_i64().context("no revision")?;
+    let replicated = done["revision"].as_i64().context("no revision")?;
     ensure!(
-        done["missing_about"] == last - held && done["told_up_to"].as_i64() >= Some(last),
+        last - replicated > 5_000,
+        "the backlog is within the margin: {done}"
+    );
+    ensure!(
+        done["missing_about"] == last - replicated && done["told_up_to"].as_i64() >= Some(last),
         "{done}"
     );
     ensure!(
@@ -56,11 +62,19 @@ async fn promotion_cancels_watches_from_the_lost_backlog() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
-    let (standby, mut syncer, last) = Box::pin(lost(Version::V3_5, false, 3_000)).await?;
-    // Let any heartbeat in flight arrive: it would make the primary appear healthy.
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let (pair, link, last) = Box::pin(lose_primary(Version::V3_5, false, 600, &PATIENT)).await?;
+    let (mut syncer, standby) = (pair.syncer, pair.standby);
+    // A heartbeat that arrived after the signal would make the primary appear healthy.
+    let is_lost = |status: &Value| status["raft"]["last_heard_seconds"].as_f64() > Some(1.0);
+    syncer
+        .wait_status("contact is lost", PATIENCE, is_lost)
+        .await?;
     syncer.terminate()?;
-    ensure!(syncer.wait_exit(SOON).await? == Some(0));
+    syncer
+        .wait_logged("writing-backlog-before-shutdown")
+        .await?;
+    link.resume();
+    ensure!(syncer.wait_exit(PATIENCE).await? == Some(0));
     let dry = command("promote", &standby, &["--dry-run"]).await?;
     let text = String::from_utf8_lossy(&dry.stderr);
     ensure!(
@@ -75,11 +89,16 @@ async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()> {
     for version in cases(&[Version::V3_7, Version::V3_6, Version::V3_5]) {
-        let (standby, mut syncer, last) = Box::pin(lost(*version, true, 2_500)).await?;
+        let args = ["--exact-replay-max=1h"];
+        let (pair, link, last) = Box::pin(lose_primary(*version, true, 1_000, &args)).await?;
+        let (mut syncer, standby) = (pair.syncer, pair.standby);
         syncer.kill()?;
+        link.resume();
         syncer.respawn()?;
         syncer
-            .wait_status("its turn", SOON, |status| status["phase"] == "joining")
+            .wait_status("the phase is joining", PATIENCE, |status| {
+                status["phase"] == "joining"
+            })
             .await?;
         let dry = command("promote", &standby, &["--dry-run"]).await?;
         let text = String::from_utf8_lossy(&dry.stderr);
@@ -102,7 +121,7 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
     let last = burst(&primary.client().await?, 400).await?;
     let urls = primary.endpoints();
     let args = ["--yes", "--force", "--primary-endpoints", &urls];
-    drop(run_until_step("promote", &standby, &args, "fenced").await?);
+    drop(run_until_step("promote", &standby, &args, "standby-fenced").await?);
     primary.kill(0)?;
     let done = report("promote", &standby, &["--yes"]).await?;
     ensure!(done["missing_about"] == last - 2, "{done}");
@@ -113,12 +132,14 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
 async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()> {
     let (primary, standby, mut syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_6, false)).await?;
-    drop(run_until_step("promote", &standby, &["--yes"], "compacted there").await?);
+    drop(run_until_step("promote", &standby, &["--yes"], "revision-raised").await?);
     let aborted = command("promote", &standby, &["--abort"]).await?;
     ensure!(aborted.status.success(), "{aborted:?}");
     syncer.respawn()?;
     syncer
-        .wait_status("in sync", SOON, |status| status["not_in_sync"].is_null())
+        .wait_status("in sync", PATIENCE, |status| {
+            status["not_in_sync"].is_null()
+        })
         .await?;
     let urls = primary.endpoints();
     let dry = report(
@@ -135,10 +156,13 @@ async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
     for (is_running, lost) in [(false, "1 entry"), (true, "21 entries")] {
-        let cluster = || Cluster::builder(Version::V3_6);
-        let standby = cluster().extra_args(["--max-request-bytes=65536"]).start();
-        let (mut primary, standby) = tokio::try_join!(cluster().start(), standby)?;
-        let mut syncer = attach(&primary, &standby, &[&primary_args(&primary)?[0]]).await?;
+        let small = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=65536"]);
+        let pair = Pair::builder(Version::V3_6, small).with_primary_endpoints();
+        let Pair {
+            mut syncer,
+            mut primary,
+            standby,
+        } = pair.start().await?;
         let mut client = primary.client().await?;
         client.put("first", "", None).await?;
         wait_in_sync(&mut syncer, &primary).await?;
@@ -148,8 +172,10 @@ async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
             client.put("later", "", None).await?;
         }
         let index = primary.status(0).await?.raft_index();
-        let knows = |status: &serde_json::Value| status["raft"]["primary_index"] == index;
-        syncer.wait_status("the last entry", SOON, knows).await?;
+        let is_known = |status: &Value| status["raft"]["primary_index"] == index;
+        syncer
+            .wait_status("the last entry", PATIENCE, is_known)
+            .await?;
         if !is_running {
             syncer.kill()?;
         }

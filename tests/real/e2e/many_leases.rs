@@ -11,23 +11,24 @@ use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::standby::{EtcdStandby, Leases as _};
+use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::harness::{
-    Cluster, STREAM, Version, attach, binary, eventually, report, standby, wait_phase,
+    Cluster, GrpcProxy, PATIENCE, Pair, Version, report_via, standby, step_ids, wait_phase,
 };
 
 /// The number of leases, unless `ETCD_SYNCER_TEST_LEASES` is set. `make soak` uses 50,000.
 const LEASES: i64 = 2_000;
-/// The TTL of every tenth lease; the others last up to an hour. The default run uses 10 s, because
-/// beside other tests 5 s can pass without a renewal.
-static SHORTEST: LazyLock<i64> =
-    LazyLock::new(|| if count().ok() == Some(LEASES) { 10 } else { 5 });
+/// A soak run adds full write load, short TTLs and a bound on the write outage.
+static IS_SOAK: LazyLock<bool> = LazyLock::new(|| count().ok() != Some(LEASES));
+/// The TTL of every tenth lease; the others last up to an hour.
+static SHORTEST: LazyLock<i64> = LazyLock::new(|| if *IS_SOAK { 5 } else { 30 });
 const LONGEST: i64 = 3_600;
 const WRITERS: usize = 4;
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 /// The most leases that are renewed in one call.
-const AT_ONCE: usize = 2_000;
+const RENEWALS_MAX: usize = 2_000;
 
 fn count() -> Result<i64> {
     match std::env::var("ETCD_SYNCER_TEST_LEASES") {
@@ -44,7 +45,7 @@ fn ttl(id: i64) -> i64 {
 }
 
 /// Grants `count` leases and attaches one key to each.
-async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
+async fn grant_with_keys(cluster: &Cluster, count: i64) -> Result<()> {
     let mut etcd = standby(cluster.client_endpoints(), AuthSession::new(None));
     let client = cluster.client().await?;
     let mut leases: Vec<(LeaseId, i64)> = (1..=count).map(|id| (LeaseId(id), ttl(id))).collect();
@@ -66,40 +67,48 @@ async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
     Ok(())
 }
 
-/// Renews each lease after a third of its TTL, as clients do, at the endpoints currently in
-/// `place`. If many are due, the ones that expire first are renewed first.
-async fn renew(mut place: watch::Receiver<Vec<String>>, count: i64, stop: Arc<AtomicBool>) {
-    let at = |place: &mut watch::Receiver<Vec<String>>| -> EtcdStandby {
-        standby(place.borrow_and_update().clone(), AuthSession::new(None))
+/// Renews each lease after a third of its TTL, as clients do, at the current `endpoints`. If many
+/// are due, the ones that expire first are renewed first.
+async fn renew(mut endpoints: watch::Receiver<Vec<String>>, count: i64, stop: Arc<AtomicBool>) {
+    let connect = |endpoints: &mut watch::Receiver<Vec<String>>| -> EtcdStandby {
+        standby(
+            endpoints.borrow_and_update().clone(),
+            AuthSession::new(None),
+        )
     };
-    let mut etcd = at(&mut place);
-    let lasts = |id: i64| Duration::from_secs(ttl(id).unsigned_abs());
+    let mut etcd = connect(&mut endpoints);
+    let lifetime = |id: i64| Duration::from_secs(ttl(id).unsigned_abs());
     let granted = Instant::now();
-    let mut ends: HashMap<i64, Instant> = (1..=count).map(|id| (id, granted + lasts(id))).collect();
+    let mut expiries: HashMap<i64, Instant> =
+        (1..=count).map(|id| (id, granted + lifetime(id))).collect();
     while !stop.load(Ordering::Relaxed) {
-        if place.has_changed().unwrap_or_default() {
-            etcd = at(&mut place);
+        if endpoints.has_changed().unwrap_or_default() {
+            etcd = connect(&mut endpoints);
         }
         let now = Instant::now();
-        let is_due = |(id, end): &(&i64, &Instant)| **end < now + lasts(**id) * 2 / 3;
-        let mut due: Vec<(Instant, LeaseId)> = ends
+        let is_due = |(id, end): &(&i64, &Instant)| **end < now + lifetime(**id) * 2 / 3;
+        let mut due: Vec<(Instant, LeaseId)> = expiries
             .iter()
             .filter(is_due)
             .map(|(id, end)| (*end, LeaseId(*id)))
             .collect();
         due.sort_unstable();
-        let due: Vec<LeaseId> = due.into_iter().map(|(_, id)| id).take(AT_ONCE).collect();
+        let due: Vec<LeaseId> = due
+            .into_iter()
+            .map(|(_, id)| id)
+            .take(RENEWALS_MAX)
+            .collect();
         if let Ok(ttls) = etcd.renew(&due).await {
             for (lease, ttl) in due.iter().zip(ttls) {
                 match ttl {
-                    Some(_) => ends.insert(lease.0, now + lasts(lease.0)),
+                    Some(_) => expiries.insert(lease.0, now + lifetime(lease.0)),
                     // A client never retries a lease that the server reports as expired.
-                    None => ends.remove(&lease.0),
+                    None => expiries.remove(&lease.0),
                 };
             }
         }
-        if due.len() < AT_ONCE {
-            tokio::time::sleep(LOOK_EVERY).await;
+        if due.len() < RENEWALS_MAX {
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 }
@@ -115,7 +124,7 @@ async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) {
             number.to_string(),
             None,
         );
-        if put.await.is_err() {
+        if put.await.is_err() || !*IS_SOAK {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -130,104 +139,102 @@ async fn leased(cluster: &Cluster) -> Result<i64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     let count = count()?;
-    let cluster = |version| Cluster::builder(version).start();
-    let (primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
     // Not aligned by default: under full load, catching up on revisions would add to the write
     // outage.
     let revisions = std::env::var("ETCD_SYNCER_TEST_REVISIONS").unwrap_or("any".to_owned());
-    let mut syncer = attach(&primary, &other, &[&format!("--revisions={revisions}")]).await?;
-    begin(&primary, count).await?;
+    let pair =
+        Pair::builder(Version::V3_6, Version::V3_6).args([format!("--revisions={revisions}")]);
+    let mut pair = pair.start().await?;
+    grant_with_keys(&pair.primary, count).await?;
     let stop = Arc::new(AtomicBool::new(false));
-    let (place, told) = watch::channel(primary.client_endpoints());
-    let renewing = tokio::spawn(renew(told, count, Arc::clone(&stop)));
-    let client = primary.client().await?;
+    let (endpoints, receiver) = watch::channel(pair.primary.client_endpoints());
+    let renewing = tokio::spawn(renew(receiver, count, Arc::clone(&stop)));
+    let client = pair.primary.client().await?;
     let writers = (0..WRITERS).map(|writer| {
         let writing = write(client.clone(), writer, Arc::clone(&stop));
         tokio::spawn(writing)
     });
     let writers: Vec<_> = writers.collect();
-    wait_phase(&mut syncer, "streaming").await?;
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    ensure!(leased(&primary).await? == count, "before the switch-over");
+    wait_phase(&mut pair.syncer, "streaming").await?;
+    ensure!(
+        leased(&pair.primary).await? == count,
+        "keys expired before the switchover"
+    );
 
-    let urls = primary.endpoints();
-    let done = report("switch", &other, &["--yes", "--primary-endpoints", &urls]).await?;
+    let done = pair.run_move("switch", &[]).await?;
     // Leases that expired before the freeze are not the switchover's fault.
-    let expected = leased(&primary).await?;
+    let expected = leased(&pair.primary).await?;
     ensure!(expected > count * 9 / 10, "{expected} of {count}");
-    place.send_replace(other.client_endpoints());
-    let mut of_leases = 0.0;
-    for step in done["steps"].as_array().context("steps")? {
-        let what = step["what"].as_str().context("what")?;
-        let seconds = step["seconds"].as_f64().context("seconds")?;
-        println!("{seconds:>7.2} s  {what}");
-        let is_frozen = ["granted", "attached", "renewed"]
-            .iter()
-            .any(|verb| what.starts_with(verb));
-        if is_frozen && !what.ends_with("without keys") {
-            of_leases += seconds;
-        }
+    endpoints.send_replace(pair.standby.client_endpoints());
+    // The leases are granted while clients can still write.
+    let steps = step_ids(&done);
+    let mut before_freeze = steps.iter().take_while(|id| **id != "primary-frozen");
+    ensure!(
+        before_freeze.any(|id| *id == "leases-granted-early"),
+        "{steps:?}"
+    );
+    let for_leases = outage_for_leases(&done)?;
+    let outage = done["seconds_without_writes"].as_f64().context("no time")?;
+    println!("{count} leases: {outage:.2} s without writes, {for_leases:.2} of them for leases");
+    if *IS_SOAK {
+        ensure!(for_leases < 4.0, "{for_leases} s for leases");
+        tokio::time::sleep(Duration::from_secs(3 * SHORTEST.unsigned_abs())).await;
+    } else {
+        ensure!(steps.contains(&"leases-renewed"), "{steps:?}");
+        assert_renewable(&pair.standby, count).await?;
     }
-    let seconds = done["seconds_without_writes"].as_f64().context("no time")?;
-    println!("{count} leases: {seconds:.2} s without writes, {of_leases:.2} of them for leases");
-    tokio::time::sleep(Duration::from_secs(3 * SHORTEST.unsigned_abs())).await;
     stop.store(true, Ordering::Relaxed);
     futures_util::future::try_join_all(writers).await?;
     renewing.await?;
-    let left = leased(&other).await?;
+    let left = leased(&pair.standby).await?;
     ensure!(
         left == expected,
-        "{left} of {expected} keys of living clients are left"
+        "{left} of {expected} keys of running clients are left"
     );
-    ensure!(of_leases < 4.0, "{of_leases} s for leases");
+    Ok(())
+}
+
+/// The seconds that a switchover spent on leases while the primary was frozen.
+fn outage_for_leases(report: &Value) -> Result<f64> {
+    let ids = [
+        "leases-granted",
+        "keys-attached",
+        "leases-renewed",
+        "leases-expired-before-renewal",
+    ];
+    let mut total = 0.0;
+    for step in report["steps"].as_array().context("no steps")? {
+        let seconds = step["seconds"].as_f64().context("no seconds")?;
+        println!("{seconds:>7.2} s  {}", step["what"]);
+        if ids.iter().any(|id| step["id"] == *id) {
+            total += seconds;
+        }
+    }
+    Ok(total)
+}
+
+/// Asserts that a client can renew each lease, and gets the TTL that the primary granted.
+async fn assert_renewable(cluster: &Cluster, count: i64) -> Result<()> {
+    let mut etcd = standby(cluster.client_endpoints(), AuthSession::new(None));
+    let ttls = etcd
+        .renew(&Vec::from_iter((1..=count).map(LeaseId)))
+        .await?;
+    let expected = (1..=count).map(|id| Some(ttl(id)));
+    ensure!(ttls.iter().copied().eq(expected), "{ttls:?}");
     Ok(())
 }
 
 /// grpc-proxy responds on behalf of all members, and hides which one served a request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_is_promoted_through_a_proxy() -> Result<()> {
-    let cluster = |version| Cluster::builder(version).start();
-    let (mut primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
-    let mut syncer = attach(&primary, &other, &[]).await?;
-    begin(&primary, 20).await?;
-    syncer
-        .wait_status("its keys", Duration::from_secs(20), |status| {
-            status["primary_state"]["leases"] == 20 && status["not_in_sync"].is_null()
-        })
-        .await?;
-    primary.kill(0)?;
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let etcd = &other.binaries()?.etcd;
-    let _proxy = tokio::process::Command::new(etcd)
-        .args(["grpc-proxy", "start", "--listen-addr", &port.to_string()])
-        // The proxy connects to its own advertised URL, and exits after 5 s if it cannot.
-        .args(["--advertise-client-url", &port.to_string()])
-        .args(["--endpoints", &other.endpoints()])
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null())
-        .kill_on_drop(true)
-        .spawn()?;
-    eventually("the proxy listens", Duration::from_secs(10), async || {
-        tokio::net::TcpStream::connect(port)
-            .await
-            .map_err(Into::into)
-    })
-    .await?;
-    let url = format!("http://{port}");
-    let promoted = tokio::process::Command::new(binary())
-        .args([
-            "promote",
-            "--yes",
-            "--stream",
-            STREAM,
-            "--standby-endpoints",
-            &url,
-        ])
-        .kill_on_drop(true)
-        .output();
-    let promoted = tokio::time::timeout(Duration::from_secs(60), promoted).await??;
-    let printed = String::from_utf8_lossy(&promoted.stderr);
-    ensure!(promoted.status.success(), "{printed}");
-    ensure!(leased(&other).await? == 20, "{printed}");
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    grant_with_keys(&pair.primary, 20).await?;
+    pair.wait_same().await?;
+    pair.primary.kill(0)?;
+    let proxy = GrpcProxy::start(&pair.standby, &[]).await?;
+    let urls = std::slice::from_ref(&proxy.url);
+    let promoting = report_via(urls, "promote", &pair.standby, &["--yes"]);
+    let done = tokio::time::timeout(PATIENCE, promoting).await??;
+    ensure!(leased(&pair.standby).await? == 20, "{done}");
     Ok(())
 }

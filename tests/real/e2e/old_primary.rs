@@ -8,91 +8,64 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, attach_within, binary, command, eventually, on,
-    primary_args, report, run_until_step, wait_in_sync, wait_phase, wait_same_keys_and_values,
+    Cluster, Login, PATIENCE, Pair, Source, Version, as_strs, binary, command, eventually, on,
+    primary_args, report, run_until_step, wait_phase, wait_same_keys_and_values,
 };
 
-const SOON: Duration = Duration::from_secs(30);
 const STAY: &str = "--after-promotion=stay";
 
-/// Two clusters with TLS and auth, and an instance that is in sync.
-pub(super) struct Pair {
-    pub(super) primary: Cluster,
-    pub(super) standby: Cluster,
-    pub(super) syncer: Syncer,
-    /// The options with which a command connects to the primary.
-    pub(super) primary_args: Vec<String>,
+/// Starts two clusters with TLS and auth, and an instance that is in sync. The standby requires a
+/// certificate and a password.
+pub(super) async fn secured_pair(version: Version, source: Source, args: &[&str]) -> Result<Pair> {
+    let secured = |login| Cluster::builder(version).secured(login);
+    let pair = Pair::builder(secured(Login::Certificates), secured(Login::Both));
+    let pair = pair.source(source).with_primary_endpoints().args(args);
+    let mut pair = Box::pin(pair.start()).await?;
+    pair.primary.client().await?.put("before", "", None).await?;
+    pair.wait_in_sync().await?;
+    Ok(pair)
 }
 
-impl Pair {
-    pub(super) async fn start(version: Version, source: Source, args: &[&str]) -> Result<Self> {
-        let cluster = |login| Cluster::builder(version).secured(login).start();
-        let (primary, standby) =
-            tokio::try_join!(cluster(Login::Certificates), cluster(Login::Both))?;
-        let primary_args = primary_args(&primary)?;
-        let builder = Syncer::builder(&primary, &standby)?.source(source);
-        let builder = builder.args(&primary_args).args(args.iter().copied());
-        let (mut syncer, _) = Box::pin(attach_within(&primary, builder, SOON)).await?;
-        primary.client().await?.put("before", "", None).await?;
-        wait_in_sync(&mut syncer, &primary).await?;
-        Ok(Self {
-            primary,
-            standby,
-            syncer,
-            primary_args,
-        })
-    }
-
-    pub(super) fn args<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
-        let primary = self.primary_args.iter().map(String::as_str);
-        primary
-            .chain(["--yes"])
-            .chain(more.iter().copied())
-            .collect()
-    }
-
-    pub(super) async fn run(&self, subcommand: &str, more: &[&str]) -> Result<Value> {
-        report(subcommand, &self.standby, &self.args(more)).await
-    }
-
-    async fn wait_guard(&mut self, state: &str, freezes: u64) -> Result<Value> {
-        let what = format!("the old primary is {state}, after {freezes} freezes");
-        let waiting = self.syncer.wait_status(&what, SOON, |status| {
-            let promotion = &status["promotion"];
-            promotion["old_primary"] == state && promotion["freezes"] == freezes
-        });
-        waiting.await
-    }
-
-    async fn assert_frozen(&self) -> Result<()> {
-        let mut old = self.primary.client().await?;
-        ensure!(old.put("late", "", None).await.is_err(), "it accepts puts");
-        let deleted = old.delete("before", None).await;
-        ensure!(deleted.is_err(), "it accepts deletes");
-        Ok(())
-    }
-
-    /// Runs `switch --back`, with the roles of the two clusters swapped.
-    async fn switch_back(&self) -> Result<()> {
-        let directory = tempfile::tempdir()?;
-        let directory = format!("--dir={}", directory.path().display());
-        let new = primary_args(&self.standby)?;
-        let mut args = vec!["--back", "--yes", &directory];
-        args.extend(new.iter().map(String::as_str));
-        // The promotion has removed the user in etcd-syncer's certificate, so connect as root.
-        let root = self.standby.security().expect("secured").issue("root")?;
-        let files = [("cert", root.cert), ("key", root.key)];
-        let files = files.map(|(name, file)| format!("--primary-{name}={}", file.display()));
-        args.retain(|it| !it.starts_with("--primary-cert") && !it.starts_with("--primary-key"));
-        args.extend(files.iter().map(String::as_str));
-        let dry_run = [&args[..], &["--dry-run"]].concat();
-        let previewed = command("switch", &self.primary, &dry_run).await?;
-        ensure!(previewed.status.success(), "{previewed:?}");
-        report("switch", &self.primary, &args).await.map(drop)
-    }
+async fn wait_guard(pair: &mut Pair, state: &str, freezes: u64) -> Result<Value> {
+    let what = format!("the old primary is {state}, after {freezes} freezes");
+    let waiting = pair.syncer.wait_status(&what, PATIENCE, |status| {
+        let promotion = &status["promotion"];
+        promotion["old_primary"] == state && promotion["freezes"] == freezes
+    });
+    waiting.await
 }
 
-async fn clear_alarms(client: &Client, kinds: &[AlarmType]) -> Result<()> {
+async fn assert_frozen(pair: &Pair) -> Result<()> {
+    let mut old = pair.primary.client().await?;
+    ensure!(
+        old.put("late", "", None).await.is_err(),
+        "the old primary accepts puts"
+    );
+    let deleted = old.delete("before", None).await;
+    ensure!(deleted.is_err(), "the old primary accepts deletes");
+    Ok(())
+}
+
+/// Runs `switch --back`, with the roles of the two clusters swapped.
+async fn switch_back(pair: &Pair) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let directory = format!("--dir={}", directory.path().display());
+    let new = primary_args(&pair.standby)?;
+    let mut args = vec!["--back", "--yes", &directory];
+    args.extend(new.iter().map(String::as_str));
+    // The promotion has removed the user in etcd-syncer's certificate, so connect as root.
+    let root = pair.standby.security().expect("secured").issue("root")?;
+    let files = [("cert", root.cert), ("key", root.key)];
+    let files = files.map(|(name, file)| format!("--primary-{name}={}", file.display()));
+    args.retain(|it| !it.starts_with("--primary-cert") && !it.starts_with("--primary-key"));
+    args.extend(files.iter().map(String::as_str));
+    let dry_run = [&args[..], &["--dry-run"]].concat();
+    let previewed = command("switch", &pair.primary, &dry_run).await?;
+    ensure!(previewed.status.success(), "{previewed:?}");
+    report("switch", &pair.primary, &args).await.map(drop)
+}
+
+pub(super) async fn clear_alarms(client: &Client, kinds: &[AlarmType]) -> Result<()> {
     let mut maintenance = client.maintenance_client();
     let raised = maintenance.alarm(AlarmAction::Get, AlarmType::None, None);
     let raised = raised.await?;
@@ -113,10 +86,18 @@ async fn has_key(client: &mut Client, key: &str) -> Result<bool> {
     Ok(client.get(key, None).await?.count() == 1)
 }
 
+async fn wait_deleted(client: &mut Client, key: &str) -> Result<()> {
+    eventually(&format!("{key} is deleted"), PATIENCE, async || {
+        ensure!(!has_key(client, key).await?);
+        Ok(())
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Result<()> {
     on(&[Version::V3_6], async |version| {
-        let mut pair = Pair::start(version, Source::Raft, &[]).await?;
+        let mut pair = secured_pair(version, Source::Raft, &[]).await?;
         let mut old = pair.primary.client().await?;
         let mut leases = Vec::new();
         for key in ["held", "abandoned"] {
@@ -131,10 +112,13 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         });
-        pair.run("switch", &[]).await?;
+        pair.run_move("switch", &[]).await?;
         let opened = Instant::now();
         let is_listed = |status: &Value| status["promotion"]["leases_left_behind"] == 1;
-        let status = pair.syncer.wait_status("a lease", SOON, is_listed).await?;
+        let status = pair
+            .syncer
+            .wait_status("a lease", PATIENCE, is_listed)
+            .await?;
         let listed = &status["promotion"]["leases"][0];
         ensure!(listed["id"] == format!("{:x}", leases[0]), "{status}");
         ensure!(listed["keys"] == serde_json::json!(["held"]), "{status}");
@@ -146,19 +130,16 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
             shown.contains(&format!("lease {:x}: held", leases[0])),
             "{shown}"
         );
+        // Outlast the TTL, so that only renewals can have kept a lease alive.
         tokio::time::sleep_until((opened + Duration::from_secs(15)).into()).await;
         let mut new = pair.standby.client().await?;
+        wait_deleted(&mut new, "abandoned").await?;
         ensure!(has_key(&mut new, "held").await?, "{}", pair.syncer.log()?);
-        ensure!(!has_key(&mut new, "abandoned").await?);
 
         renewing.abort();
         pair.primary.kill(0)?;
-        ensure!(pair.syncer.wait_exit(SOON).await? == Some(18));
-        eventually("the lock is free", SOON, async || {
-            ensure!(!has_key(&mut new, "held").await?);
-            Ok(())
-        })
-        .await?;
+        ensure!(pair.syncer.wait_exit(PATIENCE).await? == Some(18));
+        wait_deleted(&mut new, "held").await?;
         let log = pair.syncer.log()?;
         ensure!(
             !log.contains("ERROR") && !log.contains("stop this"),
@@ -172,40 +153,41 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result<()> {
     on(&[Version::V3_5], async |version| {
-        let mut pair = Pair::start(version, Source::Watch, &[STAY]).await?;
-        pair.run("switch", &[]).await?;
-        pair.wait_guard("frozen", 0).await?;
+        let mut pair = secured_pair(version, Source::Watch, &[STAY]).await?;
+        pair.run_move("switch", &[]).await?;
+        wait_guard(&mut pair, "frozen", 0).await?;
         let old = pair.primary.client().await?;
         let both = [AlarmType::Nospace, AlarmType::Corrupt];
         let enough = if version <= Version::V3_5 { 1 } else { 2 };
         clear_alarms(&old, &both[..enough]).await?;
-        pair.wait_guard("frozen", 1).await?;
-        pair.assert_frozen().await?;
+        wait_guard(&mut pair, "frozen", 1).await?;
+        assert_frozen(&pair).await?;
 
         // A restarted instance resumes guarding, even though the stream's former user is gone.
         pair.syncer.kill()?;
         clear_alarms(&old, &both).await?;
-        let repeated = command("switch", &pair.standby, &pair.args(&[])).await?;
+        let repeated = pair.try_move("switch", &[]).await?;
         let printed = String::from_utf8(repeated.stderr)?;
         ensure!(
             !repeated.status.success() && printed.contains("SPLIT BRAIN"),
             "{printed}"
         );
         pair.syncer.respawn()?;
-        let status = pair.wait_guard("frozen", 1).await?;
-        pair.assert_frozen().await?;
+        let status = wait_guard(&mut pair, "frozen", 1).await?;
+        assert_frozen(&pair).await?;
         ensure!(status["phase"] == "promoted", "{status}");
         ensure!(pair.syncer.get("/readyz").await?.status == 200);
         ensure!(pair.syncer.get("/insync").await?.status == 503);
 
-        pair.switch_back().await?;
-        pair.wait_guard("released", 1).await?;
+        switch_back(&pair).await?;
+        wait_guard(&mut pair, "released", 1).await?;
         // Repeating the promotion does not freeze the new standby.
-        pair.run("promote", &["--fence-primary"]).await?;
+        pair.run_move("promote", &["--fence-primary"]).await?;
+        // Allow several polls of the guard, which must do nothing.
         tokio::time::sleep(Duration::from_secs(1)).await;
         pair.primary.client().await?.put("x", "", None).await?;
         pair.syncer.terminate()?;
-        ensure!(pair.syncer.wait_exit(SOON).await? == Some(0));
+        ensure!(pair.syncer.wait_exit(PATIENCE).await? == Some(0));
         Ok(())
     })
     .await
@@ -214,21 +196,21 @@ async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_primary_that_returns_is_reported_and_frozen_only_on_request() -> Result<()> {
     on(&[Version::V3_7], async |version| {
-        let mut pair = Pair::start(version, Source::Raft, &[STAY]).await?;
+        let mut pair = secured_pair(version, Source::Raft, &[STAY]).await?;
         pair.primary.kill(0)?;
-        let promoted = pair.run("promote", &[]).await?;
+        let promoted = pair.run_move("promote", &[]).await?;
         ensure!(promoted["is_primary_checked"] == false, "{promoted}");
-        pair.wait_guard("unreachable", 0).await?;
+        wait_guard(&mut pair, "unreachable", 0).await?;
         pair.primary.restart(0).await?;
-        pair.wait_guard("writable", 0).await?;
+        wait_guard(&mut pair, "writable", 0).await?;
         ensure!(pair.syncer.metric("etcd_syncer_split_brain").await? == 1.0);
         pair.primary.client().await?.put("x", "", None).await?;
 
         pair.primary.kill(0)?;
-        pair.run("promote", &["--fence-primary"]).await?;
+        pair.run_move("promote", &["--fence-primary"]).await?;
         pair.primary.spawn(0)?;
-        pair.wait_guard("frozen", 1).await?;
-        pair.assert_frozen().await?;
+        wait_guard(&mut pair, "frozen", 1).await?;
+        assert_frozen(&pair).await?;
         ensure!(pair.syncer.metric("etcd_syncer_split_brain").await? == 0.0);
         pair.standby.client().await?.put("x", "", None).await?;
         Ok(())
@@ -239,13 +221,13 @@ async fn a_lost_primary_that_returns_is_reported_and_frozen_only_on_request() ->
 /// After the move, the old primary's DNS name or load balancer may point to the new primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_guard_never_freezes_another_cluster() -> Result<()> {
-    let mut pair = Pair::start(Version::V3_6, Source::Raft, &[STAY]).await?;
-    pair.run("switch", &[]).await?;
+    let mut pair = secured_pair(Version::V3_6, Source::Raft, &[STAY]).await?;
+    pair.run_move("switch", &[]).await?;
     let other = Cluster::builder(Version::V3_6).start().await?;
     other.client().await?.put("a", "", None).await?;
     let endpoints = format!("--primary-endpoints={}", other.endpoints());
     pair.syncer.respawn_with([STAY, &endpoints])?;
-    let status = pair.wait_guard("unreachable", 0).await?;
+    let status = wait_guard(&mut pair, "unreachable", 0).await?;
     let detail = status["promotion"]["detail"].as_str().unwrap_or_default();
     ensure!(detail.contains("another cluster"), "{status}");
     other.client().await?.put("b", "", None).await?;
@@ -254,23 +236,23 @@ async fn the_guard_never_freezes_another_cluster() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn run_outlives_the_promotion_and_resumes_after_an_abort() -> Result<()> {
-    let mut pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
-    let args = pair.args(&[]);
-    drop(run_until_step("switch", &pair.standby, &args, "fenced").await?);
+    let mut pair = secured_pair(Version::V3_6, Source::Raft, &[]).await?;
+    let args = pair.move_args(&[])?;
+    drop(run_until_step("switch", &pair.standby, &as_strs(&args), "standby-fenced").await?);
     wait_phase(&mut pair.syncer, "promoting").await?;
-    let aborted = command("switch", &pair.standby, &pair.args(&["--abort"])).await?;
+    let aborted = pair.try_move("switch", &["--abort"]).await?;
     ensure!(aborted.status.success(), "{aborted:?}");
     pair.primary.client().await?.put("after", "", None).await?;
-    wait_in_sync(&mut pair.syncer, &pair.primary).await?;
-    wait_same_keys_and_values(&pair.primary, &pair.standby, SOON).await?;
+    pair.wait_in_sync().await?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
 
     // `run` must outlive the hook: in a container, the command and its hook would be killed when
     // `run` exits.
     pair.primary.kill(0)?;
     let pid = pair.syncer.pid();
     let hook = format!("--on-open=sleep 6; grep -q 'State:.[RSD]' /proc/{pid}/status");
-    let promoted = pair.run("promote", &[&hook]).await;
+    let promoted = pair.run_move("promote", &[&hook]).await;
     promoted.with_context(|| pair.syncer.log().unwrap_or_default())?;
-    ensure!(pair.syncer.wait_exit(SOON).await? == Some(18));
+    ensure!(pair.syncer.wait_exit(PATIENCE).await? == Some(18));
     Ok(())
 }

@@ -1,7 +1,5 @@
 //! Tests failover with `promote` after the primary is lost, and its rehearsal with `drill`.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use etcd_client::{
     Client, ConnectOptions, LeaseGrantOptions, LeaseTimeToLiveOptions, Permission, PutOptions,
@@ -9,11 +7,10 @@ use etcd_client::{
 };
 
 use crate::harness::{
-    Cluster, Keys, Login, META_PREFIX, PASSWORD, Version, attach, command, read_keys, report,
-    wait_same_keys_and_values,
+    Cluster, ClusterBuilder, Keys, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, Version, command,
+    read_keys, report, wait_same_keys_and_values,
 };
 
-const SOON: Duration = Duration::from_secs(30);
 const LEASE: i64 = 77;
 const LEASE_TTL: i64 = 300;
 
@@ -34,7 +31,7 @@ pub(super) async fn write_client_data(client: &Client) -> Result<i64> {
     Ok(put.header().context("a header")?.revision())
 }
 
-/// Asserts that the lease, keys and user from `write_client_data` are usable on the promoted standby.
+/// Asserts that the lease, keys and user from `write_client_data` work on the promoted standby.
 pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
     let mut client = standby.client().await?;
     let options = LeaseTimeToLiveOptions::new().with_keys();
@@ -47,90 +44,101 @@ pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
     // A watch that resumes from the primary's last revision must be cancelled as compacted.
     let options = WatchOptions::new().with_start_revision(seen + 1);
     let mut watch = client.watch("last", Some(options)).await?;
-    let told = loop {
-        let response = tokio::time::timeout(SOON, watch.message()).await??;
-        let response = response.context("an answer")?;
+    let cancelled = loop {
+        let response = tokio::time::timeout(PATIENCE, watch.message()).await??;
+        let response = response.context("the watch has ended")?;
         if !response.created() {
             break response;
         }
     };
     ensure!(
-        told.canceled() && told.compact_revision() > seen,
-        "{told:?}"
+        cancelled.canceled() && cancelled.compact_revision() > seen,
+        "{cancelled:?}"
     );
 
-    let security = standby.security().context("it is secured")?;
+    let security = standby.security().context("the cluster is not secured")?;
     let options = ConnectOptions::new()
         .with_tls(security.access(true)?.tls)
         .with_user("alice", PASSWORD);
     let mut alice = Client::connect(standby.client_endpoints(), Some(options)).await?;
     let read = alice.get("held", None).await?;
     ensure!(read.kvs()[0].value() == b"by a client", "{read:?}");
-    ensure!(alice.put("held", "", None).await.is_err(), "alice writes");
+    ensure!(
+        alice.put("held", "", None).await.is_err(),
+        "a reader can write"
+    );
     Ok(())
+}
+
+async fn drill(standby: &Cluster) -> Result<serde_json::Value> {
+    let directory = standby.binaries()?.etcd.parent().context("no directory")?;
+    let directory = format!("--etcd-dir={}", directory.display());
+    report("drill", standby, &[&directory]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
-    let cluster = |version, members| {
-        let builder = Cluster::builder(version).members(members);
-        builder.secured(Login::Passwords).start()
-    };
-    let clusters = tokio::try_join!(cluster(Version::V3_5, 3), cluster(Version::V3_6, 1));
-    let (mut primary, standby) = clusters?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let secured = |version| Cluster::builder(version).secured(Login::Passwords);
+    let pair = Pair::start(secured(Version::V3_5).members(3), secured(Version::V3_6));
+    let Pair {
+        mut syncer,
+        mut primary,
+        standby,
+    } = pair.await?;
     // Use one member: with auth, another member may lag behind a change and reject the request.
     let seen = write_client_data(&primary.client_of(0).await?).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
 
     // A drill must report the same result, without modifying the standby.
-    let programs = standby.binaries()?.etcd.parent().context("a folder")?;
-    let programs = programs.to_str().context("a path")?;
-    let theirs = async || -> Result<Keys> {
+    let client_keys = async || -> Result<Keys> {
         let (_, mut keys) = read_keys(&standby.client().await?).await?;
         keys.retain(|key, _| !key.starts_with(META_PREFIX));
         Ok(keys)
     };
-    let before = theirs().await?;
-    let drilled = report("drill", &standby, &["--etcd-dir", programs]).await?;
+    let before = client_keys().await?;
+    let drilled = drill(&standby).await?;
     ensure!(drilled["revision"].as_i64() == Some(seen), "{drilled}");
     ensure!(drilled["leases"]["keys"] == 1, "{drilled}");
-    ensure!(theirs().await? == before, "it changed");
+    ensure!(
+        client_keys().await? == before,
+        "the drill modified the standby"
+    );
 
     let urls = primary.endpoints();
-    let ca = primary.security().context("it is secured")?.ca_file();
-    let asked = [
+    let ca = primary
+        .security()
+        .context("the cluster is not secured")?
+        .ca_file();
+    let args = [
         "--yes",
         "--primary-endpoints",
         &urls,
         "--primary-cacert",
         &ca,
     ];
-    let refused = command("promote", &standby, &asked).await?;
+    let refused = command("promote", &standby, &args).await?;
     let printed = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success(), "{refused:?}");
     ensure!(printed.contains("the primary accepts writes"), "{printed}");
 
-    for member in 0..primary.size() {
-        primary.kill(member)?;
-    }
-    let unasked = command("promote", &standby, &[]).await?;
-    let printed = String::from_utf8_lossy(&unasked.stderr);
+    primary.kill_all()?;
+    let unconfirmed = command("promote", &standby, &[]).await?;
+    let printed = String::from_utf8_lossy(&unconfirmed.stderr);
     ensure!(
-        !unasked.status.success() && printed.contains("--yes"),
+        !unconfirmed.status.success() && printed.contains("--yes"),
         "{printed}"
     );
 
     // Of two concurrent promotions, one succeeds and the other reports the conflict.
     let (one, other) = tokio::join!(
-        report("promote", &standby, &asked),
-        report("promote", &standby, &asked)
+        report("promote", &standby, &args),
+        report("promote", &standby, &args)
     );
-    for told in [&one, &other]
+    for error in [&one, &other]
         .into_iter()
         .filter_map(|done| done.as_ref().err())
     {
-        let printed = format!("{told:#}");
+        let printed = format!("{error:#}");
         ensure!(printed.contains("another command"), "{printed}");
     }
     // If one command started much later, it finds the promotion complete and reports fewer steps.
@@ -150,7 +158,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     check_clients(&standby, seen).await?;
 
     // The instance stops writing, as its user was removed, and logs the reason.
-    let code = syncer.wait_exit(SOON).await?;
+    let code = syncer.wait_exit(PATIENCE).await?;
     let log = syncer.log()?;
     ensure!(
         code == Some(18) && log.contains("was promoted"),
@@ -169,12 +177,14 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
 /// The first endpoint that the commands get belongs to a member that is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_with_a_member_down_is_promoted() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).start();
-    let standby = Cluster::builder(Version::V3_6).members(3);
-    let (mut primary, mut standby) = tokio::try_join!(primary, standby.start())?;
-    let _syncer = attach(&primary, &standby, &[]).await?;
+    let pair = Pair::start(Version::V3_6, Cluster::builder(Version::V3_6).members(3));
+    let Pair {
+        syncer: _syncer,
+        mut primary,
+        mut standby,
+    } = pair.await?;
     primary.client().await?.put("a", "1", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     standby.kill(0)?;
     standby.leader().await?;
 
@@ -190,25 +200,22 @@ async fn standby_with_a_member_down_is_promoted() -> Result<()> {
     Ok(())
 }
 
-/// Covers a standby on which only the promotion enables auth, so that etcd-syncer has no login
-/// there, and a standby that authenticates etcd-syncer by certificate.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn drill_needs_no_password() -> Result<()> {
-    for login in [None, Some(Login::Certificates)] {
-        let builder = || Cluster::builder(Version::V3_6);
-        let primary = builder().secured(Login::Passwords).start();
-        let standby = match login {
-            Some(login) => builder().secured(login).start(),
-            None => builder().start(),
-        };
-        let (primary, standby) = tokio::try_join!(primary, standby)?;
-        let _syncer = attach(&primary, &standby, &[]).await?;
-        primary.client().await?.put("a", "1", None).await?;
-        wait_same_keys_and_values(&primary, &standby, SOON).await?;
-        let programs = standby.binaries()?.etcd.parent().context("a folder")?;
-        let programs = programs.to_str().context("a path")?;
-        let drilled = report("drill", &standby, &["--etcd-dir", programs]).await?;
-        ensure!(drilled["is_open_to_anybody"] == false, "{drilled}");
-    }
+async fn assert_drill_enables_auth(standby: ClusterBuilder) -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let pair = Pair::start(primary, standby).await?;
+    pair.wait_same().await?;
+    let drilled = drill(&pair.standby).await?;
+    ensure!(drilled["is_open_to_anybody"] == false, "{drilled}");
     Ok(())
+}
+
+/// Only the promotion enables auth on this standby, so etcd-syncer has no login there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drill_needs_no_password_without_auth() -> Result<()> {
+    assert_drill_enables_auth(Cluster::builder(Version::V3_6)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drill_needs_no_password_with_a_certificate() -> Result<()> {
+    assert_drill_enables_auth(Cluster::builder(Version::V3_6).secured(Login::Certificates)).await
 }

@@ -1,21 +1,19 @@
 //! Tests the safety checks of a promotion, and the signals that move clients once the standby
 //! accepts writes: the open key and the `--on-open` hook.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Permission, UserAddOptions};
 use etcd_syncer::etcd::ids::ClusterId;
 use etcd_syncer::pipeline::{freeze, reserved};
+use etcd_syncer::replica::Signal;
 use serde_json::Value;
 
-use super::old_primary::Pair;
+use super::mvcc_history::wait_signal;
+use super::old_primary::secured_pair;
 use crate::harness::{
-    Cluster, Login, PASSWORD, STREAM, SYNCER, Source, Syncer, Version, attach, command, eventually,
-    free_port, primary_args, report, run_quoted_commands, run_until_step, wait_in_sync,
+    Cluster, Login, PASSWORD, PATIENCE, Pair, STREAM, SYNCER, Source, Syncer, Version, as_strs,
+    clusters, command, free_port, report, run_quoted_commands, run_until_step, wait_in_sync,
 };
-
-const SOON: Duration = Duration::from_secs(30);
 
 async fn open_key(cluster: &Cluster) -> Result<Option<String>> {
     let mut client = cluster.client().await?;
@@ -27,7 +25,8 @@ async fn open_key(cluster: &Cluster) -> Result<Option<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> Result<()> {
     let refuses = async |source| {
-        let mut pair = Pair::start(Version::V3_6, source, &[]).await?;
+        let mut pair = secured_pair(Version::V3_6, source, &[]).await?;
+        wait_signal(&pair.standby, Signal::LeaderContact).await?;
         let outdated = format!("--primary-endpoints=http://127.0.0.1:{}", free_port()?);
         for args in [&["--dry-run"][..], &["--yes", &outdated]] {
             let refused = command("promote", &pair.standby, args).await?;
@@ -60,38 +59,39 @@ async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forced_promotion_can_freeze_a_healthy_primary() -> Result<()> {
-    let mut pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
+    let mut pair = secured_pair(Version::V3_6, Source::Raft, &[]).await?;
     pair.syncer.kill()?;
     let mut client = pair.primary.client().await?;
     client.user_revoke_role(SYNCER, "root").await?;
-    let dry_run = pair.args(&["--force", "--fence-primary", "--dry-run"]);
-    let refused = command("promote", &pair.standby, &dry_run).await?;
+    let dry_run = ["--force", "--fence-primary", "--dry-run"];
+    let refused = pair.try_move("promote", &dry_run).await?;
     let printed = String::from_utf8(refused.stderr)?;
     ensure!(printed.contains("--fence-primary needs"), "{printed}");
     client.user_grant_role(SYNCER, "root").await?;
-    pair.run("promote", &["--force", "--fence-primary"]).await?;
+    pair.run_move("promote", &["--force", "--fence-primary"])
+        .await?;
     let written = pair.primary.client().await?.put("a", "", None).await;
     ensure!(written.is_err(), "both clusters accept writes");
     Ok(())
 }
 
-/// The standby requires a certificate and a password, as in every test that uses [`Pair`].
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
-    let pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
-    let unparsable = pair.args(&["--dry-run", "--on-open=echo 'a"]);
-    let refused = command("switch", &pair.standby, &unparsable).await?;
+    let pair = secured_pair(Version::V3_6, Source::Raft, &[]).await?;
+    let unparsable = ["--dry-run", "--on-open=echo 'a"];
+    let refused = pair.try_move("switch", &unparsable).await?;
     ensure!(refused.status.code() == Some(64), "{refused:?}");
 
-    let failing = pair.args(&["--json", "--on-open=echo no route >&2; exit 7"]);
-    let failed = command("switch", &pair.standby, &failing).await?;
+    let started = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+    let failing = ["--json", "--on-open=echo no route >&2; exit 7"];
+    let failed = pair.try_move("switch", &failing).await?;
     ensure!(failed.status.code() == Some(1), "{failed:?}");
     let failed: Value = serde_json::from_slice(&failed.stdout)?;
     ensure!(failed["on_open"]["exit_code"] == 7, "{failed}");
     ensure!(failed["on_open"]["output"] == "no route\n", "{failed}");
     let opened: u64 = open_key(&pair.standby).await?.unwrap_or_default().parse()?;
     let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
-    ensure!((now - 60..=now).contains(&opened), "{opened}");
+    ensure!((started..=now).contains(&opened), "{opened}");
 
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("etcd-syncer.yaml");
@@ -100,7 +100,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
         "on-open: env | grep ^ON_OPEN_ | sort\non-open-timeout: 1m\n",
     )?;
     let config = format!("--config={}", file.display());
-    let repeated = pair.run("switch", &[&config]).await?;
+    let repeated = pair.run_move("switch", &[&config]).await?;
     let expected = format!(
         "ON_OPEN_KIND=switchover\nON_OPEN_PRIMARY_CLUSTER_ID={:x}\nON_OPEN_PRIMARY_ENDPOINTS={}\n\
          ON_OPEN_REVISION={}\nON_OPEN_STANDBY_CLUSTER_ID={:x}\nON_OPEN_STANDBY_ENDPOINTS={}\n\
@@ -119,7 +119,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let mut new = pair.standby.client().await?;
     new.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(frozen))
         .await?;
-    let stale = command("switch", &pair.standby, &pair.args(&[&config])).await?;
+    let stale = pair.try_move("switch", &[&config]).await?;
     let printed = String::from_utf8(stale.stderr)?;
     ensure!(
         printed.contains("DO NOT CLEAR") && stale.stdout.is_empty(),
@@ -130,20 +130,18 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).start();
-    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    wait_in_sync(&mut syncer, &primary).await?;
-    let urls = primary_args(&primary)?.concat();
-    drop(run_until_step("switch", &standby, &["--yes", &urls], "fenced").await?);
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.wait_in_sync().await?;
+    let args = pair.move_args(&[])?;
+    drop(run_until_step("switch", &pair.standby, &as_strs(&args), "standby-fenced").await?);
     let damaged = reserved::checkpoint_key(STREAM);
-    standby.client().await?.put(damaged, "x", None).await?;
-    let refused = command("switch", &standby, &["--abort", &urls]).await?;
+    pair.standby.client().await?.put(damaged, "x", None).await?;
+    let refused = pair.try_move("switch", &["--abort"]).await?;
     ensure!(!refused.status.success(), "{refused:?}");
     let printed = String::from_utf8(refused.stderr)?;
     let (_, remedy) = printed.split_once("NEVER OPEN").unwrap_or_default();
     run_quoted_commands(remedy).await?;
-    primary.client().await?.put("a", "", None).await?;
+    pair.primary.client().await?.put("a", "", None).await?;
     Ok(())
 }
 
@@ -154,7 +152,7 @@ async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Resu
     let primary = primary.extra_args(["--bcrypt-cost=4"]);
     let standby = Cluster::builder(Version::V3_6);
     let standby = standby.secured(Login::Passwords);
-    let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
+    let (primary, standby) = clusters(primary, standby).await?;
     let mut client = primary.client().await?;
     client.user_add("early", PASSWORD, None).await?;
     client.user_add("root", PASSWORD, None).await?;
@@ -169,29 +167,24 @@ async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Resu
     client.auth_enable().await?;
     let mut syncer = builder.spawn()?;
     let in_sync = |status: &Value| status["not_in_sync"].is_null();
-    syncer.wait_status("in sync", SOON, in_sync).await?;
-    let log = syncer.log()?;
-    ensure!(!log.contains("disabled auth"), "{log}");
+    syncer.wait_status("in sync", PATIENCE, in_sync).await?;
+    ensure!(!syncer.has_logged("auth-disabled")?, "{}", syncer.log()?);
     let users = standby.client().await?.user_list().await?;
     ensure!(users.users() == ["early", SYNCER, "root"], "{users:?}");
 
     let root = format!("--user=root:{PASSWORD}");
     primary.etcdctl(&[&root, "auth", "disable"]).await?;
-    eventually("auth is disabled", SOON, async || {
-        ensure!(syncer.log()?.contains("disabled auth"));
-        Ok(())
-    })
-    .await
+    syncer.wait_logged("auth-disabled").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> Result<()> {
-    let cluster = || {
-        let cluster = Cluster::builder(Version::V3_6);
-        cluster.secured(Login::Certificates).start()
-    };
-    let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let secured = || Cluster::builder(Version::V3_6).secured(Login::Certificates);
+    let Pair {
+        mut syncer,
+        mut primary,
+        standby,
+    } = Pair::start(secured(), secured()).await?;
     let mut client = primary.client().await?;
     let caveats = async |primary: &Cluster, syncer: &mut Syncer| {
         primary.client().await?.put("marker", "", None).await?;
@@ -201,7 +194,7 @@ async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> R
     };
     ensure!(
         caveats(&primary, &mut syncer).await? == "[]",
-        "it is root on both"
+        "the user has role root on both clusters"
     );
     // From here on, the user in etcd-syncer's certificate for the standby is an application's user
     // on the primary.
@@ -227,28 +220,25 @@ async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> R
 /// etcd 3.4 accepts no password hashes, so root cannot log in to this standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
-    let cluster = |version| Cluster::builder(version).secured(Login::Both);
-    let (primary, standby) = tokio::try_join!(
-        cluster(Version::V3_6).start(),
-        cluster(Version::V3_4).start()
-    )?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    wait_in_sync(&mut syncer, &primary).await?;
-    syncer.kill()?;
-    let promoted = report("promote", &standby, &["--yes", "--force"]).await?;
+    let secured = |version| Cluster::builder(version).secured(Login::Both);
+    let mut pair = Pair::start(secured(Version::V3_6), secured(Version::V3_4)).await?;
+    pair.wait_in_sync().await?;
+    pair.syncer.kill()?;
+    let standby = &pair.standby;
+    let promoted = report("promote", standby, &["--yes", "--force"]).await?;
     ensure!(
         promoted["users_without_password"]
             .to_string()
             .contains("root"),
         "{promoted}"
     );
-    let refused = command("promote", &standby, &["--forget", "--dry-run"]).await?;
+    let refused = command("promote", standby, &["--forget", "--dry-run"]).await?;
     let printed = String::from_utf8(refused.stderr)?;
     ensure!(
         !refused.status.success() && printed.contains("user passwd"),
         "{printed}"
     );
-    let forced = command("promote", &standby, &["--forget", "--force", "--yes"]).await?;
+    let forced = command("promote", standby, &["--forget", "--force", "--yes"]).await?;
     ensure!(forced.status.success(), "{forced:?}");
     Ok(())
 }

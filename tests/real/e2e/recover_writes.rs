@@ -1,19 +1,16 @@
 //! Tests that a failover recovers unreplicated entries from a running instance, a surviving member
 //! or the members' data directories.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use etcd_syncer::etcd::ids::ClusterId;
 use etcd_syncer::pipeline::freeze;
 
 use crate::harness::{
-    Cluster, PASSWORD, STREAM, Version, attach, command, eventually, on, read_keys, report,
+    Cluster, PASSWORD, PATIENCE, Pair, STREAM, Version, command, eventually, on, read_keys, report,
     wait_same_keys_and_values,
 };
 
-const SOON: Duration = Duration::from_secs(30);
 const KEYS: usize = 200;
 
 async fn freeze(client: &Client, standby: &Cluster) -> Result<()> {
@@ -30,16 +27,18 @@ async fn freeze(client: &Client, standby: &Cluster) -> Result<()> {
 
 /// Returns a primary and its standby, after freezing the primary and then killing the instance.
 async fn frozen(version: Version) -> Result<(Cluster, Cluster)> {
-    let primary = Cluster::builder(version).members(3).start();
-    let standby = Cluster::builder(Version::V3_7).start();
-    let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let pair = Pair::start(Cluster::builder(version).members(3), Version::V3_7);
+    let Pair {
+        mut syncer,
+        primary,
+        standby,
+    } = pair.await?;
     let mut client = primary.client().await?;
     client.put("before", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     freeze(&client, &standby).await?;
     let is_frozen = |status: &serde_json::Value| status["is_frozen"] == true;
-    syncer.wait_status("a freeze", SOON, is_frozen).await?;
+    syncer.wait_status("a freeze", PATIENCE, is_frozen).await?;
     syncer.kill()?;
     Ok((primary, standby))
 }
@@ -68,16 +67,20 @@ async fn lost(version: Version) -> Result<(Cluster, Cluster, i64)> {
 /// Kills two of the three members.
 async fn lose_quorum(primary: &mut Cluster) -> Result<()> {
     // A follower learns the commit index only with the next heartbeat.
-    eventually("all members know it", SOON, async || {
-        let mut indexes = Vec::new();
-        for member in 0..3 {
-            let status = primary.status(member).await?;
-            indexes.push((status.raft_index(), status.raft_applied_index()));
-        }
-        let (first, _) = indexes[0];
-        ensure!(indexes.iter().all(|one| *one == (first, first)));
-        Ok(())
-    })
+    eventually(
+        "all members have applied the last entry",
+        PATIENCE,
+        async || {
+            let mut indexes = Vec::new();
+            for member in 0..3 {
+                let status = primary.status(member).await?;
+                indexes.push((status.raft_index(), status.raft_applied_index()));
+            }
+            let (first, _) = indexes[0];
+            ensure!(indexes.iter().all(|pair| *pair == (first, first)));
+            Ok(())
+        },
+    )
     .await?;
     for member in [0, 1] {
         primary.kill(member)?;
@@ -85,11 +88,14 @@ async fn lose_quorum(primary: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn has_all(standby: &Cluster) -> Result<()> {
+async fn assert_recovered(standby: &Cluster) -> Result<()> {
     let (_, keys) = read_keys(&standby.client().await?).await?;
     let late = keys.keys().filter(|key| key.starts_with(b"late/")).count();
     ensure!(late == KEYS, "{late} keys");
-    ensure!(!keys.contains_key(&b"before"[..]), "it was deleted");
+    ensure!(
+        !keys.contains_key(&b"before"[..]),
+        "the deletion is missing"
+    );
     let held = keys.get(&b"held"[..]).context("a key with a lease")?;
     ensure!(held.lease != 0, "{held:?}");
     Ok(())
@@ -99,28 +105,26 @@ async fn has_all(standby: &Cluster) -> Result<()> {
 /// instance then has the only copy of the last writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn buffered_entries_survive_a_standby_outage_and_loss_of_the_primary() -> Result<()> {
-    let cluster = |version| Cluster::builder(version).start();
-    let (mut primary, mut standby) =
-        tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
-    let mut syncer = attach(&primary, &standby, &["--lock-ttl=2s"]).await?;
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).args(["--lock-ttl=2s"]);
+    let Pair {
+        mut syncer,
+        mut primary,
+        mut standby,
+    } = pair.start().await?;
     let mut client = primary.client().await?;
     client.put("before", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     standby.kill(0)?;
     for number in 0..KEYS {
         client.put(format!("late/{number}"), "", None).await?;
     }
     let index = primary.status(0).await?.raft_index();
     syncer
-        .wait_status("all of it", SOON, |status| {
+        .wait_status("all entries are received", PATIENCE, |status| {
             status["raft"]["received"].as_u64() >= Some(index)
         })
         .await?;
-    eventually("the lock has expired", SOON, async || {
-        ensure!(syncer.log()?.contains("the lock has expired"), "it is not");
-        Ok(())
-    })
-    .await?;
+    syncer.wait_logged("lock-expired").await?;
     primary.kill(0)?;
     standby.restart(0).await?;
     report("promote", &standby, &["--yes"]).await?;
@@ -147,7 +151,7 @@ async fn promote_recovers_unreplicated_writes_from_a_surviving_member() -> Resul
     ensure!(done["revision"].as_i64() == Some(revision), "{done}");
     ensure!(done["brought_over"].as_u64() > Some(200), "{done}");
     ensure!(done["missing_at_least"] == 0, "{done}");
-    has_all(&standby).await
+    assert_recovered(&standby).await
 }
 
 /// The entries after the freeze are rejected writes, and could not be recovered from a 3.4 member.
@@ -157,7 +161,7 @@ async fn promote_recovers_nothing_from_a_frozen_primary() -> Result<()> {
         let (mut primary, standby) = frozen(version).await?;
         let mut client = primary.client().await?;
         let refused = client.put("late", "", None).await;
-        ensure!(refused.is_err(), "a frozen primary takes writes");
+        ensure!(refused.is_err(), "a frozen primary accepts writes");
         lose_quorum(&mut primary).await?;
         let urls = primary.endpoints();
         let args = ["--yes", "--primary-endpoints", &urls];
@@ -187,5 +191,5 @@ async fn missing_writes_are_recovered_from_data_directories() -> Result<()> {
     }
     let done = report("promote", &standby, &args).await?;
     ensure!(done["revision"].as_i64() == Some(revision), "{done}");
-    has_all(&standby).await
+    assert_recovered(&standby).await
 }

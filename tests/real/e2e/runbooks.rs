@@ -2,17 +2,14 @@
 //! clusters with TLS and auth and two instances of etcd-syncer.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use super::promote::{check_clients, write_client_data};
 use crate::harness::{
-    Cluster, Login, PASSWORD, STREAM, Syncer, Terminal, Version, attach_pair,
+    Cluster, Login, PASSWORD, PATIENCE, STREAM, Syncer, Terminal, Version, attach_pair, clusters,
     wait_same_keys_and_values,
 };
-
-const SOON: Duration = Duration::from_secs(30);
 
 /// An operator who follows a runbook.
 struct Operator {
@@ -42,10 +39,10 @@ impl Operator {
     /// `page`.
     fn new(page: &str, primary: &Cluster, standby: &Cluster) -> Result<Self> {
         let mut terminal = Terminal::new(standby.binaries()?)?;
-        let password = terminal.folder().join("password");
+        let password = terminal.directory().join("password");
         std::fs::write(&password, PASSWORD)?;
         let ca = |cluster: &Cluster| {
-            let security = cluster.security().context("it is secured")?;
+            let security = cluster.security().context("the cluster is not secured")?;
             anyhow::Ok(security.ca_file())
         };
         let password = password.display();
@@ -54,13 +51,13 @@ impl Operator {
              standby-endpoints: {}\nstandby-cacert: {}\nstandby-password-file: {password}\n\
              primary-endpoints: {}\nprimary-cacert: {}\n\
              primary-user: root\nprimary-password-file: {password}\n",
-            terminal.folder().display(),
+            terminal.directory().display(),
             standby.endpoints(),
             ca(standby)?,
             primary.endpoints(),
             ca(primary)?,
         );
-        std::fs::write(terminal.folder().join("etcd-syncer.yaml"), text)?;
+        std::fs::write(terminal.directory().join("etcd-syncer.yaml"), text)?;
         terminal.export("ETCD_SYNCER_CONFIG", "etcd-syncer.yaml");
         Ok(Self {
             terminal,
@@ -70,13 +67,14 @@ impl Operator {
 
     /// Runs one of the runbook's commands verbatim, confirms its prompt, and returns its output.
     async fn run(&mut self, command: &str) -> Result<String> {
-        let place = self.commands.iter().position(|one| one == command);
-        let place = place.with_context(|| format!("{command:?} is not in {:?}", self.commands))?;
-        let command = self.commands.remove(place);
+        let position = self.commands.iter().position(|listed| listed == command);
+        let position =
+            position.with_context(|| format!("{command:?} is not in {:?}", self.commands))?;
+        let command = self.commands.remove(position);
         self.terminal.run(&command, "yes\n").await
     }
 
-    fn is_done(&self) -> Result<()> {
+    fn assert_all_run(&self) -> Result<()> {
         ensure!(self.commands.is_empty(), "never run: {:?}", self.commands);
         Ok(())
     }
@@ -84,31 +82,27 @@ impl Operator {
 
 const EXPORT: &str = "export ETCD_SYNCER_CONFIG=\"${ETCD_SYNCER_CONFIG:-/etc/etcd-syncer.yaml}\"";
 
-async fn start() -> Result<(Cluster, Cluster, [Syncer; 2], i64)> {
-    let cluster = |version, members| {
-        let builder = Cluster::builder(version).members(members);
-        builder.secured(Login::Passwords).start()
-    };
-    let clusters = tokio::try_join!(cluster(Version::V3_5, 3), cluster(Version::V3_6, 1));
-    let (primary, standby) = clusters?;
+/// Also returns the last revision that clients saw.
+async fn start(members: usize) -> Result<(Cluster, Cluster, [Syncer; 2], i64)> {
+    let secured = |version| Cluster::builder(version).secured(Login::Passwords);
+    let primary = secured(Version::V3_5).members(members);
+    let (primary, standby) = clusters(primary, secured(Version::V3_6)).await?;
     let syncers = attach_pair(&primary, &standby, &[]).await?;
     // Use one member: up to 3.5, another member may not know the login's token yet.
     let seen = write_client_data(&primary.client_of(0).await?).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     Ok((primary, standby, syncers, seen))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_failover_runbook_works() -> Result<()> {
-    let (mut primary, standby, _syncers, seen) = Box::pin(start()).await?;
+    let (mut primary, standby, _syncers, seen) = Box::pin(start(1)).await?;
     let mut operator = Operator::new("promote.md", &primary, &standby)?;
     operator.run(EXPORT).await?;
     operator.run("etcd-syncer promote --abort").await?;
     let rehearsed = operator.run("etcd-syncer drill").await?;
     ensure!(rehearsed.contains("This was a rehearsal"), "{rehearsed}");
-    for member in 0..primary.size() {
-        primary.kill(member)?;
-    }
+    primary.kill_all()?;
     let printed = operator.run("etcd-syncer promote --fence-primary").await?;
     ensure!(printed.contains("now accepts writes."), "{printed}");
     ensure!(
@@ -116,12 +110,12 @@ async fn the_failover_runbook_works() -> Result<()> {
         "{printed}"
     );
     check_clients(&standby, seen).await?;
-    operator.is_done()
+    operator.assert_all_run()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_switchover_runbook_works() -> Result<()> {
-    let (primary, standby, _syncers, _) = Box::pin(start()).await?;
+    let (primary, standby, _syncers, _) = Box::pin(start(3)).await?;
     let mut operator = Operator::new("switch.md", &primary, &standby)?;
     operator.run(EXPORT).await?;
     operator.run("etcd-syncer switch --dry-run").await?;
@@ -135,6 +129,6 @@ async fn the_switchover_runbook_works() -> Result<()> {
     ensure!(last.kvs()[0].value() == b"last write", "{last:?}");
     client.put("a", "", None).await?;
     let refused = primary.client().await?.put("a", "", None).await;
-    ensure!(refused.is_err(), "the old primary takes writes");
-    operator.is_done()
+    ensure!(refused.is_err(), "the old primary accepts writes");
+    operator.assert_all_run()
 }

@@ -1,160 +1,123 @@
 //! Tests that concurrent `switch`, `promote` and `--abort` commands never leave both clusters
 //! writable (split brain).
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
-use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, LeaseGrantOptions};
-use etcd_syncer::ledger::checkpoint::StreamRecord;
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, LeaseGrantOptions};
+use etcd_syncer::ledger::checkpoint::{Promotion, StreamRecord};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::standby::thaw_lease_id;
 
+use super::old_primary::clear_alarms;
 use crate::harness::{
-    Cluster, STREAM, Syncer, Version, attach, command, eventually, run_until_step, wait_phase,
-    wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, STREAM, Version, as_strs, command, eventually, run_until_step,
+    wait_phase,
 };
 
-const SOON: Duration = Duration::from_secs(30);
-
-struct World {
-    primary: Cluster,
-    standby: Cluster,
-    syncer: Syncer,
-    urls: String,
+async fn start() -> Result<Pair> {
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.wait_same().await?;
+    Ok(pair)
 }
 
-impl World {
-    async fn start() -> Result<Self> {
-        let cluster = || Cluster::builder(Version::V3_6).start();
-        let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
-        let syncer = attach(&primary, &standby, &[]).await?;
-        primary.client().await?.put("before", "", None).await?;
-        wait_same_keys_and_values(&primary, &standby, SOON).await?;
-        Ok(Self {
-            urls: format!("--primary-endpoints={}", primary.endpoints()),
-            primary,
-            standby,
-            syncer,
-        })
-    }
-
-    /// Returns whether the primary accepts writes, and whether the standby is open for clients.
-    async fn takes_writes(&self) -> Result<[bool; 2]> {
-        let mut standby = self.standby.client().await?;
-        let stored = standby.get(reserved::checkpoint_key(STREAM), None).await?;
-        let record = stored
-            .kvs()
-            .first()
-            .map(|kv| StreamRecord::decode(kv.value()));
-        let is_open = record
-            .transpose()?
-            .and_then(StreamRecord::promotion)
-            .is_some_and(|record| record.is_open());
-        let written = self.primary.client().await?.put("late", "", None).await;
-        Ok([written.is_ok(), is_open])
-    }
-
-    /// Aborts the promotion, and asserts that replication resumes.
-    async fn goes_on(&mut self) -> Result<()> {
-        let abort = command("promote", &self.standby, &["--abort", &self.urls]).await?;
-        ensure!(abort.status.success(), "{abort:?}");
-        self.syncer.respawn()?;
-        wait_phase(&mut self.syncer, "streaming").await?;
-        self.primary.client().await?.put("after", "", None).await?;
-        wait_same_keys_and_values(&self.primary, &self.standby, SOON).await
-    }
+/// Returns the promotion record in the standby, if the standby is fenced.
+async fn promotion(standby: &Cluster) -> Result<Option<Promotion>> {
+    let mut client = standby.client().await?;
+    let stored = client.get(reserved::checkpoint_key(STREAM), None).await?;
+    let record = stored
+        .kvs()
+        .first()
+        .map(|kv| StreamRecord::decode(kv.value()));
+    Ok(record.transpose()?.and_then(StreamRecord::promotion))
 }
 
-/// Clears all alarms, which unfreezes the cluster.
-async fn thaw(client: &Client) -> Result<()> {
-    let mut maintenance = client.maintenance_client();
-    let raised = maintenance
-        .alarm(AlarmAction::Get, AlarmType::None, None)
-        .await?;
-    for alarm in raised.alarms() {
-        let mut options = AlarmOptions::new();
-        options.with_member(alarm.member_id());
-        let clearing = maintenance.alarm(AlarmAction::Deactivate, alarm.alarm(), Some(options));
-        clearing.await?;
-    }
-    Ok(())
+/// Returns whether the primary accepts writes, and whether the standby has been opened.
+async fn accept_writes(pair: &Pair) -> Result<[bool; 2]> {
+    let is_open = promotion(&pair.standby)
+        .await?
+        .is_some_and(|record| record.is_open());
+    let written = pair.primary.client().await?.put("late", "", None).await;
+    Ok([written.is_ok(), is_open])
+}
+
+/// Aborts the promotion, and asserts that replication resumes.
+async fn abort_and_resume(pair: &mut Pair) -> Result<()> {
+    let abort = pair.try_move("promote", &["--abort"]).await?;
+    ensure!(abort.status.success(), "{abort:?}");
+    pair.syncer.respawn()?;
+    wait_phase(&mut pair.syncer, "streaming").await?;
+    pair.wait_same().await
 }
 
 /// During one operator's switchover, a second operator sees the frozen primary and promotes the
 /// standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_overtaken_by_a_promotion_leaves_the_primary_frozen() -> Result<()> {
-    let world = World::start().await?;
-    let args = ["--yes", &world.urls];
-    let switching = run_until_step("switch", &world.standby, &args, "froze the primary").await?;
-    let promoted = command("promote", &world.standby, &args).await?;
+    let pair = start().await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
+    let promoted = command("promote", &pair.standby, &args).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
     let (is_done, printed) = switching.finish().await?;
     ensure!(!is_done && printed.contains("another command"), "{printed}");
-    ensure!(world.takes_writes().await? == [false, true], "{printed}");
+    ensure!(accept_writes(&pair).await? == [false, true], "{printed}");
     Ok(())
 }
 
 /// The primary is unfrozen after the promotion has found it frozen.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
-    let mut world = World::start().await?;
-    let args = ["--yes", &world.urls];
-    let switching = run_until_step("switch", &world.standby, &args, "froze the primary").await?;
+    let mut pair = start().await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     drop(switching);
-    let promoting = run_until_step("promote", &world.standby, &args, "has stopped").await?;
-    let abort = command("switch", &world.standby, &["--abort", &world.urls]).await?;
+    let promoting = run_until_step("promote", &pair.standby, &args, "replication-stopped").await?;
+    let abort = pair.try_move("switch", &["--abort"]).await?;
     ensure!(abort.status.success(), "{abort:?}");
     let (is_done, printed) = promoting.finish().await?;
     ensure!(
         !is_done && printed.contains("the primary accepts writes again"),
         "{printed}"
     );
-    ensure!(world.takes_writes().await? == [true, false], "{printed}");
-    world.goes_on().await
+    ensure!(accept_writes(&pair).await? == [true, false], "{printed}");
+    abort_and_resume(&mut pair).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abort_unfreezes_the_primary_even_if_the_standby_is_full() -> Result<()> {
-    let world = World::start().await?;
-    let args = ["--yes", &world.urls];
-    drop(run_until_step("switch", &world.standby, &args, "froze the primary").await?);
+    let pair = start().await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    drop(run_until_step("switch", &pair.standby, &args, "primary-frozen").await?);
     let mut full = AlarmOptions::new();
-    full.with_member(world.standby.member_id(0)?);
-    let mut standby = world.standby.client().await?.maintenance_client();
+    full.with_member(pair.standby.member_id(0)?);
+    let mut standby = pair.standby.client().await?.maintenance_client();
     let filling = standby.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(full));
     filling.await?;
-    let abort = command("switch", &world.standby, &["--abort", &world.urls]).await?;
+    let abort = pair.try_move("switch", &["--abort"]).await?;
     ensure!(abort.status.success(), "{abort:?}");
-    ensure!(world.takes_writes().await? == [true, false], "{abort:?}");
+    ensure!(accept_writes(&pair).await? == [true, false], "{abort:?}");
     Ok(())
 }
 
 /// The test acts as a `switch --abort` that inspected the standby before it was fenced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> {
-    let mut world = World::start().await?;
-    let args = ["--yes", &world.urls];
-    let mut standby = world.standby.client().await?;
+    let mut pair = start().await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let mut standby = pair.standby.client().await?;
     let thawing = LeaseGrantOptions::new().with_id(thaw_lease_id(STREAM).0);
-    standby.lease_grant(60, Some(thawing)).await?;
+    standby.lease_grant(600, Some(thawing)).await?;
     let thawing = async {
-        eventually("the standby is fenced", SOON, async || {
-            let fence = standby
-                .clone()
-                .get(reserved::checkpoint_key(STREAM), None)
-                .await?;
-            ensure!(
-                StreamRecord::decode(fence.kvs()[0].value())?
-                    .promotion()
-                    .is_some(),
-                "the stream goes on"
-            );
+        eventually("the standby is fenced", PATIENCE, async || {
+            ensure!(promotion(&pair.standby).await?.is_some());
             Ok(())
         })
         .await?;
-        let client = world.primary.client().await?;
-        thaw(&client).await?;
+        let client = pair.primary.client().await?;
+        clear_alarms(&client, &[AlarmType::Nospace, AlarmType::Corrupt]).await?;
         client.kv_client().put("acknowledged", "", None).await?;
         standby
             .clone()
@@ -162,10 +125,10 @@ async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> 
             .await?;
         anyhow::Ok(())
     };
-    let (switched, thawed) = tokio::join!(command("switch", &world.standby, &args), thawing);
+    let (switched, thawed) = tokio::join!(command("switch", &pair.standby, &args), thawing);
     thawed?;
     let switched = switched?;
     ensure!(!switched.status.success(), "{switched:?}");
-    ensure!(world.takes_writes().await? == [true, false], "{switched:?}");
-    world.goes_on().await
+    ensure!(accept_writes(&pair).await? == [true, false], "{switched:?}");
+    abort_and_resume(&mut pair).await
 }

@@ -11,11 +11,10 @@ use etcd_syncer::etcd::base64;
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Source, Syncer, Version, attach_within, command, eventually, primary_args,
-    read_keys, report, run_until_step, run_until_step_with, seed, wait_in_sync,
+    Cluster, ClusterBuilder, Login, PATIENCE, Pair, PairBuilder, Source, Syncer, Version, as_strs,
+    attach_within, eventually, read_keys, report, run_until_step, run_until_step_with,
 };
 
-const SOON: Duration = Duration::from_secs(20);
 const COUNTER: &str = "etcd_syncer_stray_writes_total";
 const KEYS: [&str; 3] = ["app/changed", "app/deleted", "app/leased"];
 /// The records that [`write_strays`] leaves in `stray-writes.jsonl`.
@@ -26,93 +25,59 @@ const SAVED: [&str; 4] = [
     "put app/leased right (leased)",
 ];
 
-struct Pair {
-    primary: Cluster,
-    standby: Cluster,
-    syncer: Syncer,
+/// The settings for a pair whose primary contains [`KEYS`].
+fn with_keys(cluster: impl Into<ClusterBuilder>) -> PairBuilder {
+    let cluster = cluster.into();
+    let pair = Pair::builder(cluster.clone(), cluster);
+    KEYS.iter().fold(pair, |pair, key| pair.key(key, "right"))
 }
 
-#[derive(Default)]
-struct Setup<'a> {
-    login: Option<Login>,
-    is_ordered: bool,
-    is_watch: bool,
-    has_primary_endpoints: bool,
-    args: &'a [&'a str],
+async fn in_sync(pair: PairBuilder) -> Result<Pair> {
+    let mut pair = Box::pin(pair.start()).await?;
+    pair.wait_in_sync().await?;
+    Ok(pair)
 }
 
-impl Pair {
-    /// Starts a standby that is in sync. If `setup.args` is empty, the standby is seeded and thus
-    /// aligned.
-    async fn start(version: Version, setup: Setup<'_>) -> Result<Self> {
-        let cluster = || {
-            let builder = Cluster::builder(version);
-            match setup.login {
-                Some(login) => builder.secured(login).start(),
-                None => builder.start(),
-            }
-        };
-        let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
-        let mut client = primary.client().await?;
-        for key in KEYS {
-            client.put(key, "right", None).await?;
-        }
-        if setup.args.is_empty() {
-            seed(&primary, &mut standby, &[]).await?;
-        }
-        let mut builder = Syncer::builder(&primary, &standby)?.args(setup.args.iter().copied());
-        if setup.is_watch {
-            builder = builder.source(Source::Watch);
-        }
-        if setup.has_primary_endpoints {
-            builder = builder.args(primary_args(&primary)?);
-        }
-        if let Some(password) = primary.security().and_then(|it| it.password()) {
-            builder = builder.env("ETCD_SYNCER_PRIMARY_PASSWORD", password);
-        }
-        if setup.is_ordered {
-            builder = builder.args(standby.ordered_args()?);
-        }
-        let (mut syncer, _) = Box::pin(attach_within(&primary, builder, SOON)).await?;
-        wait_in_sync(&mut syncer, &primary).await?;
-        Ok(Self {
-            primary,
-            standby,
-            syncer,
-        })
-    }
+async fn aligned(version: Version) -> Result<Pair> {
+    in_sync(with_keys(version).seeded()).await
+}
 
-    fn file(&self) -> PathBuf {
-        self.syncer.data_dir().join("stray-writes.jsonl")
-    }
+fn stray_file(pair: &Pair) -> PathBuf {
+    pair.syncer.data_dir().join("stray-writes.jsonl")
+}
 
-    fn primary_endpoints(&self) -> String {
-        let urls = self.primary.endpoints();
-        format!("--primary-endpoints={urls}")
-    }
+/// Waits until the instance has counted `total` stray writes and is in sync again.
+async fn wait_repaired(pair: &mut Pair, total: u64) -> Result<()> {
+    let is_repaired = |status: &Value| {
+        status["stray_writes"]["total"] == total && status["not_in_sync"].is_null()
+    };
+    pair.syncer
+        .wait_status("the repair", PATIENCE, is_repaired)
+        .await?;
+    assert_right(&pair.standby).await
+}
 
-    async fn wait_repaired(&mut self, total: u64) -> Result<()> {
-        let is_repaired = |status: &Value| {
-            status["stray_writes"]["total"] == total && status["not_in_sync"].is_null()
-        };
-        let waiting = self.syncer.wait_status("the repair", SOON, is_repaired);
-        waiting.await?;
-        assert_right(&self.standby).await
-    }
+/// Like [`wait_repaired`], for a busy primary, with which the standby may never be in sync.
+async fn wait_keys_right(pair: &Pair) -> Result<()> {
+    let right = eventually("the keys are repaired", PATIENCE, async || {
+        assert_right(&pair.standby).await
+    });
+    right
+        .await
+        .with_context(|| pair.syncer.log().unwrap_or_default())
+}
 
-    /// Waits for two more polls of the standby, then asserts that the count of stray writes is
-    /// still `total`.
-    async fn assert_no_more_than(&self, total: u32) -> Result<()> {
-        tokio::time::sleep(Duration::from_millis(2_200)).await;
-        let counted = self.syncer.metric(COUNTER).await?;
-        ensure!(counted == f64::from(total), "{}", self.syncer.log()?);
-        Ok(())
-    }
+/// Allows two more polls of the standby, which must find no further stray writes.
+async fn assert_no_more_than(pair: &Pair, total: u32) -> Result<()> {
+    tokio::time::sleep(Duration::from_millis(2_200)).await;
+    let counted = pair.syncer.metric(COUNTER).await?;
+    ensure!(counted == f64::from(total), "{}", pair.syncer.log()?);
+    Ok(())
+}
 
-    async fn stop(&mut self) -> Result<()> {
-        self.syncer.terminate()?;
-        self.syncer.wait_exit(SOON).await.map(drop)
-    }
+async fn stop(syncer: &mut Syncer) -> Result<()> {
+    syncer.terminate()?;
+    syncer.wait_exit(PATIENCE).await.map(drop)
 }
 
 async fn write_strays(standby: &Cluster) -> Result<Client> {
@@ -160,12 +125,10 @@ fn saved(file: &Path) -> Result<Vec<String>> {
     std::fs::read_to_string(file)?.lines().map(shown).collect()
 }
 
-/// Reads and removes the file of stray writes whose path is in a command's output.
+/// Reads and removes the last file of stray writes whose path is in a command's output.
 fn saved_by_command(printed: &str) -> Result<Vec<String>> {
-    let (_, rest) = printed
-        .split_once("saved in ")
-        .context(printed.to_owned())?;
-    let (name, _) = rest.split_once(".jsonl").context(printed.to_owned())?;
+    let (before, _) = printed.rsplit_once(".jsonl").context(printed.to_owned())?;
+    let (_, name) = before.rsplit_once(' ').context(printed.to_owned())?;
     let file = PathBuf::from(format!("{name}.jsonl"));
     let saved = saved(&file);
     std::fs::remove_file(file)?;
@@ -184,6 +147,7 @@ fn keep_writing(mut client: Client) -> tokio::task::JoinHandle<Result<()>> {
         for number in 0.. {
             let key = format!("busy/{}", number % 20);
             client.put(key, number.to_string(), None).await?;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(())
     })
@@ -193,16 +157,16 @@ fn keep_writing(mut client: Client) -> tokio::task::JoinHandle<Result<()>> {
 /// come from the standby's MVCC history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_standby_is_repaired_before_and_after_a_restart() -> Result<()> {
-    let mut pair = Box::pin(Pair::start(Version::V3_4, Setup::default())).await?;
+    let mut pair = aligned(Version::V3_4).await?;
     write_strays(&pair.standby).await?;
-    pair.wait_repaired(4).await?;
-    ensure!(saved(&pair.file())? == SAVED);
+    wait_repaired(&mut pair, 4).await?;
+    ensure!(saved(&stray_file(&pair))? == SAVED);
     let (log, metrics) = (pair.syncer.log()?, pair.syncer.metrics().await?);
     ensure!(log.contains("app/added\\n"), "{log}");
     ensure!(!log.contains("stray-secret") && !metrics.contains("stray-secret"));
 
     // Replication overwrites one of these stray writes before the restarted instance can see it.
-    pair.stop().await?;
+    stop(&mut pair.syncer).await?;
     let mut client = pair.standby.client().await?;
     client.put("app/changed", "overwritten", None).await?;
     client.delete("app/deleted", None).await?;
@@ -211,73 +175,72 @@ async fn idle_standby_is_repaired_before_and_after_a_restart() -> Result<()> {
     let revision = put.header().context("a header")?.revision();
     client.compact(revision, None).await?;
     pair.syncer.respawn()?;
-    pair.wait_repaired(2).await?;
+    wait_repaired(&mut pair, 2).await?;
     let later = ["put app/changed overwritten", "delete app/deleted"];
-    let saved = saved(&pair.file())?;
+    let saved = saved(&stray_file(&pair))?;
     ensure!(saved == [&SAVED[..], &later].concat(), "{saved:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_standby_with_ordered_writes_and_auth_is_repaired() -> Result<()> {
-    let setup = Setup {
-        login: Some(Login::Passwords),
-        is_ordered: true,
-        has_primary_endpoints: true,
-        ..Setup::default()
-    };
-    let mut pair = Box::pin(Pair::start(Version::V3_6, setup)).await?;
+    let secured = Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let mut pair = in_sync(
+        with_keys(secured)
+            .seeded()
+            .ordered()
+            .with_primary_endpoints(),
+    )
+    .await?;
     let client = pair.primary.client().await?;
     let writers = [(); 4].map(|()| keep_writing(client.clone()));
     let has_chains = |status: &Value| status["ordered_writes"]["proposed"].as_u64() > Some(0);
-    let waiting = pair.syncer.wait_status("ordered writes", SOON, has_chains);
+    let waiting = pair
+        .syncer
+        .wait_status("ordered writes", PATIENCE, has_chains);
     waiting.await?;
     write_strays(&pair.standby).await?;
-    pair.wait_repaired(4).await?;
+    wait_keys_right(&pair).await?;
     writers.iter().for_each(tokio::task::JoinHandle::abort);
-    pair.assert_no_more_than(4).await?;
-    ensure!(saved(&pair.file())? == SAVED);
+    wait_repaired(&mut pair, 4).await?;
+    assert_no_more_than(&pair, 4).await?;
+    ensure!(saved(&stray_file(&pair))? == SAVED);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_outside_the_scope_of_a_watch_are_not_stray() -> Result<()> {
-    let setup = Setup {
-        is_watch: true,
-        args: &["--include-prefix=app/", "--revisions=any"],
-        ..Setup::default()
-    };
-    let mut pair = Box::pin(Pair::start(Version::V3_7, setup)).await?;
+    let args = ["--include-prefix=app/", "--revisions=any"];
+    let mut pair = in_sync(with_keys(Version::V3_7).source(Source::Watch).args(args)).await?;
     let builder = Syncer::builder(&pair.primary, &pair.standby)?.source(Source::Watch);
     let builder = builder.stream("other").args(["--include-prefix=busy/"]);
-    let (other, _) = Box::pin(attach_within(&pair.primary, builder, SOON)).await?;
+    let (other, _) = Box::pin(attach_within(&pair.primary, builder, PATIENCE)).await?;
     let writer = keep_writing(pair.primary.client().await?);
     let mut client = write_strays(&pair.standby).await?;
-    client.put("theirs", "kept", None).await?;
-    pair.wait_repaired(4).await?;
-    pair.assert_no_more_than(4).await?;
+    client.put("unrelated", "kept", None).await?;
+    wait_keys_right(&pair).await?;
+    assert_no_more_than(&pair, 4).await?;
     writer.abort();
+    wait_repaired(&mut pair, 4).await?;
     ensure!(other.metric(COUNTER).await? == 0.0, "{}", other.log()?);
-    ensure!(client.get("theirs", None).await?.count() == 1);
-    for log in [pair.syncer.log()?, other.log()?] {
-        ensure!(!log.contains("all keys"), "{log}");
+    ensure!(client.get("unrelated", None).await?.count() == 1);
+    for syncer in [&pair.syncer, &other] {
+        for id in ["comparing-all-keys", "audit-finished"] {
+            ensure!(!syncer.has_logged(id)?, "{}", syncer.log()?);
+        }
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_history_all_keys_are_compared() -> Result<()> {
-    let setup = Setup {
-        has_primary_endpoints: true,
-        args: &["--revisions=any", "--check-every=0s"],
-        ..Setup::default()
-    };
-    let mut pair = Box::pin(Pair::start(Version::V3_5, setup)).await?;
-    pair.stop().await?;
+    let args = ["--revisions=any", "--check-every=0s"];
+    let mut pair = in_sync(with_keys(Version::V3_5).with_primary_endpoints().args(args)).await?;
+    stop(&mut pair.syncer).await?;
     compact_all(&mut write_strays(&pair.standby).await?).await?;
     pair.syncer.respawn()?;
-    pair.wait_repaired(4).await?;
-    let (mut saved, mut expected) = (saved(&pair.file())?, SAVED);
+    wait_repaired(&mut pair, 4).await?;
+    let (mut saved, mut expected) = (saved(&stray_file(&pair))?, SAVED);
     saved.sort();
     expected.sort_unstable();
     ensure!(saved == expected, "{saved:?}");
@@ -286,115 +249,132 @@ async fn without_history_all_keys_are_compared() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsaved_stray_writes_are_not_repaired_and_block_a_switchover() -> Result<()> {
-    let mut pair = Box::pin(Pair::start(Version::V3_5, Setup::default())).await?;
-    std::fs::create_dir(pair.file())?;
+    let mut pair = aligned(Version::V3_5).await?;
+    std::fs::create_dir(stray_file(&pair))?;
     write_strays(&pair.standby).await?;
     let written = app(&pair.standby).await?;
-    eventually("a report", SOON, async || {
-        let response = pair.syncer.get("/insync").await?;
-        let is_reported = response.status == 503 && response.body.contains("cannot be saved");
-        ensure!(is_reported, "{response:?}");
-        Ok(())
-    })
-    .await?;
+    let is_blocked = |status: &Value| status["not_in_sync_id"] == "stray-writes-not-saved";
+    pair.syncer
+        .wait_status("the writes cannot be saved", PATIENCE, is_blocked)
+        .await?;
+    let response = pair.syncer.get("/insync").await?;
+    ensure!(response.status == 503, "{response:?}");
 
-    let urls = pair.primary_endpoints();
-    let (dry_run, real) = (["--dry-run", &urls], ["--yes", &urls]);
     let (dry_run, real) = tokio::try_join!(
-        command("switch", &pair.standby, &dry_run),
-        command("switch", &pair.standby, &real)
+        pair.try_move("switch", &["--dry-run"]),
+        pair.try_move("switch", &[])
     )?;
     for refused in [dry_run, real] {
         let printed = String::from_utf8_lossy(&refused.stderr);
-        let is_named = printed.contains("4 keys (app/added\\n, app/changed");
-        ensure!(!refused.status.success() && is_named, "{printed}");
+        let lists_keys = printed.contains("4 keys (app/added\\n, app/changed");
+        ensure!(!refused.status.success() && lists_keys, "{printed}");
     }
     pair.primary.client().await?.put("x", "", None).await?;
     ensure!(app(&pair.standby).await? == written);
 
-    std::fs::remove_dir(pair.file())?;
-    report("switch", &pair.standby, &["--yes", &urls]).await?;
-    ensure!(saved(&pair.file())? == SAVED);
+    std::fs::remove_dir(stray_file(&pair))?;
+    pair.run_move("switch", &[]).await?;
+    ensure!(saved(&stray_file(&pair))? == SAVED);
     pair.syncer.kill()?;
     assert_right(&pair.standby).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switch_repairs_writes_just_before_the_fence() -> Result<()> {
-    let pair = Box::pin(Pair::start(Version::V3_6, Setup::default())).await?;
-    let args = ["--yes", &pair.primary_endpoints()];
-    let switching = run_until_step("switch", &pair.standby, &args, "froze the primary").await?;
+    let pair = aligned(Version::V3_6).await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     write_strays(&pair.standby).await?;
     let (has_succeeded, printed) = switching.finish().await?;
     ensure!(has_succeeded, "{printed}");
-    ensure!(
-        printed.contains("repaired stray writes to 4 keys"),
-        "{printed}"
-    );
-    ensure!(saved_by_command(&printed)? == SAVED);
+    let repaired = printed.split_once("[stray-writes-repaired]");
+    let (repaired, _) = repaired.with_context(|| printed.clone())?;
+    ensure!(repaired.contains("4 keys"), "{printed}");
+    ensure!(saved_by_command(repaired)? == SAVED);
     assert_right(&pair.standby).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switch_that_cannot_save_late_writes_unfreezes_the_primary() -> Result<()> {
-    let pair = Box::pin(Pair::start(Version::V3_6, Setup::default())).await?;
-    let args = ["--yes", &pair.primary_endpoints()];
+    let pair = aligned(Version::V3_6).await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
     let missing = pair.syncer.data_dir().join("missing");
-    let (envs, step) = ([("TMPDIR", missing.as_os_str())], "froze the primary");
+    let (envs, step) = ([("TMPDIR", missing.as_os_str())], "primary-frozen");
     let switching = run_until_step_with("switch", &pair.standby, &args, &envs, step).await?;
     write_strays(&pair.standby).await?;
     let written = app(&pair.standby).await?;
     let (has_succeeded, printed) = switching.finish().await?;
-    let is_named =
+    let lists_keys =
         printed.contains("NOT REPAIRED in 4 keys") && printed.contains("cannot be saved");
-    ensure!(!has_succeeded && is_named, "{printed}");
+    ensure!(!has_succeeded && lists_keys, "{printed}");
     pair.primary.client().await?.put("x", "", None).await?;
     ensure!(app(&pair.standby).await? == written);
     Ok(())
 }
 
+/// Promotes a standby with stray writes after the primary and the instance are lost. Returns the
+/// pair and the report.
+async fn promote_with_strays(has_history: bool) -> Result<(Pair, Value)> {
+    let mut pair = aligned(Version::V3_7).await?;
+    pair.syncer.kill()?;
+    pair.primary.kill(0)?;
+    let mut client = write_strays(&pair.standby).await?;
+    if !has_history {
+        compact_all(&mut client).await?;
+    }
+    let forecast = report("promote", &pair.standby, &["--dry-run"]).await?;
+    let caveats = forecast["caveats"].to_string();
+    ensure!(caveats.contains("4 keys (app/added"), "{forecast}");
+
+    let promoted = report("promote", &pair.standby, &["--yes"]).await?;
+    ensure!(saved_by_command(&promoted["steps"].to_string())?.len() == 4);
+    Ok((pair, promoted))
+}
+
+/// The text of the step with this identifier.
+fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
+    let mut steps = report["steps"].as_array().into_iter().flatten();
+    let text = steps
+        .find(|step| step["id"] == id)
+        .and_then(|step| step["what"].as_str());
+    text.with_context(|| format!("no step {id}: {report}"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promote_repairs_stray_writes_from_the_history() -> Result<()> {
+    let (pair, promoted) = promote_with_strays(true).await?;
+    ensure!(
+        step(&promoted, "stray-writes-repaired")?.contains("4 keys"),
+        "{promoted}"
+    );
+    assert_right(&pair.standby).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_repairs_what_it_can_and_reports_the_rest() -> Result<()> {
-    for has_history in [true, false] {
-        let mut pair = Box::pin(Pair::start(Version::V3_7, Setup::default())).await?;
-        pair.syncer.kill()?;
-        pair.primary.kill(0)?;
-        let mut client = write_strays(&pair.standby).await?;
-        if !has_history {
-            compact_all(&mut client).await?;
-        }
-        let forecast = report("promote", &pair.standby, &["--dry-run"]).await?;
-        let caveats = forecast["caveats"].to_string();
-        ensure!(caveats.contains("4 keys (app/added"), "{forecast}");
-
-        let promoted = report("promote", &pair.standby, &["--yes"]).await?;
-        let steps = promoted["steps"].to_string();
-        ensure!(saved_by_command(&steps)?.len() == 4);
-        if has_history {
-            ensure!(steps.contains("repaired stray writes to 4 keys"), "{steps}");
-            assert_right(&pair.standby).await?;
-        } else {
-            let named = "NOT REPAIRED in 2 keys (app/changed, app/deleted)";
-            ensure!(steps.contains(named), "{steps}");
-            let found = app(&pair.standby).await?;
-            ensure!(found == ["app/changed stray-secret 0", "app/leased right 0"]);
-        }
-    }
+    let (pair, promoted) = promote_with_strays(false).await?;
+    let left = step(&promoted, "stray-writes-not-repaired")?;
+    ensure!(left.contains("2 keys (app/changed, app/deleted)"), "{left}");
+    let found = app(&pair.standby).await?;
+    ensure!(found == ["app/changed stray-secret 0", "app/leased right 0"]);
     Ok(())
 }
 
 /// This happens behind a load balancer that has the standby as its backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_keeps_writing_does_not_block_a_failover() -> Result<()> {
-    let mut pair = Box::pin(Pair::start(Version::V3_5, Setup::default())).await?;
+    let mut pair = aligned(Version::V3_5).await?;
     pair.primary.kill(0)?;
     let writer = keep_writing(pair.standby.client().await?);
     let is_found = |status: &Value| status["stray_writes"]["total"].as_u64() > Some(0);
-    pair.syncer.wait_status("a finding", SOON, is_found).await?;
+    pair.syncer
+        .wait_status("a finding", PATIENCE, is_found)
+        .await?;
     let promoted = report("promote", &pair.standby, &["--yes"]).await?;
     writer.abort();
     let steps = promoted["steps"].to_string();
     ensure!(!saved_by_command(&steps)?.is_empty());
-    ensure!(steps.contains("STRAY WRITES WERE KEPT: "), "{steps}");
-    Ok(())
+    step(&promoted, "stray-writes-kept").map(drop)
 }

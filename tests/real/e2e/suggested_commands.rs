@@ -1,25 +1,13 @@
 //! Tests that the commands suggested in messages have all the options they need to work when
 //! pasted.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Syncer, Version, attach, command, primary_args, put_last, run_quoted_commands,
-    wait_in_sync,
+    Cluster, Login, PATIENCE, Pair, Syncer, Version, clusters, command, primary_args, put_last,
+    run_quoted_commands, wait_in_sync,
 };
-
-const SOON: Duration = Duration::from_secs(45);
-
-async fn secured_pair() -> Result<(Cluster, Cluster)> {
-    let cluster = || {
-        let cluster = Cluster::builder(Version::V3_6);
-        cluster.secured(Login::Passwords).start()
-    };
-    tokio::try_join!(cluster(), cluster())
-}
 
 /// Waits until the status suggests a command that contains `words`, and returns it in backticks.
 async fn suggested(syncer: &mut Syncer, words: &str) -> Result<String> {
@@ -28,14 +16,15 @@ async fn suggested(syncer: &mut Syncer, words: &str) -> Result<String> {
         let found = commands.find_map(|it| it.as_str().filter(|it| it.contains(words)));
         found.map(str::to_owned)
     };
-    let status = syncer.wait_status(words, SOON, |status| find(status).is_some());
+    let status = syncer.wait_status(words, PATIENCE, |status| find(status).is_some());
     let command = find(&status.await?).context("no command")?;
     Ok(format!("`{command}`"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suggested_commands_add_the_learner_and_promote_with_the_hook() -> Result<()> {
-    let (mut primary, standby) = secured_pair().await?;
+    let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let (mut primary, standby) = clusters(secured(), secured()).await?;
     let directory = tempfile::tempdir()?;
     let [config, moved] = ["it's a file.yaml", "moved"].map(|name| directory.path().join(name));
     std::fs::write(&config, format!("on-open: touch {}\n", moved.display()))?;
@@ -60,14 +49,18 @@ async fn suggested_commands_add_the_learner_and_promote_with_the_hook() -> Resul
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switch_is_refused_before_it_freezes_a_restored_primary() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).start();
-    let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).with_primary_endpoints();
+    let Pair {
+        mut syncer,
+        mut primary,
+        standby,
+    } = pair.start().await?;
     let endpoints = primary_args(&primary)?.concat();
-    let mut syncer = attach(&primary, &standby, &[&endpoints]).await?;
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
+    let client = primary.client().await?;
     for _ in 0..100 {
-        put_last(&primary.client().await?).await?;
+        put_last(&client).await?;
     }
     wait_in_sync(&mut syncer, &primary).await?;
     primary.restore(backup.path()).await?;

@@ -14,11 +14,11 @@ use etcd_syncer::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer::pipeline::freeze;
 
 use crate::harness::{
-    Cluster, Login, META_PREFIX, PASSWORD, STREAM, Syncer, Version, attach, command, eventually,
-    read_keys, report, run_quoted_commands, run_until_step, wait_same_keys_and_values,
+    Cluster, ClusterBuilder, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, STREAM, Version,
+    as_strs, command, eventually, read_keys, run_quoted_commands, run_until_step,
+    wait_same_keys_and_values,
 };
 
-const SOON: Duration = Duration::from_secs(30);
 const WRITERS: usize = 8;
 
 /// Puts numbered keys until `stop` is set. Returns the number of the last acknowledged put.
@@ -29,11 +29,8 @@ async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> usize {
         let put = kv
             .put(format!("{writer}/{}", acknowledged + 1), "", None)
             .await;
-        if put.is_ok() {
-            acknowledged += 1;
-        } else {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        acknowledged += usize::from(put.is_ok());
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     acknowledged
 }
@@ -41,42 +38,22 @@ async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> usize {
 async fn values(client: &Client) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let (_, keys) = read_keys(client).await?;
     let keys = keys.into_iter();
-    let theirs = keys.filter(|(key, _)| !key.starts_with(META_PREFIX));
-    Ok(theirs.map(|(key, stored)| (key, stored.value)).collect())
+    let of_clients = keys.filter(|(key, _)| !key.starts_with(META_PREFIX));
+    Ok(of_clients
+        .map(|(key, stored)| (key, stored.value))
+        .collect())
 }
 
-struct World {
-    primary: Cluster,
-    standby: Cluster,
-    syncer: Syncer,
-    primary_urls: String,
-}
-
-impl World {
-    async fn start(from: Version, to: Version) -> Result<Self> {
-        let primary = Cluster::builder(from).members(3).start();
-        let standby = Cluster::builder(to).start();
-        let (primary, standby) = tokio::try_join!(primary, standby)?;
-        let syncer = attach(&primary, &standby, &[]).await?;
-        Ok(Self {
-            primary_urls: primary.endpoints(),
-            primary,
-            standby,
-            syncer,
-        })
-    }
-
-    fn args(&self) -> [&str; 3] {
-        ["--yes", "--primary-endpoints", &self.primary_urls]
-    }
+fn three_members(version: Version) -> ClusterBuilder {
+    Cluster::builder(version).members(3)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_loses_no_acknowledged_write() -> Result<()> {
-    let world = World::start(Version::V3_5, Version::V3_6).await?;
-    let mut client = world.primary.client().await?;
+    let pair = Pair::start(three_members(Version::V3_5), Version::V3_6).await?;
+    let mut client = pair.primary.client().await?;
     let options = LeaseGrantOptions::new().with_id(5);
-    client.lease_grant(100, Some(options)).await?;
+    client.lease_grant(600, Some(options)).await?;
     let held = PutOptions::new().with_lease(5);
     client.put("held", "", Some(held)).await?;
 
@@ -86,10 +63,15 @@ async fn switchover_loses_no_acknowledged_write() -> Result<()> {
         tokio::spawn(writing)
     });
     let writers: Vec<_> = writers.collect();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    eventually("every writer has started", PATIENCE, async || {
+        for writer in 0..WRITERS {
+            ensure!(client.get(format!("{writer}/20"), None).await?.count() == 1);
+        }
+        Ok(())
+    })
+    .await?;
     // Two concurrent switchovers: one must succeed, and the other must do no harm.
-    let args = world.args();
-    let switch = || report("switch", &world.standby, &args);
+    let switch = || pair.run_move("switch", &[]);
     let (one, other) = tokio::join!(switch(), switch());
     let done = one.or(other);
     stop.store(true, Ordering::Relaxed);
@@ -100,7 +82,7 @@ async fn switchover_loses_no_acknowledged_write() -> Result<()> {
         done["seconds_without_writes"]
     );
 
-    let standby = world.standby.client().await?;
+    let standby = pair.standby.client().await?;
     for (writer, count) in acknowledged.iter().enumerate() {
         ensure!(*count > 0, "writer {writer} wrote nothing");
         let last = standby
@@ -111,81 +93,85 @@ async fn switchover_loses_no_acknowledged_write() -> Result<()> {
     }
     ensure!(
         values(&client).await? == values(&standby).await?,
-        "they differ"
+        "the clusters differ"
     );
     let held = standby.kv_client().get("held", None).await?;
     ensure!(held.kvs()[0].lease() == 5, "{held:?}");
     standby.kv_client().put("after", "", None).await?;
     // A simple token contains the raft index of its login. On a cluster with a lower index, the
     // requests of a client that only writes would hang.
-    let index = world.standby.status(0).await?.raft_index();
+    let index = pair.standby.status(0).await?.raft_index();
     ensure!(
         Some(index) >= done["index"].as_u64(),
         "the raft index is {index}: {done}"
     );
     let refused = client.put("late", "", None).await;
-    ensure!(refused.is_err(), "the old primary takes writes");
+    ensure!(refused.is_err(), "the old primary accepts writes");
 
-    let abort = [&args[..], &["--abort"]].concat();
-    let late = command("switch", &world.standby, &abort).await?;
+    let late = pair.try_move("switch", &["--abort"]).await?;
     let printed = String::from_utf8_lossy(&late.stderr);
     ensure!(printed.contains("cannot abort"), "{printed}");
     let refused = client.put("late", "", None).await;
-    ensure!(refused.is_err(), "the old primary takes writes again");
+    ensure!(refused.is_err(), "the old primary accepts writes again");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_switchover_leaves_the_primary_writable() -> Result<()> {
-    let mut world = World::start(Version::V3_7, Version::V3_4).await?;
-    world.syncer.pause()?;
-    let failed = command("switch", &world.standby, &world.args()).await?;
-    world.syncer.resume()?;
+    let mut pair = Pair::start(Version::V3_7, Version::V3_4).await?;
+    pair.syncer.pause()?;
+    let failed = pair.try_move("switch", &[]).await?;
+    pair.syncer.resume()?;
     let printed = String::from_utf8_lossy(&failed.stderr);
     ensure!(!failed.status.success(), "{printed}");
     ensure!(
         printed.contains("the standby is not catching up"),
         "{printed}"
     );
-    let client = world.primary.client().await?;
+    let client = pair.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
-    wait_same_keys_and_values(&world.primary, &world.standby, SOON).await
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await
 }
 
 /// `switch` grants the leases in advance, while clients can still revoke them on the primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
-    let world = World::start(Version::V3_6, Version::V3_6).await?;
-    let mut client = world.primary.client().await?;
-    let ended = client.lease_grant(600, None).await?.id();
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let mut client = pair.primary.client().await?;
+    let revoked = client.lease_grant(600, None).await?.id();
     let kept = client.lease_grant(600, None).await?.id();
     client.put("last", "", None).await?;
-    wait_same_keys_and_values(&world.primary, &world.standby, SOON).await?;
-    let switching = run_until_step("switch", &world.standby, &world.args(), "without keys").await?;
-    client.lease_revoke(ended).await?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let switching = run_until_step("switch", &pair.standby, &args, "leases-granted-early").await?;
+    client.lease_revoke(revoked).await?;
     let (is_done, printed) = switching.finish().await?;
     ensure!(is_done, "{printed}");
-    let leases = world.standby.client().await?.leases().await?;
-    let is_there = |id| leases.leases().iter().any(|lease| lease.id() == id);
-    ensure!(is_there(kept) && !is_there(ended), "{leases:?}");
+    let leases = pair.standby.client().await?.leases().await?;
+    let is_granted = |id| leases.leases().iter().any(|lease| lease.id() == id);
+    ensure!(is_granted(kept) && !is_granted(revoked), "{leases:?}");
     Ok(())
 }
 
 /// The standby becomes unresponsive right after it has received the last entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_failure_during_a_switchover_unfreezes_the_primary() -> Result<()> {
-    let mut world = World::start(Version::V3_6, Version::V3_6).await?;
-    let frozen =
-        run_until_step("switch", &world.standby, &world.args(), "froze the primary").await?;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    world.standby.pause(0)?;
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let args = pair.move_args(&[])?;
+    let frozen = run_until_step("switch", &pair.standby, &as_strs(&args), "primary-frozen").await?;
+    let is_frozen = |status: &serde_json::Value| status["is_frozen"] == true;
+    pair.syncer
+        .wait_status("the freeze is replicated", PATIENCE, is_frozen)
+        .await?;
+    pair.standby.pause(0)?;
     let (is_done, printed) = frozen.finish().await?;
-    world.standby.resume(0)?;
+    pair.standby.resume(0)?;
     ensure!(
         !is_done && printed.contains("accepts writes again"),
         "{printed}"
     );
-    let client = world.primary.client().await?;
+    let client = pair.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
     Ok(())
 }
@@ -200,13 +186,13 @@ async fn raise(client: &Client, member: MemberId, kinds: &[AlarmType]) -> Result
         raising.await?;
     }
     let refused = client.kv_client().put("refused", "", None).await;
-    refused.err().context("a frozen primary takes writes")?;
+    refused.err().context("a frozen primary accepts writes")?;
     Ok(())
 }
 
 /// Runs `switch`, which must fail with `reason`, and returns its error output.
-async fn refused(world: &World, args: &[&str], reason: &str) -> Result<String> {
-    let output = command("switch", &world.standby, args).await?;
+async fn refused(pair: &Pair, args: &[&str], reason: &str) -> Result<String> {
+    let output = command("switch", &pair.standby, args).await?;
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(!output.status.success(), "{args:?}: {printed}");
     ensure!(printed.contains(reason), "{args:?}: {printed}");
@@ -216,53 +202,50 @@ async fn refused(world: &World, args: &[&str], reason: &str) -> Result<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     let both = [AlarmType::Nospace, AlarmType::Corrupt];
-    let world = World::start(Version::V3_7, Version::V3_6).await?;
-    let client = world.primary.client().await?;
-    let (args, urls) = (world.args(), world.args()[1..].to_vec());
-    let abort = [&urls[..], &["--abort"]].concat();
+    let pair = Pair::start(three_members(Version::V3_7), Version::V3_6).await?;
+    let client = pair.primary.client().await?;
+    let urls = format!("--primary-endpoints={}", pair.primary.endpoints());
+    let (args, abort) = (["--yes", &urls], ["--abort", &urls]);
 
     let other = freeze::member(ClusterId(7), STREAM, 1);
     raise(&client, other, &both).await?;
-    refused(&world, &args, "frozen for another standby").await?;
-    let promoted = command("promote", &world.standby, &args).await?;
+    refused(&pair, &args, "frozen for another standby").await?;
+    let promoted = command("promote", &pair.standby, &args).await?;
     let printed = String::from_utf8_lossy(&promoted.stderr);
     ensure!(printed.contains("frozen for another standby"), "{printed}");
-    let printed = refused(&world, &abort, "frozen for another standby").await?;
+    let printed = refused(&pair, &abort, "frozen for another standby").await?;
     let late = client.kv_client().put("late", "", None).await;
-    ensure!(late.is_err(), "it was thawed");
+    ensure!(late.is_err(), "the primary was unfrozen");
     run_quoted_commands(&printed).await?;
     client.kv_client().put("disarmed", "", None).await?;
 
     // Another `switch` has raised only the first of its two alarms: it is in progress or was
     // interrupted.
-    let standby = ClusterId(world.standby.cluster_id().await?);
-    let ours = freeze::member(standby, STREAM, 1);
-    raise(&client, ours, &both[..1]).await?;
-    refused(&world, &args, "DO NOT CLEAR ITS ALARMS").await?;
-    let thawed = command("switch", &world.standby, &abort).await?;
+    let standby = ClusterId(pair.standby.cluster_id().await?);
+    let own = freeze::member(standby, STREAM, 1);
+    raise(&client, own, &both[..1]).await?;
+    refused(&pair, &args, "DO NOT CLEAR ITS ALARMS").await?;
+    let thawed = command("switch", &pair.standby, &abort).await?;
     ensure!(thawed.status.success(), "{thawed:?}");
     client.kv_client().put("thawed", "", None).await?;
 
-    raise(&client, ours, &both).await?;
-    eventually("the standby has the freeze", SOON, async || {
-        refused(&world, &["--abort"], "--primary-endpoints").await
+    raise(&client, own, &both).await?;
+    eventually("the standby has the freeze", PATIENCE, async || {
+        refused(&pair, &["--abort"], "--primary-endpoints").await
     })
     .await?;
-    let thawed = command("switch", &world.standby, &abort).await?;
+    let thawed = command("switch", &pair.standby, &abort).await?;
     ensure!(thawed.status.success(), "{thawed:?}");
     client.kv_client().put("thawed", "again", None).await?;
-    wait_same_keys_and_values(&world.primary, &world.standby, SOON).await
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await
 }
 
 /// The user may write every key, but may not raise an alarm.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> {
-    let cluster = || {
-        let builder = Cluster::builder(Version::V3_6);
-        builder.secured(Login::Passwords).start()
-    };
-    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
-    let _syncer = attach(&primary, &standby, &[]).await?;
+    let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let pair = Pair::start(secured(), secured()).await?;
+    let (primary, standby) = (&pair.primary, &pair.standby);
     let mut auth = primary.client().await?.auth_client();
     auth.user_add("writer", PASSWORD, None).await?;
     auth.role_add("writer").await?;
@@ -274,12 +257,12 @@ async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> 
     let password = directory.path().join("password");
     std::fs::write(&password, PASSWORD)?;
     let password = format!("--primary-password-file={}", password.display());
-    let security = primary.security().context("it is secured")?;
+    let security = primary.security().context("the cluster is not secured")?;
     let trusted = format!("--primary-cacert={}", security.ca_file());
     let urls = format!("--primary-endpoints={}", primary.endpoints());
     let user = "--primary-user=writer";
     let args = ["--dry-run", &urls, &trusted, user, &password];
-    let output = command("switch", &standby, &args).await?;
+    let output = command("switch", standby, &args).await?;
     let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(!output.status.success(), "{printed}");
     ensure!(printed.contains("must have role root"), "{printed}");
