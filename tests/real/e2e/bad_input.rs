@@ -1,23 +1,19 @@
 //! Tests how etcd-syncer handles wrong input and a broken environment: its exit code, its message,
 //! and that it waits and then resumes by itself where waiting helps. This file has the shared
-//! helpers; each submodule covers one kind of mistake.
+//! helpers; each submodule covers one kind of mistake. `fast/bad_input` has the cases that need no
+//! cluster.
 
 mod certificates;
-mod config_values;
 mod joining;
 mod membership;
 mod messages;
+#[path = "../../fast/bad_input/program.rs"]
+mod program;
 mod remedies;
-mod secrets;
 mod snapshot_transfer;
 mod standby;
 mod startup;
 mod status;
-mod usage;
-
-use std::path::Path;
-use std::process::Output;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
@@ -25,117 +21,156 @@ use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::reserved;
 use serde_json::Value;
 
-use crate::harness::{Cluster, ClusterBuilder, Syncer, SyncerBuilder, Version, binary};
+use crate::harness::Version::V3_7;
+use crate::harness::{Cluster, ClusterBuilder, Fatal, PATIENCE, STREAM, Syncer, eventually};
+use program::{assert_contains_all, last_error, run};
 
-/// The stream name that the harness uses.
-const STREAM: &str = "test";
-/// The timeout for steps that should be immediate.
-const SOON: Duration = Duration::from_secs(20);
+/// The standard library's error for an unknown host. The resolver's own text follows, and varies.
+const LOOKUP_FAILED: &str = "failed to lookup address information";
 
 fn one_member() -> ClusterBuilder {
-    Cluster::builder(Version::V3_7)
+    Cluster::builder(V3_7)
 }
 
-/// Starts a primary and a standby with one member each.
-async fn pair() -> Result<(Cluster, Cluster)> {
-    tokio::try_join!(one_member().start(), one_member().start())
+async fn wait_streaming(syncer: &mut Syncer) -> Result<()> {
+    let streaming = syncer.wait_status("the instance is streaming", PATIENCE, |status| {
+        status["phase"] == "streaming" && status["raft"]["durable"].as_u64() > Some(0)
+    });
+    streaming.await.map(drop)
 }
 
-/// Adds the learner, starts an instance and waits until it replicates. Also returns the learner's
-/// id.
-async fn streaming(primary: &Cluster, builder: SyncerBuilder) -> Result<(Syncer, u64)> {
-    let learner = primary.add_learner(&builder.peer_url()).await?;
-    let mut syncer = builder.spawn()?;
-    wait_streaming(&mut syncer).await?;
-    Ok((syncer, learner))
+async fn learner_id(primary: &Cluster) -> Result<u64> {
+    let members = primary.member_list().await?;
+    let learner = members.iter().find(|member| member.is_learner());
+    Ok(learner.context("the primary has no learner")?.id())
 }
 
-async fn wait_streaming(syncer: &mut Syncer) -> Result<Value> {
-    syncer
-        .wait_status("the stream to begin", SOON, |status| {
-            status["phase"] == "streaming" && status["raft"]["durable"].as_u64() > Some(0)
-        })
-        .await
+/// Removes a detail that varies between runs: the text after `from`, up to `to` or the end.
+fn without_detail(text: &str, from: &str, to: &str) -> String {
+    let Some((before, rest)) = text.split_once(from) else {
+        return text.to_owned();
+    };
+    let after = rest.find(to).map_or("", |at| &rest[at..]);
+    format!("{before}{from}..{after}")
 }
 
-/// Asserts that the instance exits with `code`, and that its last log line contains all of `words`.
-async fn assert_exits(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<()> {
-    let ended = syncer.wait_exit(SOON).await?;
+/// Asserts that the instance exits with `code` and the error `id`, which must contain `facts`.
+/// Returns the error.
+async fn assert_exits(syncer: &mut Syncer, code: i32, id: &str, facts: &[&str]) -> Result<String> {
+    syncer.wait_failure(code, id).await?;
+    let error = last_error(&syncer.log()?);
+    assert_contains_all(&error, facts)?;
+    Ok(error)
+}
+
+/// Like `assert_exits`, for a cause that ends replication and is logged instead of printed as an
+/// error. Returns the reason.
+async fn assert_exits_on_event(
+    syncer: &mut Syncer,
+    code: i32,
+    id: &str,
+    facts: &[&str],
+) -> Result<String> {
+    assert_exit_code(syncer, code).await?;
     let log = syncer.log()?;
+    let event = syncer
+        .events(id)?
+        .pop()
+        .with_context(|| format!("no {id}:\n{log}"))?;
+    let (_, reason) = event
+        .split_once(" reason=")
+        .context("the event has no reason")?;
+    assert_contains_all(reason, facts)?;
+    Ok(reason.to_owned())
+}
+
+/// Asserts that the instance waits in `phase` for the reason `id`, which must contain `facts`, and
+/// that it is healthy but not ready. Returns the reason.
+async fn assert_waits(
+    syncer: &mut Syncer,
+    phase: &str,
+    id: &str,
+    facts: &[&str],
+) -> Result<String> {
+    let what = format!("the instance reports {id} with {facts:?}");
+    let status = syncer.wait_status(&what, PATIENCE, |status| {
+        let reason = status["waiting_for"].as_str().unwrap_or_default();
+        let has_facts = facts.iter().all(|fact| reason.contains(fact));
+        status["phase"] == phase && status["waiting_for_id"] == id && has_facts
+    });
+    let reason = reason_at(&status.await?, "/waiting_for")?;
+    assert_not_ready(syncer, "/waiting_for").await?;
+    Ok(reason)
+}
+
+fn reason_at(status: &Value, pointer: &str) -> Result<String> {
+    let reason = status.pointer(pointer).and_then(Value::as_str);
+    Ok(reason
+        .with_context(|| format!("no {pointer} in {status}"))?
+        .to_owned())
+}
+
+/// Asserts that the instance is healthy, and that `/readyz` fails with the reason that is at
+/// `pointer` in the status.
+async fn assert_not_ready(syncer: &Syncer, pointer: &str) -> Result<()> {
+    ensure!(syncer.get("/healthz").await?.status == 200, "not healthy");
+    // The instance retries, so the reason's details may change between the two requests.
+    eventually("/readyz reports the reason", PATIENCE, async || {
+        let ready = syncer.get("/readyz").await?;
+        if ready.status != 503 {
+            return Err(Fatal::because(&anyhow::anyhow!("/readyz: {ready:?}")));
+        }
+        assert_contains_all(
+            &ready.body,
+            &[&reason_at(&syncer.status().await?, pointer)?],
+        )
+    })
+    .await
+}
+
+/// Asserts that the instance halts for the reason `id`, which must contain `facts`, and exits with
+/// `code` on SIGTERM. Returns the reason.
+async fn assert_halts(syncer: &mut Syncer, code: i32, id: &str, facts: &[&str]) -> Result<String> {
+    let is_halted = |status: &Value| status["phase"] == "halted";
+    let status = syncer
+        .wait_status("the instance halts", PATIENCE, is_halted)
+        .await?;
+    let halted = &status["halted"];
     ensure!(
-        ended == Some(code),
-        "ended with {ended:?} for {code}:\n{log}"
+        halted["exit_code"] == code && halted["id"] == id,
+        "{status}"
     );
-    let log = log.replace("\n  hint: ", "; hint: ");
-    let last = log.lines().last().context("it says nothing")?;
-    assert_contains_all(last, words)
-}
-
-fn assert_contains_all(text: &str, words: &[&str]) -> Result<()> {
-    for word in words {
-        ensure!(text.contains(word), "no {word:?} in {text:?}");
-    }
-    Ok(())
-}
-
-/// Asserts that the instance waits in `phase`, and that its status and `/readyz` report a reason
-/// that contains all of `words`. Returns the reason.
-async fn assert_waits(syncer: &mut Syncer, phase: &str, words: &[&str]) -> Result<String> {
-    let status = syncer
-        .wait_status(&format!("it says {words:?}"), SOON, |status| {
-            let why = status["waiting_for"].as_str().unwrap_or_default();
-            status["phase"] == phase && words.iter().all(|word| why.contains(word))
-        })
-        .await?;
-    assert_not_ready(syncer, words).await?;
-    ensure!(syncer.get("/healthz").await?.status == 200, "not healthy");
-    let why = status["waiting_for"].as_str().context("no reason")?;
-    Ok(why.to_owned())
-}
-
-async fn assert_not_ready(syncer: &Syncer, words: &[&str]) -> Result<()> {
-    let ready = syncer.get("/readyz").await?;
-    ensure!(ready.status == 503, "/readyz answers {ready:?}");
-    assert_contains_all(&ready.body, words)
-}
-
-/// Asserts that the status reports a failing write to the standby, with all of `words`.
-async fn assert_standby_trouble(syncer: &mut Syncer, words: &[&str]) -> Result<()> {
-    syncer
-        .wait_status(&format!("trouble with {words:?}"), SOON, |status| {
-            let why = status["standby_trouble"].as_str().unwrap_or_default();
-            status["phase"] == "streaming" && words.iter().all(|word| why.contains(word))
-        })
-        .await?;
-    assert_not_ready(syncer, words).await
-}
-
-/// Asserts that the instance halts and reports the reason, and exits with `code` on SIGTERM.
-async fn assert_halts(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<()> {
-    let status = syncer
-        .wait_status("it halts", SOON, |status| status["phase"] == "halted")
-        .await?;
-    let reason = status["halted"]["reason"].as_str().context("no reason")?;
-    assert_contains_all(reason, words)?;
-    ensure!(status["halted"]["exit_code"] == code, "{status}");
-    assert_not_ready(syncer, words).await?;
-    ensure!(syncer.get("/healthz").await?.status == 200, "not healthy");
+    let reason = reason_at(&status, "/halted/reason")?;
+    assert_contains_all(&reason, facts)?;
+    assert_not_ready(syncer, "/halted/reason").await?;
     syncer.terminate()?;
-    let ended = syncer.wait_exit(SOON).await?;
-    ensure!(
-        ended == Some(code),
-        "ended with {ended:?}:\n{}",
-        syncer.log()?
-    );
-    Ok(())
+    assert_exit_code(syncer, code).await?;
+    Ok(reason)
 }
 
 /// Sends SIGTERM and asserts that the instance shuts down cleanly.
 async fn assert_stops(syncer: &mut Syncer) -> Result<()> {
     syncer.terminate()?;
-    let ended = syncer.wait_exit(Duration::from_secs(5)).await?;
-    ensure!(ended == Some(0), "ended with {ended:?}:\n{}", syncer.log()?);
+    assert_exit_code(syncer, 0).await
+}
+
+async fn assert_exit_code(syncer: &mut Syncer, expected: i32) -> Result<()> {
+    let code = syncer.wait_exit(PATIENCE).await?;
+    ensure!(
+        code == Some(expected),
+        "exit code {code:?}:\n{}",
+        syncer.log()?
+    );
     Ok(())
+}
+
+async fn wait_ready(syncer: &Syncer) -> Result<()> {
+    eventually("the instance is ready", PATIENCE, async || {
+        let ready = syncer.get("/readyz").await?;
+        ensure!(ready.status == 200, "{ready:?}");
+        Ok(())
+    })
+    .await
 }
 
 /// Puts `key` into the primary and returns the raft index of that entry.
@@ -155,23 +190,4 @@ async fn store_checkpoint(client: &mut Client, value: impl Into<Vec<u8>>) -> Res
     let key = reserved::checkpoint_key(STREAM);
     client.put(key.as_ref(), value, None).await?;
     Ok(())
-}
-
-/// Runs etcd-syncer to completion in `folder`, without inherited `ETCD_SYNCER_` variables.
-async fn run(directory: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {
-    let mut command = tokio::process::Command::new(binary());
-    command.current_dir(directory).args(args);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("ETCD_SYNCER_") {
-            command.env_remove(name);
-        }
-    }
-    let ended = command
-        .envs(envs.iter().copied())
-        .kill_on_drop(true)
-        .output();
-    tokio::time::timeout(SOON, ended)
-        .await
-        .with_context(|| format!("{args:?} does not end"))?
-        .context("cannot run the program")
 }

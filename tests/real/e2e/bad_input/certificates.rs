@@ -1,91 +1,97 @@
 //! Tests the diagnosis of wrong peer certificates against real members, before the learner is
-//! added.
+//! added. `fast/tls` checks the wording of each diagnosis.
 
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
-use super::{assert_waits, one_member, wait_streaming};
+use super::{V3_7, assert_waits, one_member, wait_streaming};
 use crate::harness::{
     Authority, CertificateSpec, Cluster, Files, LEARNER, Login, REVOKED, Security, Syncer, Version,
-    on,
+    assert_wording, clusters, on,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn good() -> CertificateSpec {
+fn valid() -> CertificateSpec {
     CertificateSpec::new(LEARNER, &["127.0.0.1"])
 }
 
-/// Invalid certificates from the primary's own CA, each with the expected message.
-fn wrong() -> Vec<(CertificateSpec, &'static str)> {
+fn timestamp(time: SystemTime) -> String {
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
+/// Certificates from the primary's own CA that members reject, each with the fact that identifies
+/// its fault in the message.
+fn rejected() -> [(CertificateSpec, String); 4] {
     let now = SystemTime::now();
     let expired = CertificateSpec {
         from: now - HOUR * 2,
         until: now - HOUR,
-        ..good()
+        ..valid()
     };
     let not_client = CertificateSpec {
         for_clients: false,
-        ..good()
-    };
-    let not_server = CertificateSpec {
-        for_servers: false,
-        ..good()
+        ..valid()
     };
     let revoked = CertificateSpec {
         serial: REVOKED,
-        ..good()
+        ..valid()
     };
-    vec![
-        (expired, "expired at"),
-        (
-            CertificateSpec::new(LEARNER, &["10.0.0.7"]),
-            "is for 10.0.0.7, but this host connects from 127.0.0.1",
-        ),
-        (
-            not_client,
-            "is not valid for a client; hint: issue a certificate with clientAuth",
-        ),
-        (
-            revoked,
-            "check whether its serial number, ABCDEF, is in that host's revocation list",
-        ),
-        (
-            not_server,
-            "members would reject this learner: etcd-syncer's certificate",
-        ),
+    let other_address = CertificateSpec::new(LEARNER, &["10.0.0.7"]);
+    [
+        (expired, timestamp(now - HOUR)),
+        (other_address, "10.0.0.7".to_owned()),
+        (not_client, "clientAuth".to_owned()),
+        (revoked, "ABCDEF".to_owned()),
     ]
+}
+
+async fn assert_cannot_connect(syncer: &mut Syncer, fact: &str) -> Result<()> {
+    assert_waits(syncer, "joining", "primary-unreachable", &[fact])
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
 async fn wrong_certificates_are_reported_before_the_learner_is_added() -> Result<()> {
-    on(&[Version::V3_7], name_wrong_certificates).await
+    on(&[V3_7], check_wrong_certificates).await
 }
 
 /// One instance sees all the certificates, because it reloads the files.
-async fn name_wrong_certificates(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version);
-    let primary = primary.secured(Login::Certificates);
-    let (primary, standby) = tokio::try_join!(primary.start(), one_member().start())?;
-    let security = primary.security().expect("it is secured");
+async fn check_wrong_certificates(version: Version) -> Result<()> {
+    let primary = Cluster::builder(version).secured(Login::Certificates);
+    let (primary, standby) = clusters(primary, V3_7).await?;
+    let security = primary.security().context("the primary is not secured")?;
     let builder = Syncer::builder(&primary, &standby)?;
     let early = CertificateSpec {
         from: SystemTime::now() + HOUR,
-        ..good()
+        ..valid()
     };
     // This case comes first: a certificate that is not yet valid does not replace a valid one.
     security.issue_like(&early, LEARNER)?;
     let mut syncer = builder.spawn()?;
-    let words = ["etcd-syncer's certificate", "is not valid before"];
-    assert_waits(&mut syncer, "joining", &words).await?;
-    for (wanted, words) in wrong() {
-        security.issue_like(&wanted, LEARNER)?;
-        assert_waits(&mut syncer, "joining", &[words]).await?;
+    assert_cannot_connect(&mut syncer, &timestamp(early.from)).await?;
+    for (spec, fact) in rejected() {
+        security.issue_like(&spec, LEARNER)?;
+        assert_cannot_connect(&mut syncer, &fact).await?;
     }
-    name_strangers(security, &mut syncer).await?;
-    security.issue_like(&good(), LEARNER)?;
-    assert_waits(&mut syncer, "joining", &["member add"]).await?;
+    let not_server = CertificateSpec {
+        for_servers: false,
+        ..valid()
+    };
+    security.issue_like(&not_server, LEARNER)?;
+    let reason = assert_waits(
+        &mut syncer,
+        "joining",
+        "own-certificate-unfit",
+        &["serverAuth"],
+    )
+    .await?;
+    assert_wording("joining-own-certificate-unfit", &reason);
+    check_untrusted_cas(security, &mut syncer).await?;
+    security.issue_like(&valid(), LEARNER)?;
+    assert_waits(&mut syncer, "joining", "learner-not-added", &[]).await?;
     primary.add_learner(&syncer.peer_url()).await?;
     wait_streaming(&mut syncer).await?;
     ensure!(syncer.status().await?["certificates"][0]["alarm"].is_null());
@@ -93,52 +99,34 @@ async fn name_wrong_certificates(version: Version) -> Result<()> {
 }
 
 /// Checks the message for a CA that the other side does not trust, in both directions.
-async fn name_strangers(security: &Security, syncer: &mut Syncer) -> Result<()> {
-    let stranger = Authority::new("another CA")?;
+async fn check_untrusted_cas(security: &Security, syncer: &mut Syncer) -> Result<()> {
+    let untrusted = Authority::new("another CA")?;
     let directory = tempfile::tempdir()?;
-    let Files { cert, key } = stranger.issue(&good(), directory.path(), LEARNER)?;
-    let ours = security.issue_like(&good(), LEARNER)?;
-    std::fs::copy(key, ours.key)?;
-    std::fs::copy(cert, ours.cert)?;
-    assert_waits(syncer, "joining", &["make that host trust \"another CA\""]).await?;
-    security.issue_like(&good(), LEARNER)?;
-    stranger.write(&security.peer_ca_file())?;
-    let words = ["is signed by \"CA of the cluster\", which is not among the CAs in"];
-    assert_waits(syncer, "joining", &words).await?;
+    let Files { cert, key } = untrusted.issue(&valid(), directory.path(), LEARNER)?;
+    let in_use = security.issue_like(&valid(), LEARNER)?;
+    std::fs::copy(key, in_use.key)?;
+    std::fs::copy(cert, in_use.cert)?;
+    assert_cannot_connect(syncer, "\"another CA\"").await?;
+    security.issue_like(&valid(), LEARNER)?;
+    untrusted.write(&security.peer_ca_file())?;
+    assert_cannot_connect(syncer, "\"CA of the cluster\"").await?;
     security.ca.write(&security.peer_ca_file())?;
     Ok(())
 }
 
+/// The message must suggest the other scheme.
 #[tokio::test]
 async fn wrong_url_scheme_is_reported_for_plain_and_tls_members() -> Result<()> {
-    let secured = one_member().secured(Login::Certificates);
-    let (plain, secured) = tokio::try_join!(one_member().start(), secured.start())?;
-    let other = |primary: &Cluster, from: &str, to: &str| {
-        let urls = primary.peer_urls();
-        urls.iter()
-            .map(|url| url.replace(from, to))
-            .collect::<Vec<_>>()
-    };
-    let urls = other(&secured, "https:", "http:");
+    let (plain, secured) = clusters(V3_7, one_member().secured(Login::Certificates)).await?;
+    let url = secured.peer_urls()[0].replace("https:", "http:");
     let mut syncer = Syncer::builder(&secured, &plain)?
-        .primary_peer_urls(urls)
+        .primary_peer_urls(vec![url])
         .spawn()?;
-    assert_waits(
-        &mut syncer,
-        "joining",
-        &["uses TLS; hint: use https:// in its URL"],
-    )
-    .await?;
-    let urls = other(&plain, "http:", "https:");
+    assert_cannot_connect(&mut syncer, "https://").await?;
+    let url = plain.peer_urls()[0].replace("http:", "https:");
     let mut syncer = Syncer::builder(&plain, &secured)?
-        .primary_peer_urls(urls)
+        .primary_peer_urls(vec![url])
         .args(["--peer-insecure-skip-tls-verify"])
         .spawn()?;
-    assert_waits(
-        &mut syncer,
-        "joining",
-        &["uses plain HTTP; hint: use http:// in its URL"],
-    )
-    .await?;
-    Ok(())
+    assert_cannot_connect(&mut syncer, "http://").await
 }

@@ -5,11 +5,11 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{
-    SOON, assert_contains_all, assert_exits, one_member, pair, run, streaming, wait_streaming,
+    V3_7, assert_contains_all, assert_exit_code, last_error, one_member, run, wait_streaming,
 };
 use crate::harness::{
-    Cluster, Login, Syncer, Version, command, free_port, run_quoted_commands, wait_phase,
-    wait_same_keys_and_values,
+    Cluster, Login, PATIENCE, Pair, Syncer, Version, assert_wording, clusters, command, free_port,
+    run_quoted_commands, wait_phase, wait_same_keys_and_values,
 };
 
 /// Runs `attach --dry-run` and returns its last check of the learner.
@@ -29,16 +29,16 @@ async fn learner_check(
     let args: Vec<&str> = args.split(' ').collect();
     let output = run(tempfile::tempdir()?.path(), &args, &[]).await?;
     let report: Value = serde_json::from_slice(&output.stdout).context(format!("{output:?}"))?;
-    let mut checks = report["checks"].as_array().context("checks")?.iter();
+    let mut checks = report["checks"].as_array().context("no checks")?.iter();
     checks
         .rfind(|check| check["what"] == "learner")
         .cloned()
-        .context("a check")
+        .context("no check of the learner")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> Result<()> {
-    let (primary, standby) = pair().await?;
+    let (primary, standby) = clusters(V3_7, V3_7).await?;
     let builder = Syncer::builder(&primary, &standby)?;
     // The learner must be found although its URL was added in a different spelling.
     let url = builder.peer_url().replace("127.0.0.1", "localhost");
@@ -49,14 +49,21 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     let mut syncer = builder.args(["--include-prefix=wrong/"]).spawn()?;
     let is_acknowledged = |status: &Value| status["raft"]["acknowledged"].as_u64() > Some(0);
     syncer
-        .wait_status("it acknowledges", SOON, is_acknowledged)
+        .wait_status(
+            "the instance acknowledges an entry",
+            PATIENCE,
+            is_acknowledged,
+        )
         .await?;
 
     let replica = format!("http://127.0.0.1:{}", free_port()?);
     let more = format!("--stream=test --include-prefix=wrong/ --replica-peer-urls={replica}");
     let check = learner_check(&primary, &standby, &url, &more).await?;
-    assert_contains_all(&check.to_string(), &["warning", "does not add", &replica])?;
-    run_quoted_commands(check["remedy"].as_str().context("a remedy")?).await?;
+    ensure!(check["outcome"] == "warning", "{check}");
+    let found = check["found"].as_str().context("no finding")?;
+    assert_contains_all(found, &[&replica])?;
+    assert_wording("attach-learner-without-replica-url", found);
+    run_quoted_commands(check["remedy"].as_str().context("no remedy")?).await?;
     let members = primary.member_list().await?;
     ensure!(
         members
@@ -67,58 +74,61 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     syncer.kill()?;
 
     let check = learner_check(&primary, &standby, &url, "--stream=new --include-prefix=a").await?;
-    assert_contains_all(
-        &check.to_string(),
-        &["error", "would halt", "another --stream", &replica],
-    )?;
+    ensure!(check["outcome"] == "error", "{check}");
+    let found = check["found"].as_str().context("no finding")?;
+    assert_wording("attach-learner-of-another-stream", found);
     let builder = Syncer::builder(&primary, &standby)?.stream("new");
-    let remedy = check["remedy"].as_str().context("a remedy")?;
+    let remedy = check["remedy"].as_str().context("no remedy")?;
+    assert_contains_all(remedy, &[&replica])?;
     run_quoted_commands(&remedy.replace(&replica, &builder.peer_url())).await?;
     let mut syncer = builder.args(["--include-prefix=a"]).spawn()?;
     wait_streaming(&mut syncer).await?;
     primary.client().await?.put("a", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn halted_instance_exits_after_a_promotion() -> Result<()> {
     let standby = Cluster::builder(Version::V3_6).secured(Login::Passwords);
     let standby = standby.extra_args(["--max-request-bytes=100000"]);
-    let (mut primary, standby) = tokio::try_join!(one_member().start(), standby.start())?;
-    let (mut syncer, _) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
-    primary
-        .client()
-        .await?
-        .put("large", vec![0; 200_000], None)
-        .await?;
-    wait_phase(&mut syncer, "halted").await?;
-    primary.kill(0)?;
-    let promoted = command("promote", &standby, &["--yes"]).await?;
+    let mut pair = Pair::start(V3_7, standby).await?;
+    let mut client = pair.primary.client().await?;
+    client.put("large", vec![0; 200_000], None).await?;
+    wait_phase(&mut pair.syncer, "halted").await?;
+    pair.primary.kill(0)?;
+    let promoted = command("promote", &pair.standby, &["--yes"]).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
-    assert_exits(&mut syncer, 18, &["was promoted"]).await
+    assert_exit_code(&mut pair.syncer, 18).await?;
+    let log = pair.syncer.log()?;
+    assert_wording(
+        "log-exit-after-promotion",
+        log.lines().last().context("the log is empty")?,
+    );
+    Ok(())
 }
 
 #[tokio::test]
 async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result<()> {
-    let standby = one_member().start().await?;
+    let standby = one_member().extra_args(["--bcrypt-cost=4"]).start().await?;
     let mut auth = standby.client().await?.auth_client();
     auth.role_add("root").await?;
-    // Earlier releases of etcd-syncer created their user with the byte order mark in the password.
+    // Earlier versions of etcd-syncer created their user with the byte order mark in the password.
     for (user, password) in [("root", "word"), ("earlier", "\u{feff}word")] {
         auth.user_add(user, password, None).await?;
         auth.user_grant_role(user, "root").await?;
     }
     auth.auth_enable().await?;
     let (directory, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
-    for (user, file, words) in [
-        ("root", &b"\xef\xbb\xbfword\r\n"[..], "0 streams"),
-        ("earlier", b"\xef\xbb\xbfword\r\n", "0 streams"),
-        ("root", b"\xff\xfew\0o\0r\0d\0\r\0\n\0", "0 streams"),
-        ("root", b"word \n", "ends with whitespace"),
+    for (user, file, is_accepted) in [
+        ("root", &b"\xef\xbb\xbfword\r\n"[..], true),
+        ("earlier", b"\xef\xbb\xbfword\r\n", true),
+        ("root", b"\xff\xfew\0o\0r\0d\0\r\0\n\0", true),
+        ("root", b"word \n", false),
     ] {
         std::fs::write(directory.path().join("p"), file)?;
         let args = [
             "status",
+            "--json",
             "--standby-endpoints",
             url,
             "--standby-user",
@@ -126,10 +136,15 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
             "--standby-password-file=p",
         ];
         let output = run(directory.path(), &args, &[]).await?;
-        assert_contains_all(
-            &String::from_utf8([output.stdout, output.stderr].concat())?,
-            &[words],
-        )?;
+        if is_accepted {
+            let report: Value =
+                serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+            ensure!(report["streams"] == serde_json::json!([]), "{report}");
+        } else {
+            ensure!(output.status.code() == Some(2), "{output:?}");
+            let error = last_error(&String::from_utf8(output.stderr)?);
+            assert_wording("status-password-with-whitespace", &error);
+        }
     }
     Ok(())
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::{SOON, one_member};
-use crate::harness::{Cluster, Syncer, http_get, wait_same_keys_and_values};
+use super::{V3_7, one_member};
+use crate::harness::{Cluster, PATIENCE, Syncer, clusters, http_get, wait_same_keys_and_values};
 
 /// Sums the member's counters of successful, failed and in-flight snapshot transfers.
 async fn snapshots_sent(primary: &Cluster) -> Result<f64> {
-    let address = primary.client_endpoints()[0].replace("http://", "");
+    let address = primary.client_address(0)?;
     let metrics = http_get(&address, "/metrics").await?.body;
     let count = |name: &str| -> f64 {
         let lines = metrics.lines().filter(|line| line.starts_with(name));
@@ -26,7 +26,7 @@ async fn snapshots_sent(primary: &Cluster) -> Result<f64> {
 #[tokio::test]
 async fn a_snapshot_that_is_needed_is_sent_once() -> Result<()> {
     let primary = one_member().snapshot_count(50).catch_up_entries(10);
-    let (primary, standby) = tokio::try_join!(primary.start(), one_member().start())?;
+    let (primary, standby) = clusters(primary, V3_7).await?;
     let mut client = primary.client().await?;
     for number in 0..300 {
         client.put(format!("key/{number}"), "", None).await?;
@@ -35,12 +35,13 @@ async fn a_snapshot_that_is_needed_is_sent_once() -> Result<()> {
     primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
     syncer
-        .wait_status("it streams", SOON, |status| {
+        .wait_status("the snapshot is installed", PATIENCE, |status| {
             status["phase"] == "streaming" && status["raft"]["durable"].as_u64() > Some(300)
         })
         .await?;
-    client.put("behind it", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    client.put("after the snapshot", "", None).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    // Gives the leader time to send another snapshot. A slow machine cannot fail this check.
     tokio::time::sleep(Duration::from_secs(3)).await;
     // One transfer can count twice: as in flight and as finished.
     let sent = snapshots_sent(&primary).await?;

@@ -3,48 +3,104 @@
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{SOON, assert_contains_all, one_member, pair, run, streaming};
+use super::{V3_7, assert_contains_all, assert_stops, learner_id, one_member, run};
 use crate::harness::{
-    Syncer, Terminal, attach_pair, binary, command, eventually, free_port,
-    wait_same_keys_and_values,
+    PATIENCE, Pair, Terminal, assert_wording, attach_pair, binary, clusters, command, eventually,
+    free_port, wait_same_keys_and_values,
 };
+
+/// Runs `status` until it exits with `code` and prints all of `facts`. Returns its output.
+async fn wait_shown(args: &[&str], code: i32, facts: &[&str]) -> Result<String> {
+    let (directory, args) = (tempfile::tempdir()?, [&["status"], args].concat());
+    eventually("`status` shows the expected state", PATIENCE, async || {
+        let output = run(directory.path(), &args, &[]).await?;
+        ensure!(output.status.code() == Some(code), "{output:?}");
+        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+        assert_contains_all(&printed, facts)?;
+        Ok(printed)
+    })
+    .await
+}
+
+/// Runs `status --json` until it exits with `code` and `accepts` its report. Returns the report.
+async fn wait_report(
+    args: &[&str],
+    envs: &[(&str, &str)],
+    code: i32,
+    accepts: impl Fn(&Value) -> bool,
+) -> Result<Value> {
+    let (directory, args) = (tempfile::tempdir()?, [&["status", "--json"], args].concat());
+    eventually(
+        "`status` reports the expected state",
+        PATIENCE,
+        async || {
+            let output = run(directory.path(), &args, envs).await?;
+            let report = serde_json::from_slice(&output.stdout)?;
+            ensure!(
+                output.status.code() == Some(code) && accepts(&report),
+                "{output:?}"
+            );
+            Ok(report)
+        },
+    )
+    .await
+}
+
+/// An instance's rows, without the rows and the estimate that depend on timing.
+fn stable_rows(text: &str) -> String {
+    let rows = text.lines().take_while(|row| !row.starts_with("events"));
+    let rows = rows.filter(|row| !row.starts_with("check") && !row.starts_with("revisions"));
+    let rows = rows.map(|row| match (row.split_once(" ("), row.split_once(')')) {
+        (Some((before, _)), Some((_, after))) if row.starts_with("headroom") => {
+            format!("{before}{after}\n")
+        }
+        _ => format!("{row}\n"),
+    });
+    rows.collect()
+}
+
+/// A table without its padding, which depends on the length of the addresses.
+fn unpadded(table: &str) -> String {
+    let rows = table
+        .lines()
+        .map(|row| row.split_whitespace().collect::<Vec<_>>().join(" "));
+    rows.map(|row| row + "\n").collect()
+}
 
 #[tokio::test]
 async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
-    let (primary, standby) = pair().await?;
-    let (syncer, learner) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
-    let directory = tempfile::tempdir()?;
+    let Pair {
+        mut syncer,
+        primary,
+        standby,
+    } = Pair::start(V3_7, V3_7).await?;
+    let is_settled =
+        |status: &Value| status["scope_keys"]["standby"] == 0 && status["loss"]["entries"] == 0;
+    syncer
+        .wait_status("the keys are counted", PATIENCE, is_settled)
+        .await?;
     let address = syncer.status_address();
     let args = ["status", "--listen-status", &address];
-    let output = run(directory.path(), &args, &[]).await?;
-    ensure!(output.status.success(), "{output:?}");
-    let theirs = standby.cluster_id().await?;
-    let text = String::from_utf8(output.stdout)?;
-    let lines = [
-        "in sync     yes, according to the leader (revisions are not verified)\n".to_owned(),
-        "  hint: set --primary-endpoints".to_owned(),
-        "stream      test, streaming".to_owned(),
-        "at risk     nothing: no unreplicated writes".to_owned(),
-        "headroom    ".to_owned(),
-        "; a longer outage needs a snapshot".to_owned(),
-        format!(
-            "instance    {} is active; no passive instance is configured",
-            syncer.peer_url()
-        ),
-        format!("standby     {theirs:x}: 0 keys in scope (counted every minute), 0 leases\n"),
-        "check       ".to_owned(),
-        "events      ".to_owned(),
+    let (url, cluster) = (
+        syncer.peer_url(),
+        format!("{:x}", standby.cluster_id().await?),
+    );
+    let facts = [
+        &url,
+        &cluster,
+        " 0 keys",
+        " 0 leases",
+        "\nheadroom ",
+        "\ncheck ",
+        "\nevents ",
     ];
-    let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-    assert_contains_all(&text, &lines)?;
-    ensure!(!text.contains("WARNING"), "{text}");
+    let text = wait_shown(&args[1..], 0, &facts).await?;
+    assert_wording("status-of-an-instance", &stable_rows(&text));
 
     // The address can also come from the environment.
-    let env = [("ETCD_SYNCER_LISTEN_STATUS", address.as_str())];
-    let output = run(directory.path(), &["status", "--json"], &env).await?;
-    ensure!(output.status.success(), "{output:?}");
-    let shown: Value = serde_json::from_slice(&output.stdout)?;
-    ensure!(shown["member_id"] == format!("{learner:x}"), "{shown}");
+    let envs = [("ETCD_SYNCER_LISTEN_STATUS", address.as_str())];
+    let member = format!("{:x}", learner_id(&primary).await?);
+    let shown = wait_report(&[], &envs, 0, |report| report["member_id"] == member).await?;
     let page = syncer.status().await?;
     for field in ["phase", "raft", "revision", "entries", "loss", "headroom"] {
         let keys = |value: &Value| value[field].as_object().map(|map| map.len());
@@ -76,8 +132,8 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
             .args(args)
             .stdout(closed)
             .stderr(std::process::Stdio::piped());
-        let ending = program.kill_on_drop(true).spawn()?.wait_with_output();
-        let output = tokio::time::timeout(SOON, ending).await??;
+        let exiting = program.kill_on_drop(true).spawn()?.wait_with_output();
+        let output = tokio::time::timeout(PATIENCE, exiting).await??;
         ensure!(
             output.stderr.is_empty() && output.status.code().is_some(),
             "{args:?}: {output:?}"
@@ -86,104 +142,61 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
     Ok(())
 }
 
-/// Waits until `status` exits with `code` and prints all of `words`.
-async fn assert_shows(args: &[&str], code: i32, words: &[&str]) -> Result<()> {
-    let (directory, args) = (tempfile::tempdir()?, [&["status"], args].concat());
-    let shows = eventually("status shows it", SOON, async || {
-        let output = run(directory.path(), &args, &[]).await?;
-        ensure!(output.status.code() == Some(code), "{output:?}");
-        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
-        assert_contains_all(
-            &printed.split_whitespace().collect::<Vec<_>>().join(" "),
-            words,
-        )
-    });
-    shows.await
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_of_a_standby_shows_its_streams() -> Result<()> {
     let primary = one_member().catch_up_entries(70_000);
-    let (mut primary, mut standby) = tokio::try_join!(primary.start(), one_member().start())?;
-    let theirs = format!("--primary-endpoints={}", primary.client_endpoints()[0]);
-    let ours = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
-    let closed = format!("--listen-status=127.0.0.1:{}", free_port()?);
-    let far = [ours.as_str(), &closed, &theirs];
-    assert_shows(&far, 1, &[": 0 streams"]).await?;
+    let (mut primary, mut standby) = clusters(primary, V3_7).await?;
+    let primary_flag = format!("--primary-endpoints={}", primary.endpoints());
+    let standby_flag = format!("--standby-endpoints={}", standby.endpoints());
+    let closed_port = format!("--listen-status=127.0.0.1:{}", free_port()?);
+    let flags = [standby_flag.as_str(), &closed_port, &primary_flag];
+    let mut tables = wait_shown(&flags, 1, &[": 0 streams"]).await?;
 
-    let args = [&theirs, "--check-every=1s", "--lock-ttl=1m"];
-    let [mut one, mut two] = attach_pair(&primary, &standby, &args).await?;
+    let args = [&primary_flag, "--check-every=1s", "--lock-ttl=10m"];
+    let [mut active, mut passive] = attach_pair(&primary, &standby, &args).await?;
     primary.client().await?.put("a", "", None).await?;
-    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     // The instance is found at the address that it published.
-    let row = format!(
-        "test yes 0 entries 1 active, 1 passive {}",
-        one.status_address()
-    );
-    assert_shows(&far, 0, &[&row, "1 stream, 1 in sync"]).await?;
-    let writer = format!("--listen-status={}", one.status_address());
-    let url = format!("\"url\": \"{}\"", one.peer_url());
-    assert_shows(
-        &[&ours, "--json"],
-        0,
-        &[&url, "\"keys\": 1, \"differed\": 0"],
-    )
-    .await?;
-    one.pause()?;
-    let words = ["test unknown 0 revisions 1 active", "no response within"];
-    assert_shows(&far, 2, &words).await?;
-    one.resume()?;
+    let address = active.status_address();
+    let facts = [
+        " 0 entries",
+        "1 active, 1 passive",
+        &address,
+        "1 stream, 1 ",
+    ];
+    tables += &wait_shown(&flags, 0, &facts).await?;
+    let is_checked = |report: &Value| {
+        let writer = &report["streams"][0]["writer"];
+        let check = &writer["check"];
+        writer["url"] == active.peer_url() && check["keys"] == 1 && check["differed"] == 0
+    };
+    wait_report(&flags[..2], &[], 0, is_checked).await?;
+    active.pause()?;
+    tables += &wait_shown(&flags, 2, &[" 0 revisions", "1 active, 1 passive"]).await?;
+    active.resume()?;
     // The headroom is derived from the primary's flag for catch-up entries.
-    assert_shows(&[&writer], 0, &["70,000 log entries"]).await?;
+    wait_shown(&["--listen-status", &address], 0, &[" 70,000 "]).await?;
 
-    for replica in [&mut two, &mut one] {
-        replica.terminate()?;
-        replica.wait_exit(SOON).await?;
-    }
+    assert_stops(&mut passive).await?;
+    assert_stops(&mut active).await?;
     primary.client().await?.put("b", "", None).await?;
-    let words = ["test no 1 revision 0 active - no instance is running"];
-    assert_shows(&far, 1, &words).await?;
+    tables += &wait_shown(&flags, 1, &[" 1 revision ", "0 active"]).await?;
 
     primary.kill(0)?;
     let promoted = command("promote", &standby, &["--yes"]).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
-    standby
-        .client()
-        .await?
+    let mut client = standby.client().await?;
+    client
         .put("-etcd-syncer-meta-/test0/checkpoint", "x", None)
         .await?;
-    assert_shows(
-        &far,
-        1,
-        &[
-            "2 streams",
-            "1 not in sync, 1 promoted",
-            "cannot be decoded",
-        ],
-    )
-    .await?;
-    assert_shows(&[&ours, &closed, "--json"], 1, &["\"state\": \"promoted\""]).await?;
+    tables += &wait_shown(&flags, 1, &["2 streams"]).await?;
+    assert_wording("status-of-a-standby", &unpadded(&tables));
+    let has_both_states = |report: &Value| {
+        let streams = &report["streams"];
+        streams[0]["state"] == "promoted" && streams[1]["state"] == "unreadable"
+    };
+    wait_report(&flags[..2], &[], 1, has_both_states).await?;
     standby.kill(0)?;
-    assert_shows(&far, 2, &["onnection refused"]).await
-}
-
-#[tokio::test]
-async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
-    let directory = tempfile::tempdir()?;
-    let address = format!("127.0.0.1:{}", free_port()?);
-    let args = ["status", "--listen-status", &address];
-    let output = run(directory.path(), &args, &[]).await?;
-    ensure!(output.status.code() == Some(2), "{output:?}");
-    ensure!(output.stdout.is_empty(), "{output:?}");
-    let printed = String::from_utf8(output.stderr)?;
-    let words = [
-        "no status from",
-        &address,
-        "refused",
-        "check that etcd-syncer is running",
-    ];
-    assert_contains_all(&printed, &words)?;
-    let output = run(directory.path(), &["status", "--listen-status", "x"], &[]).await?;
-    ensure!(output.status.code() == Some(2), "{output:?}");
+    wait_shown(&flags, 2, &["onnection refused"]).await?;
     Ok(())
 }

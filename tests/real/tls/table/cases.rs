@@ -1,6 +1,6 @@
 //! The certificate chains under test, each listed from root to leaf, with the expected verdicts.
 
-use super::openssl::Trusted::{Namesake, Nothing, Place};
+use super::openssl::Trusted::{Namesake, Nothing, Position};
 use super::openssl::{Link, P256, Row, bare, row};
 
 const P384: &str = "ecparam -genkey -name secp384r1";
@@ -11,7 +11,7 @@ const RSA: &str = "genrsa -traditional 2048";
 const PSS: &str = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest";
 
 const IS_CA: &str = "basicConstraints=critical,CA:TRUE";
-const UNKNOWN_CA: &str = "not among the CAs";
+const UNKNOWN_CA: &str = "--peer-trusted-ca-file";
 
 fn ca() -> Link {
     bare().with(IS_CA)
@@ -33,7 +33,7 @@ pub(super) fn keys() -> Vec<Row> {
             .refused(UNKNOWN_CA)
     };
     vec![
-        row("version 1", [ca(), bare()]).no_server("is for no host"),
+        row("version 1", [ca(), bare()]).no_server("127.0.0.1"),
         row("P-384", [ca().key(P384), leaf().key(P384)]),
         row("P-521 key", [ca(), leaf().key(P521)]),
         row("P-521 key in PKCS #8", [ca(), leaf().key(P521_PKCS8)]),
@@ -70,15 +70,15 @@ pub(super) fn leaves() -> Vec<Row> {
         row("expired", [ca(), leaf().signed("-days -1")]).refused("expired"),
         with("leaf with CA:TRUE", IS_CA),
         with("any usage", "extendedKeyUsage=anyExtendedKeyUsage"),
-        with("clientAuth", "extendedKeyUsage=clientAuth").no_server("not valid for a server"),
-        with("serverAuth", "extendedKeyUsage=serverAuth").no_client("not valid for a client"),
-        with("unknown usage", "extendedKeyUsage=1.2.3").refused("is not valid for a"),
+        with("clientAuth", "extendedKeyUsage=clientAuth").no_server("serverAuth"),
+        with("serverAuth", "extendedKeyUsage=serverAuth").no_client("clientAuth"),
+        with("unknown usage", "extendedKeyUsage=1.2.3").refused("extended key usage"),
         with("no digitalSignature", "keyUsage=critical,keyEncipherment"),
         with("critical policies", "certificatePolicies=critical,1.2.3"),
         with("unknown extension", "1.2.3=ASN1:NULL"),
         with("unknown and critical", "1.2.3=critical,ASN1:NULL").refused("extension 1.2.3"),
-        named("other address", "subjectAltName=IP:127.0.0.2").no_server("not for 127.0.0.1"),
-        named("address as name", "subjectAltName=DNS:127.0.0.1").no_server("not for 127.0.0.1"),
+        named("other address", "subjectAltName=IP:127.0.0.2").no_server("127.0.0.1"),
+        named("address as name", "subjectAltName=DNS:127.0.0.1").no_server("127.0.0.1"),
         named("mapped address", "subjectAltName=IP:::ffff:127.0.0.1"),
     ]
 }
@@ -93,23 +93,23 @@ pub(super) fn chains() -> Vec<Row> {
         root("unknown root", ca())
             .trusting(Nothing)
             .refused(UNKNOWN_CA),
-        root("leaf is trusted", ca()).trusting(Place(1)),
+        root("leaf is trusted", ca()).trusting(Position(1)),
         root("root of version 1", bare()),
         root("root without CA:TRUE", leaf()).refused("CA:TRUE"),
         root("root with CA:FALSE", no_ca()).refused("CA:TRUE"),
-        root("expired root", ca().signed("-days -1")).refused("which expired"),
-        root("root for servers", for_servers()).no_client("not valid for a client"),
+        root("expired root", ca().signed("-days -1")).refused("expired"),
+        root("root for servers", for_servers()).no_client("clientAuth"),
         root("root for CRLs", ca().with("keyUsage=cRLSign")).refused("keyCertSign"),
         middle("intermediate", last_ca()),
-        middle("intermediate is trusted", ca()).trusting(Place(1)),
+        middle("intermediate is trusted", ca()).trusting(Position(1)),
         middle("forged intermediate", ca())
             .trusting(Namesake)
             .refused(UNKNOWN_CA),
         middle("signed by a leaf", leaf()).refused("CA:TRUE"),
         middle("signed by a leaf with CA:FALSE", no_ca()).refused("CA:TRUE"),
         middle("signed by a leaf of version 1", bare()).refused("CA:TRUE"),
-        middle("expired intermediate", ca().signed("-days -1")).refused("which expired"),
-        middle("intermediate for servers", for_servers()).no_client("not valid for a client"),
+        middle("expired intermediate", ca().signed("-days -1")).refused("expired"),
+        middle("intermediate for servers", for_servers()).no_client("clientAuth"),
         middle("critical in a CA", ca().with("1.2.3=critical,ASN1:NULL")).refused("1.2.3"),
         middle("malformed usage", ca().with("2.5.29.37=ASN1:NULL")).refused("malformed"),
         row("path too long", [last_ca(), ca(), leaf()]).refused("pathlen"),

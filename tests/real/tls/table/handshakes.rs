@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use etcd_syncer::tls::{KeyPairPaths, Link, Stream, Target, Tls, TlsSettings};
@@ -12,9 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use crate::harness::{Process, Version, eventually, free_port};
-
-const SOON: Duration = Duration::from_secs(60);
+use crate::harness::{PATIENCE, Process, Version, eventually, free_port};
 
 /// Success, or the error that etcd-syncer's end reported.
 type Verdict = Result<(), String>;
@@ -32,7 +29,7 @@ pub(super) struct Ends {
     roots: PathBuf,
     /// A valid certificate, presented by the end that verifies the certificate under test.
     ordinary: KeyPairPaths,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Ends {
@@ -42,12 +39,12 @@ impl Ends {
         roots: PathBuf,
         ordinary: KeyPairPaths,
     ) -> Result<Self> {
-        let (binaries, folder) = (version.binaries()?, tempfile::tempdir()?);
-        serve(&folder, &ordinary)?;
+        let (binaries, directory) = (version.binaries()?, tempfile::tempdir()?);
+        serve(&directory, &ordinary)?;
         let url = format!("https://127.0.0.1:{}", free_port()?);
         let peer = format!("http://127.0.0.1:{}", free_port()?);
         let mut etcd = Command::new(binaries.etcd);
-        etcd.current_dir(&folder)
+        etcd.current_dir(&directory)
             .args([
                 "--listen-client-urls",
                 &url,
@@ -63,48 +60,48 @@ impl Ends {
             .arg(&roots)
             .args(flags);
         let ends = Self {
-            etcd: Process::spawn("etcd", etcd, &folder.path().join("etcd.log"))?,
+            etcd: Process::spawn("etcd", etcd, &directory.path().join("etcd.log"))?,
             etcdctl: binaries.etcdctl,
             target: Target::parse(&url)?,
             roots,
             ordinary,
-            folder,
+            directory,
         };
-        let responses = eventually("etcd answers", SOON, async || {
-            let verdict = Box::pin(ends.call_etcd(&ends.ordinary, &ends.ordinary)).await?;
+        let ready = eventually("etcd responds", PATIENCE, async || {
+            let verdict = Box::pin(ends.connect_to_etcd(&ends.ordinary, &ends.ordinary)).await?;
             verdict.map_err(|error| anyhow!(error))
         });
-        responses.await.with_context(|| ends.etcd.log_excerpt())?;
+        ready.await.with_context(|| ends.etcd.log_excerpt())?;
         Ok(ends)
     }
 
     pub(super) async fn as_client(&self, pair: &KeyPairPaths) -> Result<Verdicts> {
         Ok(Verdicts {
-            etcd: self.call_etcd(pair, &self.ordinary).await?,
-            ours: self.answer_etcdctl(&self.ordinary, pair).await?,
+            etcd: self.connect_to_etcd(pair, &self.ordinary).await?,
+            ours: self.accept_etcdctl(&self.ordinary, pair).await?,
         })
     }
 
     pub(super) async fn as_server(&self, pair: &KeyPairPaths) -> Result<Verdicts> {
         Ok(Verdicts {
-            etcd: self.answer_etcdctl(pair, &self.ordinary).await?,
-            ours: self.call_etcd(&self.ordinary, pair).await?,
+            etcd: self.accept_etcdctl(pair, &self.ordinary).await?,
+            ours: self.connect_to_etcd(&self.ordinary, pair).await?,
         })
     }
 
-    async fn call_etcd(&self, ours: &KeyPairPaths, theirs: &KeyPairPaths) -> Result<Verdict> {
-        serve(&self.folder, theirs)?;
+    async fn connect_to_etcd(&self, ours: &KeyPairPaths, theirs: &KeyPairPaths) -> Result<Verdict> {
+        serve(&self.directory, theirs)?;
         let tls = self.tls(ours)?;
         let call = async {
             let mut stream = Stream::connect(&self.target, Some(&tls), None).await?;
             stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
             anyhow::Ok(stream.read_u8().await?)
         };
-        let response = timeout(SOON, call).await?;
+        let response = timeout(PATIENCE, call).await?;
         Ok(response.map(drop).map_err(|error| error.to_string()))
     }
 
-    async fn answer_etcdctl(&self, ours: &KeyPairPaths, theirs: &KeyPairPaths) -> Result<Verdict> {
+    async fn accept_etcdctl(&self, ours: &KeyPairPaths, theirs: &KeyPairPaths) -> Result<Verdict> {
         let tls = self.tls(ours)?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let mut command = Command::new(&self.etcdctl);
@@ -114,10 +111,14 @@ impl Ends {
             .arg(format!("--cert={}", theirs.cert.display()))
             .arg(format!("--key={}", theirs.key.display()))
             .args(["--dial-timeout=60s", "--command-timeout=60s", "get", "key"]);
-        let etcdctl = Process::spawn("etcdctl", command, &self.folder.path().join("etcdctl.log"))?;
-        let called = timeout(SOON, listener.accept()).await;
-        let (tcp, _) = called.with_context(|| etcdctl.log_excerpt())??;
-        let accepted = timeout(SOON, Stream::accept(tcp, "etcdctl", Some(&tls))).await?;
+        let etcdctl = Process::spawn(
+            "etcdctl",
+            command,
+            &self.directory.path().join("etcdctl.log"),
+        )?;
+        let incoming = timeout(PATIENCE, listener.accept()).await;
+        let (tcp, _) = incoming.with_context(|| etcdctl.log_excerpt())??;
+        let accepted = timeout(PATIENCE, Stream::accept(tcp, "etcdctl", Some(&tls))).await?;
         let accepted = accepted.transpose().context("etcdctl sent nothing")?;
         Ok(accepted.map(drop).map_err(|error| error.to_string()))
     }
@@ -132,8 +133,8 @@ impl Ends {
 }
 
 /// Replaces etcd's server certificate. etcd rereads these files for each handshake.
-fn serve(folder: &TempDir, pair: &KeyPairPaths) -> Result<()> {
-    fs::copy(&pair.cert, folder.path().join("served.crt"))?;
-    fs::copy(&pair.key, folder.path().join("served.key"))?;
+fn serve(directory: &TempDir, pair: &KeyPairPaths) -> Result<()> {
+    fs::copy(&pair.cert, directory.path().join("served.crt"))?;
+    fs::copy(&pair.key, directory.path().join("served.key"))?;
     Ok(())
 }

@@ -10,18 +10,26 @@ mod openssl;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::Version;
+use crate::harness::{Version, assert_wording};
 use handshakes::Ends;
-use openssl::{Maker, Row};
+use openssl::{Generator, Row};
 
-async fn judge(version: Version, flags: &[&str], rows: &[Row]) -> Result<()> {
-    let mut maker = Maker::new()?;
-    let ordinary = maker.make(&cases::ordinary())?;
-    let made = rows.iter().map(|row| maker.make(row).context(row.name));
-    let made = made.collect::<Result<Vec<_>>>()?;
-    let ends = Ends::start(version, flags, maker.write_roots()?, ordinary).await?;
-    let mut wrong = Vec::new();
-    for (row, pair) in rows.iter().zip(&made) {
+/// `name` is that of the snapshot with etcd-syncer's errors.
+async fn compare_verdicts(
+    name: &str,
+    version: Version,
+    flags: &[&str],
+    rows: &[Row],
+) -> Result<()> {
+    let mut generator = Generator::new()?;
+    let ordinary = generator.generate(&cases::ordinary())?;
+    let pairs = rows
+        .iter()
+        .map(|row| generator.generate(row).context(row.name));
+    let pairs = pairs.collect::<Result<Vec<_>>>()?;
+    let ends = Ends::start(version, flags, generator.write_roots()?, ordinary).await?;
+    let (mut wrong, mut errors) = (Vec::new(), String::new());
+    for (row, pair) in rows.iter().zip(&pairs) {
         let as_client = Box::pin(ends.as_client(pair)).await.context(row.name)?;
         let as_server = Box::pin(ends.as_server(pair)).await.context(row.name)?;
         for (role, verdicts, fault) in [
@@ -30,9 +38,12 @@ async fn judge(version: Version, flags: &[&str], rows: &[Row]) -> Result<()> {
         ] {
             let is_right = match (fault, &verdicts.etcd, &verdicts.ours) {
                 (None, Ok(()), Ok(())) => true,
-                (Some(words), Err(_), Err(printed)) => printed.contains(words),
+                (Some(term), Err(_), Err(error)) => error.contains(term),
                 _ => false,
             };
+            if let Err(error) = &verdicts.ours {
+                errors += &format!("{}, as {role}:\n  {error}\n", row.name);
+            }
             if !is_right {
                 wrong.push(format!(
                     "{}, as {role}: expected {fault:?}, {verdicts:?}",
@@ -42,18 +53,25 @@ async fn judge(version: Version, flags: &[&str], rows: &[Row]) -> Result<()> {
         }
     }
     ensure!(wrong.is_empty(), "etcd {version}:\n{}", wrong.join("\n"));
+    assert_wording(name, &errors);
     Ok(())
 }
 
 #[tokio::test]
 async fn keys_and_signatures_with_tls_1_3() -> Result<()> {
-    judge(Version::V3_5, &[], &cases::keys()).await
+    compare_verdicts("tls-table-keys-tls13", Version::V3_5, &[], &cases::keys()).await
 }
 
 /// Only the handshakes with etcd use TLS 1.2: etcdctl has no such flag.
 #[tokio::test]
 async fn keys_and_signatures_with_tls_1_2() -> Result<()> {
-    judge(Version::V3_6, &["--tls-max-version=TLS1.2"], &cases::keys()).await
+    compare_verdicts(
+        "tls-table-keys-tls12",
+        Version::V3_6,
+        &["--tls-max-version=TLS1.2"],
+        &cases::keys(),
+    )
+    .await
 }
 
 #[tokio::test]
@@ -64,5 +82,5 @@ async fn chains_and_extensions() -> Result<()> {
         cases::name_constraints(),
         cases::policies(),
     ];
-    judge(Version::V3_7, &[], &rows.concat()).await
+    compare_verdicts("tls-table-chains", Version::V3_7, &[], &rows.concat()).await
 }

@@ -48,7 +48,7 @@ impl Link {
 #[derive(Clone, Copy)]
 pub(super) enum Trusted {
     /// The certificate at this index in the chain.
-    Place(usize),
+    Position(usize),
     /// A certificate with the root's subject and a different key.
     Namesake,
     Nothing,
@@ -60,7 +60,7 @@ pub(super) struct Row {
     /// From the root to the leaf.
     chain: Vec<Link>,
     trusted: Trusted,
-    /// A substring of etcd-syncer's error, if a client with this certificate must be rejected.
+    /// A term in etcd-syncer's error, if a client with this certificate must be rejected.
     pub(super) client_fault: Option<&'static str>,
     pub(super) server_fault: Option<&'static str>,
 }
@@ -70,7 +70,7 @@ pub(super) fn row(name: &'static str, chain: impl Into<Vec<Link>>) -> Row {
     Row {
         name,
         chain: chain.into(),
-        trusted: Trusted::Place(0),
+        trusted: Trusted::Position(0),
         client_fault: None,
         server_fault: None,
     }
@@ -81,49 +81,49 @@ impl Row {
         Self { trusted, ..self }
     }
 
-    pub(super) fn refused(self, words: &'static str) -> Self {
-        self.no_client(words).no_server(words)
+    pub(super) fn refused(self, term: &'static str) -> Self {
+        self.no_client(term).no_server(term)
     }
 
-    pub(super) fn no_client(mut self, words: &'static str) -> Self {
-        self.client_fault = Some(words);
+    pub(super) fn no_client(mut self, term: &'static str) -> Self {
+        self.client_fault = Some(term);
         self
     }
 
-    pub(super) fn no_server(mut self, words: &'static str) -> Self {
-        self.server_fault = Some(words);
+    pub(super) fn no_server(mut self, term: &'static str) -> Self {
+        self.server_fault = Some(term);
         self
     }
 }
 
 /// Generates the rows' certificates in one directory, and collects the trusted ones.
-pub(super) struct Maker {
-    folder: TempDir,
+pub(super) struct Generator {
+    directory: TempDir,
     rows: usize,
     roots: String,
 }
 
-impl Maker {
+impl Generator {
     pub(super) fn new() -> Result<Self> {
         Ok(Self {
-            folder: tempfile::tempdir()?,
+            directory: tempfile::tempdir()?,
             rows: 0,
             roots: String::new(),
         })
     }
 
     /// Returns the leaf's key, and a file with the whole chain.
-    pub(super) fn make(&mut self, row: &Row) -> Result<KeyPairPaths> {
+    pub(super) fn generate(&mut self, row: &Row) -> Result<KeyPairPaths> {
         self.rows += 1;
-        let name = |place: usize| format!("row{}-{place}", self.rows);
+        let name = |position: usize| format!("row{}-{position}", self.rows);
         let (mut chain, mut signer) = (Vec::new(), None::<(String, String)>);
-        for (place, link) in row.chain.iter().enumerate() {
-            let key = self.key(link, place)?;
-            chain.push(self.issue(link, &name(place), &key, signer.as_ref())?);
-            signer = Some((name(place), key));
+        for (position, link) in row.chain.iter().enumerate() {
+            let key = self.key(link, position)?;
+            chain.push(self.issue(link, &name(position), &key, signer.as_ref())?);
+            signer = Some((name(position), key));
         }
         let trusted = match row.trusted {
-            Trusted::Place(place) => chain[place].clone(),
+            Trusted::Position(position) => chain[position].clone(),
             Trusted::Namesake => {
                 let key = self.key(&row.chain[0], chain.len())?;
                 self.issue(&row.chain[0], &name(0), &key, None)?
@@ -147,8 +147,8 @@ impl Maker {
 
     /// Returns the name of a key file. To save time, rows share one key per key type and chain
     /// index.
-    fn key(&self, link: &Link, place: usize) -> Result<String> {
-        let name = format!("{}-{place}", link.key.replace([' ', ':'], ""));
+    fn key(&self, link: &Link, position: usize) -> Result<String> {
+        let name = format!("{}-{position}", link.key.replace([' ', ':'], ""));
         if !self.path(&name).exists() {
             fs::write(self.path(&name), self.openssl(link.key)?)?;
         }
@@ -187,13 +187,13 @@ impl Maker {
         let mut openssl = Command::new("openssl");
         openssl
             .args(command.split_whitespace())
-            .current_dir(&self.folder);
+            .current_dir(&self.directory);
         let output = openssl.output().context("run openssl")?;
         ensure!(output.status.success(), "openssl {command}: {output:?}");
         Ok(String::from_utf8(output.stdout)?)
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 }

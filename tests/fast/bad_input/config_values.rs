@@ -3,9 +3,10 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{assert_contains_all, run};
+use super::program::{assert_contains_all, last_error, run};
+use crate::harness::assert_wording;
 
-const SAMPLE: &str = include_str!("../../../../deploy/etcd-syncer.yaml");
+const SAMPLE: &str = include_str!("../../../deploy/etcd-syncer.yaml");
 
 /// Runs `config`. Returns the printed settings, or the error message if they are refused.
 async fn config(
@@ -28,7 +29,7 @@ async fn config(
     Ok(if output.status.success() {
         Ok(printed)
     } else {
-        Err(message)
+        Err(last_error(&message))
     })
 }
 
@@ -44,13 +45,13 @@ fn values(printed: &str) -> Vec<&str> {
 
 /// Passes one value as a flag, as a variable, and in line 1 of the file, and returns each outcome.
 async fn everywhere(name: &str, value: &str) -> Result<[Result<String, String>; 3]> {
-    let needed = [
+    let required = [
         "primary-peer-urls",
         "listen-peer-url",
         "advertise-peer-url",
         "standby-endpoints",
     ];
-    let others = needed.into_iter().filter(|other| *other != name);
+    let others = required.into_iter().filter(|other| *other != name);
     let rest: String = others
         .flat_map(|it| [it, ": http://127.0.0.1:1\n"])
         .collect();
@@ -65,7 +66,7 @@ async fn everywhere(name: &str, value: &str) -> Result<[Result<String, String>; 
 #[tokio::test]
 async fn common_spellings_of_values_are_accepted() -> Result<()> {
     let both = "http://a:1,http://b:2";
-    for (name, typed, meant) in [
+    for (name, input, expected) in [
         ("lock-ttl", "300 S", "5m"),
         ("batch-bytes-max", "1MiB", "1048576"),
         ("receive-bytes-max", "512Mi", "536870912"),
@@ -84,9 +85,9 @@ async fn common_spellings_of_values_are_accepted() -> Result<()> {
         ("data-dir", "~/x", "/home/me/x"),
         ("capture", "~x/~", "~x/~"),
     ] {
-        for outcome in everywhere(name, typed).await? {
+        for outcome in everywhere(name, input).await? {
             let printed = accepted(outcome)?;
-            let expected = format!("{name}: {meant}");
+            let expected = format!("{name}: {expected}");
             ensure!(
                 values(&printed).contains(&&*expected),
                 "{expected}\n{printed}"
@@ -98,31 +99,35 @@ async fn common_spellings_of_values_are_accepted() -> Result<()> {
 
 #[tokio::test]
 async fn values_are_refused_with_the_cause_and_the_line() -> Result<()> {
-    for (name, typed, cause) in [
-        ("lock-ttl", "5M", "write minutes as 5m"),
-        ("lock-ttl", "5", "a number and a unit"),
-        ("lock-ttl", "25h", "at most 1 day"),
-        ("standby-timeout", "5months", "at most 1 day"),
-        ("check-every", "500000000000y", "at most 366 days"),
-        ("batch-bytes-max", "65.536", "a size such as"),
-        ("primary-peer-urls", "http://a", "the usual port is :2380"),
-        ("standby-endpoints", "a", "the usual port is :2379"),
-        ("advertise-peer-url", "http://[fd00::1]", "is :2390"),
-        ("advertise-peer-url", "http://fd00::1:2", "in brackets"),
+    let mut errors = String::new();
+    for (name, input, fact) in [
+        ("lock-ttl", "5M", "5m"),
+        ("lock-ttl", "5", ""),
+        ("lock-ttl", "25h", "1 day"),
+        ("standby-timeout", "5months", "1 day"),
+        ("check-every", "500000000000y", "366 days"),
+        ("batch-bytes-max", "65.536", ""),
+        ("primary-peer-urls", "http://a", ":2380"),
+        ("standby-endpoints", "a", ":2379"),
+        ("advertise-peer-url", "http://[fd00::1]", ":2390"),
+        ("advertise-peer-url", "http://fd00::1:2", ""),
         ("standby-password-file", "/hunter2", "No such file"),
     ] {
         let places = ["", "", "s.yaml: line 1"];
-        for (outcome, place) in everywhere(name, typed).await?.into_iter().zip(places) {
-            assert_contains_all(&outcome.err().context(typed)?, &[name, cause, place])?;
+        for (outcome, place) in everywhere(name, input).await?.into_iter().zip(places) {
+            let error = outcome.err().context(input)?;
+            assert_contains_all(&error, &[name, fact, place])?;
+            errors += &error;
         }
     }
+    assert_wording("config-invalid-values", &errors);
     Ok(())
 }
 
 #[tokio::test]
 async fn the_address_of_an_ipv6_node_gets_brackets() -> Result<()> {
     let manifest =
-        include_str!("../../../../deploy/kubernetes/components/host-network/stateful-set.yaml");
+        include_str!("../../../deploy/kubernetes/components/host-network/stateful-set.yaml");
     let (_, template) = manifest.rsplit_once("value: ").context("a URL")?;
     for (node, host) in [("fd00::1", "[fd00::1]"), ("10.0.0.1", "10.0.0.1")] {
         let url = template.replace("$(NODE_ADDRESS)", node);
@@ -138,19 +143,22 @@ async fn the_address_of_an_ipv6_node_gets_brackets() -> Result<()> {
 #[tokio::test]
 async fn only_a_misspelt_variable_is_refused() -> Result<()> {
     let full = |name| format!("ETCD_SYNCER_{name}");
-    for (typed, meant) in [
+    let mut errors = String::new();
+    for (input, expected) in [
         ("STANDBY_ENDPOINT", "STANDBY_ENDPOINTS"),
         ("STANDBY_PASWORD", "STANDBY_PASSWORD"),
         ("STANDBY_CERT_FILE", "STANDBY_CERT"),
     ] {
-        let refused = config(SAMPLE, &[], &[(&full(typed), "hunter2")]).await?;
-        let meant = format!("did you mean {}?", full(meant));
-        assert_contains_all(&refused.err().context(typed)?, &[&full(typed), &meant])?;
+        let refused = config(SAMPLE, &[], &[(&full(input), "hunter2")]).await?;
+        let error = refused.err().context(input)?;
+        assert_contains_all(&error, &[&full(input), &full(expected)])?;
+        errors += &error;
     }
-    let of_kubernetes = "SERVICE_HOST SERVICE_PORT_PEER PORT PORT_2390_TCP_ADDR STANDBY_PORT";
-    let of_ours = "STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
+    assert_wording("config-misspelt-variables", &errors);
+    let from_kubernetes = "SERVICE_HOST SERVICE_PORT_PEER PORT PORT_2390_TCP_ADDR STANDBY_PORT";
+    let from_project = "STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
     // `STREAMS` resembles `STREAM`, but a script may use it for itself and pass `--stream`.
-    let names = [of_kubernetes, of_ours, "VERSION OPTS STREAMS"];
+    let names = [from_kubernetes, from_project, "VERSION OPTS STREAMS"];
     let names: Vec<String> = names
         .iter()
         .flat_map(|it| it.split(' '))
@@ -158,7 +166,13 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
         .collect();
     let envs: Vec<_> = names.iter().map(|name| (name.as_str(), "x")).collect();
     let printed = accepted(config(SAMPLE, &["--stream=x"], &envs).await?)?;
-    assert_contains_all(&printed, &["ETCD_SYNCER_OPTS matches no option"])
+    let notes: Vec<&str> = printed
+        .lines()
+        .filter(|line| line.contains("ETCD_SYNCER_OPTS"))
+        .collect();
+    ensure!(!notes.is_empty(), "{printed}");
+    assert_wording("config-unknown-variable", &notes.join("\n"));
+    Ok(())
 }
 
 #[tokio::test]
@@ -191,20 +205,25 @@ async fn sample_config_is_read_alike_in_any_encoding_or_line_ending() -> Result<
 
 #[tokio::test]
 async fn config_file_error_is_reported_with_its_line() -> Result<()> {
-    for (second, cause) in [
-        (&b"stream: b"[..], "stream is set twice"),
-        (b"standby-endpoints:", "standby-endpoints has no value"),
-        (b"listen-status: [::]:2391", "put the value in quotes"),
-        (b"```", "Markdown"),
-        (b"lock_ttl: 5s", "did you mean lock-ttl?"),
-        (b"# K\xf6ln", "save the file as UTF-8"),
-        (b"\tlock-ttl: 5s", "indented with a tab"),
-        ("lock-ttl:\u{a0}5s".as_bytes(), "no-break space"),
-        ("data-dir: \u{201c}/x\u{201d}".as_bytes(), "curly quotes"),
+    let mut errors = String::new();
+    for second_line in [
+        &b"stream: b"[..],
+        b"standby-endpoints:",
+        b"listen-status: [::]:2391",
+        b"```",
+        b"lock_ttl: 5s",
+        b"# K\xf6ln",
+        b"\tlock-ttl: 5s",
+        "lock-ttl:\u{a0}5s".as_bytes(),
+        "data-dir: \u{201c}/x\u{201d}".as_bytes(),
     ] {
-        let refused = config([b"stream: a\n", second, b"\n"].concat(), &[], &[]).await?;
-        assert_contains_all(&refused.err().context(cause)?, &["s.yaml: line 2: ", cause])?;
+        let refused = config([b"stream: a\n", second_line, b"\n"].concat(), &[], &[]).await?;
+        let case = second_line.escape_ascii().to_string();
+        let error = refused.err().with_context(|| case.clone())?;
+        assert_contains_all(&error, &["s.yaml: line 2: "])?;
+        errors += &format!("> {case}\n{error}\n");
     }
+    assert_wording("config-file-syntax-errors", &errors);
     Ok(())
 }
 

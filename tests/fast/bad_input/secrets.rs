@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::run;
-use crate::harness::{Authority, CertificateSpec, LEARNER};
+use super::program::{last_error, run};
+use crate::harness::{Authority, CertificateSpec, LEARNER, assert_wording};
 
 /// The canary. It uses only characters that are valid in every file format under test.
 const SECRET: &str = "c4naryc4nary";
@@ -20,13 +20,14 @@ const RUN: [&str; 5] = [
 ];
 const STANDBY: &str = "--standby-endpoints=127.0.0.1:3";
 
-/// Asserts that the command fails and prints `words`, but not the secret as text, bytes or Base64.
+/// Asserts that the command fails and prints `fact`, but not the secret as text, bytes or Base64.
+/// Returns the error.
 async fn assert_hidden(
     directory: &Path,
     args: &[&str],
     envs: &[(&str, &str)],
-    words: &str,
-) -> Result<()> {
+    fact: &str,
+) -> Result<String> {
     // The data directory is a file, so the command also fails if the configuration is accepted.
     std::fs::write(directory.join("occupied"), "")?;
     let output = run(directory, args, envs).await?;
@@ -42,10 +43,10 @@ async fn assert_hidden(
         );
     }
     ensure!(
-        printed.contains(words),
-        "{args:?} {envs:?} lacks {words:?}: {printed}"
+        printed.contains(fact),
+        "{args:?} {envs:?} does not print {fact:?}: {printed}"
     );
-    Ok(())
+    Ok(last_error(&printed))
 }
 
 /// Malformed PEM files that contain the secret.
@@ -122,12 +123,15 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
                 if url != LINKS[1][0] && number % 3 != place {
                     continue;
                 }
-                let mut given = good.clone();
-                given[place] = format!("{option}=bad.pem");
-                let mut args: Vec<&str> = RUN.into_iter().filter(|a| !same(a, url)).collect();
-                args.extend([STANDBY].into_iter().filter(|a| !same(a, url)));
+                let mut passed = good.clone();
+                passed[place] = format!("{option}=bad.pem");
+                let mut args: Vec<&str> = RUN
+                    .into_iter()
+                    .filter(|a| !is_same_option(a, url))
+                    .collect();
+                args.extend([STANDBY].into_iter().filter(|a| !is_same_option(a, url)));
                 args.push(url);
-                args.extend(given.iter().map(String::as_str));
+                args.extend(passed.iter().map(String::as_str));
                 let expected = format!("{option} bad.pem: ");
                 assert_hidden(directory, &args, &[], &expected).await?;
             }
@@ -147,7 +151,7 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
     Ok(())
 }
 
-fn same(one: &str, other: &str) -> bool {
+fn is_same_option(one: &str, other: &str) -> bool {
     one.split('=').next() == other.split('=').next()
 }
 
@@ -158,15 +162,16 @@ async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
     let body = SECRET.repeat(30);
     let pem = format!("-----BEGIN PRIVATE KEY-----\n{body}\n-----END PRIVATE KEY-----\n");
     let protected = [&RUN[..], &[LINKS[1][0], "--standby-cacert=ca.crt"]].concat();
+    let mut errors = String::new();
     for (variable, option) in [
         (
             "ETCD_SYNCER_STANDBY_PASSWORD_FILE",
             "--standby-password-file",
         ),
-        ("ETCD_SYNCER_CONFIG", "read the configuration"),
+        ("ETCD_SYNCER_CONFIG", "config"),
     ] {
         for value in [SECRET, &body, &format!("{SECRET}/{SECRET}"), &pem] {
-            assert_hidden(directory.path(), &run, &[(variable, value)], option).await?;
+            errors += &assert_hidden(directory.path(), &run, &[(variable, value)], option).await?;
         }
     }
     for value in [SECRET, &body, &pem] {
@@ -175,8 +180,9 @@ async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
             ("ETCD_SYNCER_STANDBY_KEY", value),
         ];
         std::fs::write(directory.path().join("x"), "")?;
-        assert_hidden(directory.path(), &protected, &envs, "--standby-key").await?;
+        errors += &assert_hidden(directory.path(), &protected, &envs, "--standby-key").await?;
     }
+    assert_wording("secret-in-place-of-a-path", &errors);
     Ok(())
 }
 
@@ -185,6 +191,7 @@ async fn a_password_that_cannot_be_used_is_not_shown() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let long = SECRET.repeat(8);
     let run = [&RUN[..], &[STANDBY]].concat();
+    let mut errors = String::new();
     for text in [
         &long,
         &format!("{SECRET}\n{SECRET}"),
@@ -192,30 +199,30 @@ async fn a_password_that_cannot_be_used_is_not_shown() -> Result<()> {
     ] {
         std::fs::write(directory.path().join("password"), text)?;
         let args = [&run[..], &["--standby-password-file=password"]].concat();
-        assert_hidden(directory.path(), &args, &[], "the password in password: it").await?;
+        errors += &assert_hidden(directory.path(), &args, &[], "password").await?;
         let name = "ETCD_SYNCER_STANDBY_PASSWORD";
-        assert_hidden(directory.path(), &run, &[(name, text)], name).await?;
+        errors += &assert_hidden(directory.path(), &run, &[(name, text)], name).await?;
     }
     let mut bytes = SECRET.as_bytes().to_vec();
     bytes.push(0xff);
     std::fs::write(directory.path().join("password"), bytes)?;
     let args = [&run[..], &["--standby-password-file=password"]].concat();
-    assert_hidden(directory.path(), &args, &[], "UTF-8").await
+    errors += &assert_hidden(directory.path(), &args, &[], "UTF-8").await?;
+    assert_wording("secret-unusable-password", &errors);
+    Ok(())
 }
 
 #[tokio::test]
 async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let args = [&RUN[..], &[STANDBY, "--config=syncer.yaml"]].concat();
-    for (text, words) in [
-        (
-            "standby-password: SECRET",
-            "unknown option standby-password",
-        ),
-        ("SECRET: x", "unknown option (name not shown)"),
-        ("SECRET", "name-of-option: value"),
+    let mut errors = String::new();
+    for (line, fact) in [
+        ("standby-password: SECRET", "standby-password"),
+        ("SECRET: x", ""),
+        ("SECRET", ""),
         ("standby-user: root\n standby-password: SECRET", "line 2"),
-        ("stream: one\n  standby-password SECRET", "expected 1 to 64"),
+        ("stream: one\n  standby-password SECRET", "64"),
         ("stream: {password: SECRET}", "line 1"),
         ("stream: 'SECRET", "syncer.yaml: "),
         ("stream: *SECRET", "syncer.yaml: "),
@@ -227,7 +234,7 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
         ("peer-insecure-skip-tls-verify: SECRET", "--peer-insecure"),
         (
             "primary-endpoints: 'http://u:SECRET@h:1'",
-            "URL contains a user or password",
+            "primary-endpoints",
         ),
         (
             "primary-endpoints: ['http://u:SECRET', 'h']",
@@ -235,11 +242,12 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
         ),
         ("standby-password-file: SECRET", "--standby-password-file"),
     ] {
-        let text = text.replace("SECRET", SECRET);
+        let text = line.replace("SECRET", SECRET);
         std::fs::write(directory.path().join("syncer.yaml"), &text)?;
-        let hidden = assert_hidden(directory.path(), &args, &[], words).await;
-        hidden.with_context(|| text)?;
+        let hidden = assert_hidden(directory.path(), &args, &[], fact).await;
+        errors += &format!("> {line:?}\n{}\n", hidden.context(line)?);
     }
+    assert_wording("secret-in-config-file", &errors);
     Ok(())
 }
 
@@ -259,7 +267,7 @@ async fn url_with_credentials_is_refused_and_not_echoed() -> Result<()> {
     ] {
         let flag = format!("--{option}");
         let variable = format!("ETCD_SYNCER_{}", option.replace('-', "_").to_uppercase());
-        let verb = if option == "replica-peer-urls" {
+        let subcommand = if option == "replica-peer-urls" {
             "attach"
         } else {
             "run"
@@ -272,15 +280,19 @@ async fn url_with_credentials_is_refused_and_not_echoed() -> Result<()> {
             format!("u:{SECRET} {SECRET}@"),
         ] {
             let url = format!("http://{login}127.0.0.1:9");
-            let given = format!("{flag}={url}");
-            let rest = run[1..].iter().filter(|arg| !same(arg, &flag)).copied();
-            let rest: Vec<&str> = [verb].into_iter().chain(rest).collect();
-            let args = [&rest[..], &[&given]].concat();
+            let passed = format!("{flag}={url}");
+            let rest = run[1..]
+                .iter()
+                .filter(|arg| !is_same_option(arg, &flag))
+                .copied();
+            let rest: Vec<&str> = [subcommand].into_iter().chain(rest).collect();
+            let args = [&rest[..], &[&passed]].concat();
             assert_hidden(directory.path(), &args, &[], &flag).await?;
             let envs = [(variable.as_str(), url.as_str())];
             assert_hidden(directory.path(), &rest, &envs, &flag).await?;
         }
     }
     let status = format!("--listen-status=u:{SECRET}@127.0.0.1:9");
-    assert_hidden(directory.path(), &["status", &status], &[], "HOST:PORT").await
+    assert_hidden(directory.path(), &["status", &status], &[], "HOST:PORT").await?;
+    Ok(())
 }

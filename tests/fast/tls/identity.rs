@@ -14,9 +14,10 @@ use super::*;
 
 #[tokio::test]
 async fn host_names_match_as_in_go() {
-    let world = World::new();
-    let client = world.settings("client", &good("client"));
-    for (named, host, matches) in [
+    let issuer = Issuer::new();
+    let client = issuer.settings("client", &valid("client"));
+    let mut errors = String::new();
+    for (pattern, host, matches) in [
         ("Etcd.Example", "etcd.example.", true),
         ("*.etcd", "a.etcd", true),
         ("*.etcd.example", "etcd.example", false),
@@ -26,30 +27,33 @@ async fn host_names_match_as_in_go() {
         ("*.0.0.1", "127.0.0.1", false),
         ("etcd.example", "common.name", false),
     ] {
-        let server = world.tls("server", &CertificateSpec::new("common.name", &[named]));
+        let server = issuer.tls("server", &CertificateSpec::new("common.name", &[pattern]));
         let server_name = Some(host.to_owned());
         let client = Tls::load(TlsSettings {
             server_name,
             ..client.clone()
         })
         .unwrap();
-        let [printed, _] = talk(Some(&client), Some(&server)).await;
-        let expected = if matches { "!" } else { ", not for " };
-        assert!(printed.contains(expected), "{named} for {host}: {printed}");
+        let [received, _] = exchange(Some(&client), Some(&server)).await;
+        assert_eq!(received == "!", matches, "{pattern} for {host}: {received}");
+        if !matches {
+            errors += &line_with(&received, &[host]);
+        }
     }
+    assert_wording("tls-host-name-mismatch", &errors);
 }
 
 #[tokio::test]
 async fn pem_blocks_without_a_separating_newline_are_all_read() {
-    let world = World::new();
-    let server = world.tls("server", &good("server"));
-    let KeyPairPaths { cert, key } = world.settings("client", &good("client")).pair.unwrap();
+    let issuer = Issuer::new();
+    let server = issuer.tls("server", &valid("server"));
+    let KeyPairPaths { cert, key } = issuer.settings("client", &valid("client")).pair.unwrap();
     let [cert, key] = [cert, key].map(|path| fs::read_to_string(path).unwrap());
-    let (other, ca) = (Authority::new("another CA").unwrap().pem(), world.ca.pem());
-    let (cas, both) = (world.path("cas.pem"), world.path("both.pem"));
-    for joint in ["", " ", "\u{feff}", "\r\n\u{feff}"] {
-        fs::write(&cas, [other.trim(), &ca].join(joint)).unwrap();
-        fs::write(&both, [cert.trim(), &key].join(joint)).unwrap();
+    let (other, ca) = (Authority::new("another CA").unwrap().pem(), issuer.ca.pem());
+    let (cas, both) = (issuer.path("cas.pem"), issuer.path("both.pem"));
+    for separator in ["", " ", "\u{feff}", "\r\n\u{feff}"] {
+        fs::write(&cas, [other.trim(), &ca].join(separator)).unwrap();
+        fs::write(&both, [cert.trim(), &key].join(separator)).unwrap();
         let client = Tls::load(TlsSettings {
             pair: Some(KeyPairPaths {
                 cert: both.clone(),
@@ -58,17 +62,17 @@ async fn pem_blocks_without_a_separating_newline_are_all_read() {
             trusted_ca: Some(cas.clone()),
             ..TlsSettings::new(Link::Peer)
         });
-        let printed = talk(Some(&client.unwrap()), Some(&server)).await;
-        assert_eq!(printed, ["!", "?"], "{joint:?}");
+        let received = exchange(Some(&client.unwrap()), Some(&server)).await;
+        assert_eq!(received, ["!", "?"], "{separator:?}");
     }
 }
 
 #[tokio::test]
-async fn a_good_certificate_without_its_key_is_refused() {
-    let world = World::new();
-    let ours = world.tls("ours", &good("ours"));
-    let read = |name| CertificateDer::from_pem_file(world.path(name)).unwrap();
-    let other = world.settings("other", &good("other")).pair.unwrap();
+async fn a_valid_certificate_without_its_key_is_refused() {
+    let issuer = Issuer::new();
+    let ours = issuer.tls("ours", &valid("ours"));
+    let read = |name| CertificateDer::from_pem_file(issuer.path(name)).unwrap();
+    let other = issuer.settings("other", &valid("other")).pair.unwrap();
     let key = PrivateKeyDer::from_pem_file(other.key).unwrap();
     let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
     let copied = CertifiedKey::new(vec![read("ours.crt")], key);
@@ -79,6 +83,7 @@ async fn a_good_certificate_without_its_key_is_refused() {
     let address = listener.local_addr().unwrap();
     let target = Target::parse(&format!("https://{address}")).unwrap();
     let accept = async || listener.accept().await.unwrap().0;
+    let mut errors = String::new();
     for version in rustls::ALL_VERSIONS {
         let server = ServerConfig::builder_with_protocol_versions(&[version])
             .with_no_client_auth()
@@ -88,21 +93,18 @@ async fn a_good_certificate_without_its_key_is_refused() {
                 .accept(accept().await)
                 .await
         };
-        let (called, _) = tokio::join!(Stream::connect(&target, Some(&ours), None), server);
+        let (connected, _) = tokio::join!(Stream::connect(&target, Some(&ours), None), server);
 
         let client = ClientConfig::builder_with_protocol_versions(&[version])
             .with_root_certificates(roots.clone())
             .with_client_cert_resolver(copied.clone());
         let tcp = TcpStream::connect(address).await.unwrap();
         let client = TlsConnector::from(Arc::new(client)).connect(address.ip().into(), tcp);
-        let answering = Stream::accept(accept().await, "the client", Some(&ours));
-        let (answered, _) = tokio::join!(answering, client);
-        for error in [called.unwrap_err(), answered.unwrap_err()] {
-            let printed = error.to_string();
-            assert!(
-                printed.ends_with("signature does not match the key"),
-                "{version:?}: {printed}"
-            );
+        let accepting = Stream::accept(accept().await, "the client", Some(&ours));
+        let (accepted, _) = tokio::join!(accepting, client);
+        for error in [connected.unwrap_err(), accepted.unwrap_err()] {
+            errors += &line_with(&error.to_string(), &["signature"]);
         }
     }
+    assert_wording("tls-certificate-without-its-key", &errors);
 }

@@ -1,0 +1,7 @@
+//! Tests how the binary handles wrong input that needs no cluster. `real/e2e/bad_input` has the
+//! other cases.
+
+mod config_values;
+mod program;
+mod secrets;
+mod usage;
