@@ -33,7 +33,7 @@ fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
              version: {}); hint: set --primary-version, for example to 3.5.33",
             cluster.unwrap_or("none")
         );
-        return Err(Fatal::new(Exit::Usage, message));
+        return Err(Fatal::new(Exit::Usage, message).with_id("etcd-version-unknown"));
     };
     let (major, minor) = (version.major, version.minor);
     tracing::warn!(

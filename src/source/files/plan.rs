@@ -149,7 +149,7 @@ fn interrupted_install_error(held: &Checkpoint) -> Fatal {
          or --until-revision, if set",
         RecoveryError::Installing
     );
-    Fatal::new(Exit::CannotResume, message)
+    Fatal::new(Exit::CannotResume, message).with_id("installation-unfinished")
 }
 
 fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
@@ -182,7 +182,7 @@ fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> 
          back; hint: replay into an empty standby",
         held.index, held.revision
     );
-    Err(Fatal::new(Exit::CannotResume, message))
+    Err(Fatal::new(Exit::CannotResume, message).with_id("cannot-roll-back"))
 }
 
 impl ReplayFiles {

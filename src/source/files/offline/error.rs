@@ -151,7 +151,29 @@ impl ToMessage for RecoveryError {
             ours,
         } = self
         else {
-            return Message::plain(self);
+            let text = Message::plain(self);
+            return match self {
+                Self::OtherCluster { .. } => text.with_id("data-dir-of-another-cluster"),
+                Self::SameMember { .. } => text.with_id("same-member-twice"),
+                Self::Installing => text.with_id("installation-unfinished"),
+                Self::NotHeld { .. } => text.with_id("entry-not-in-logs"),
+                Self::NotAMember { .. } => text.with_id("data-dir-of-removed-member"),
+                Self::Io { .. }
+                | Self::Wal { .. }
+                | Self::Suspect { .. }
+                | Self::Database { .. }
+                | Self::LogTooShort { .. }
+                | Self::CommitBeyondLog { .. }
+                | Self::DatabaseTooOld { .. }
+                | Self::Contradiction { .. }
+                | Self::HistoryConflict { .. }
+                | Self::Restored { .. }
+                | Self::NothingNew { .. }
+                | Self::NoMembers { .. }
+                | Self::DatabaseFile(_)
+                | Self::NoDirectory
+                | Self::Membership(_) => text,
+            };
         };
         message![
             "{dir} has term {theirs} at index {index}, but this stream applied term {ours}: the \
