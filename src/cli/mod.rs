@@ -28,6 +28,8 @@ mod status;
 mod switchover;
 mod terminal;
 mod version;
+#[cfg(test)]
+mod wording;
 mod zookeeper;
 
 use std::path::{Path, PathBuf};

@@ -151,10 +151,10 @@ fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
 }
 
 fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
-    let done = if tail.is_taken {
-        "applied, as asked for"
-    } else {
+    let done = if tail.is_applied {
         "applied as requested"
+    } else {
+        "not applied"
     };
     let (count, member) = (pluralize(tail.count, "entry"), tail.member);
     writeln!(
@@ -170,5 +170,78 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
     match tail.count.saturating_sub(listed) {
         0 => Ok(()),
         more => writeln!(out, "  and {more} more, which `etcd-syncer dump wal` shows"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::RangeInclusive;
+
+    use super::*;
+    use crate::cli::wording::{Cases, changed, printed};
+    use crate::etcd::ids::{MemberId, Term};
+    use crate::pipeline::Tally;
+    use crate::source::files::TailEntry;
+
+    fn report() -> ReplayReport {
+        let tally = Tally {
+            with_effect: 5,
+            without_effect: 1,
+        };
+        ReplayReport {
+            stream: "default".to_owned(),
+            primary: ClusterId(0xa),
+            from: RaftIndex(4),
+            installed: None,
+            to: RaftIndex(10),
+            term: Term(2),
+            revision: Revision(7),
+            tallies: [("put", tally)].into(),
+            batches: 2,
+            disagreements: Vec::new(),
+            undetermined: Vec::new(),
+            stopped_by: None,
+            seconds: 0.25,
+        }
+    }
+
+    fn tail(is_applied: bool, indexes: RangeInclusive<u64>) -> Tail {
+        let entry = |index| TailEntry {
+            index: RaftIndex(index),
+            term: Term(2),
+            kind: "put",
+            keys: vec![format!("\"k{index}\"")],
+        };
+        Tail {
+            member: MemberId(0xc),
+            is_applied,
+            count: indexes.clone().count() as u64,
+            listed: indexes.take(2).map(entry).collect(),
+        }
+    }
+
+    #[test]
+    fn report_of_a_replay() {
+        let mut cases = Cases::default();
+        let mut case = |heading, change: fn(&mut ReplayReport)| {
+            let report = changed(report(), change);
+            cases.add(heading, &printed(|out| print(&report, out)));
+        };
+        case("every entry is known to be committed", |_| ());
+        case("a database first; entry 9 depends on the member", |it| {
+            (it.from, it.installed) = (RaftIndex(0), Some(RaftIndex(4)));
+            it.disagreements = vec![RaftIndex(9)];
+        });
+        case("entries 11 to 15 are undetermined, and skipped", |it| {
+            it.undetermined = vec![tail(false, 11..=15)];
+        });
+        case("--include-undetermined applies entries 9 and 10", |it| {
+            it.undetermined = vec![tail(true, 9..=10)];
+        });
+        case("--until-revision applies entry 10, but skips 11", |it| {
+            it.stopped_by = Some("the reason".to_owned());
+            it.undetermined = vec![tail(true, 10..=10), tail(false, 11..=11)];
+        });
+        cases.assert("replay");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::report::Tail;
+use super::report::PendingTail;
 use super::{ReplayFrom, ReplayOptions};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::version::Version;
@@ -75,7 +75,8 @@ impl ReplayFiles {
                 "a saved snapshot does not record its cluster id; hint: pass a member's WAL with \
                  --wal, or set --primary-cluster-id to the cluster_id in the header of `etcdctl \
                  endpoint status -w json`, in hexadecimal",
-            )),
+            )
+            .with_id("cluster-id-unknown")),
         }
     }
 
@@ -158,27 +159,32 @@ impl ReplayFiles {
     }
 
     /// The undetermined entries beyond the standby's checkpoint.
-    pub(super) fn undetermined(&self, held: &Checkpoint) -> Result<Vec<Tail>, RecoveryError> {
+    pub(super) fn undetermined(
+        &self,
+        held: &Checkpoint,
+    ) -> Result<Vec<PendingTail>, RecoveryError> {
         let Some(recovery) = &self.recovery else {
             return Ok(Vec::new());
         };
+        let mut dirs = self.dirs().iter();
+        let selected = dirs.find(|dir| Some(dir.member()) == self.applied_tail);
         let mut tails = Vec::new();
         for tail in &self.tails {
             let first = tail.first.max(held.index.next());
             if tail.last < first {
                 continue;
             }
-            let mut shown = Tail::new(tail.member, self.applied_tail == Some(tail.member));
+            let mut shown = PendingTail::new(tail.member);
             for entry in recovery.tail(Undetermined { first, ..*tail })? {
                 let entry = entry?;
                 // An entry of an earlier term cannot follow the checkpoint.
                 if entry.term >= held.term {
-                    shown.push(&entry);
+                    // Other members' logs may share a prefix with the selected one.
+                    let term = selected.and_then(|dir| dir.wal().term_of(entry.index));
+                    shown.push(&entry, term == Some(entry.term));
                 }
             }
-            if shown.count > 0 {
-                tails.push(shown);
-            }
+            tails.push(shown);
         }
         Ok(tails)
     }
@@ -226,7 +232,7 @@ impl From<RecoveryError> for Fatal {
             | E::Restored { .. }
             | E::NothingNew { .. }
             | E::NotHeld { .. } => Exit::CannotResume,
-            E::DatabaseFile(error) => return Self::new(Exit::DataDir, with_causes(error)),
+            E::DatabaseFile(error) => return Self::new(Exit::DataDir, error.describe()),
             E::Io { .. }
             | E::Wal { .. }
             | E::Suspect { .. }

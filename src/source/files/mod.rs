@@ -86,7 +86,7 @@ pub async fn run(
     let found = Box::pin(searching).await?.ok_or_else(stopped)?;
     let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
     let plan = tokio::task::block_in_place(planned)?;
-    let undetermined = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))?;
+    let tails = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))?;
     let (primary, from) = (found.checkpoint().primary, found.checkpoint().index);
     let shown = ReplicaStatus::default();
     let taking = found.take(shown.clone(), &stop);
@@ -112,6 +112,7 @@ pub async fn run(
         dump_state::write(path, replica.state())?;
     }
     let (at, view) = (replica.checkpoint(), shown.follow.borrow());
+    let undetermined = tails.into_iter().flat_map(|tail| tail.split_at(at.index));
     Ok(ReplayReport {
         stream: options.replica.stream,
         primary,
@@ -123,7 +124,7 @@ pub async fn run(
         tallies: view.tallies.iter().copied().collect(),
         batches: view.batches,
         disagreements: view.disagreements.clone(),
-        undetermined,
+        undetermined: undetermined.collect(),
         stopped_by,
         seconds: started.elapsed().as_secs_f64(),
     })

@@ -42,18 +42,27 @@ pub struct ReplayReport {
     pub seconds: f64,
 }
 
-/// The undetermined entries at the end of one member's log.
+/// Consecutive undetermined entries of one member's log. A log whose entries were applied only in
+/// part has two tails.
 #[derive(Clone, Debug, Serialize)]
 pub struct Tail {
     #[serde(serialize_with = "as_text")]
     pub member: MemberId,
-    /// True if the entries were applied on request.
+    /// True if all of these entries were applied, and false if none was.
     #[serde(rename = "applied")]
-    pub is_taken: bool,
+    pub is_applied: bool,
     pub count: u64,
     /// At most `LISTED_MAX` entries.
     #[serde(rename = "entries")]
     pub listed: Vec<TailEntry>,
+}
+
+/// The undetermined entries of one member's log, before the replay has applied any.
+#[derive(Debug)]
+pub(super) struct PendingTail {
+    tail: Tail,
+    /// The number of leading entries that `--include-undetermined` selects.
+    selected: u64,
 }
 
 /// An entry without its values.
@@ -68,21 +77,40 @@ pub struct TailEntry {
 
 const LISTED_MAX: usize = 1_000;
 
-impl Tail {
-    pub(super) fn new(member: MemberId, is_taken: bool) -> Self {
-        Self {
+impl PendingTail {
+    pub(super) fn new(member: MemberId) -> Self {
+        let tail = Tail {
             member,
-            is_taken,
+            is_applied: false,
             count: 0,
             listed: Vec::new(),
+        };
+        Self { tail, selected: 0 }
+    }
+
+    pub(super) fn push(&mut self, entry: &Committed, is_selected: bool) {
+        self.tail.count += 1;
+        self.selected += u64::from(is_selected);
+        if self.tail.listed.len() < LISTED_MAX {
+            self.tail.listed.push(TailEntry::of(entry));
         }
     }
 
-    pub(super) fn push(&mut self, entry: &Committed) {
-        self.count += 1;
-        if self.listed.len() < LISTED_MAX {
-            self.listed.push(TailEntry::of(entry));
-        }
+    /// Splits the entries into those that a replay up to index `to` has applied, and the rest.
+    /// Omits an empty part.
+    pub(super) fn split_at(self, to: RaftIndex) -> impl Iterator<Item = Tail> {
+        let mut rest = self.tail;
+        let first = rest.listed.first().map_or(u64::MAX, |entry| entry.index.0);
+        let count = to.next().0.saturating_sub(first).min(self.selected);
+        let listed = usize::try_from(count).unwrap_or(usize::MAX);
+        let applied = Tail {
+            member: rest.member,
+            is_applied: true,
+            count,
+            listed: rest.listed.drain(..listed.min(rest.listed.len())).collect(),
+        };
+        rest.count -= count;
+        [applied, rest].into_iter().filter(|tail| tail.count > 0)
     }
 }
 
@@ -134,5 +162,50 @@ fn txn_keys(txn: &TxnRequest, found: &mut Vec<KeyRange>) {
             // The decoder has limited the depth.
             Some(Request::RequestTxn(nested)) => txn_keys(nested, found),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Splits a tail that starts at index 11. Returns `is_applied`, the count and the first listed
+    /// index of each part.
+    fn split(count: u64, selected: u64, to: u64) -> Vec<(bool, u64, Option<u64>)> {
+        let mut tail = PendingTail::new(MemberId(1));
+        for number in 1..=count {
+            let entry = Committed {
+                index: RaftIndex(10 + number),
+                term: Term(2),
+                kind: 0,
+                data: bytes::Bytes::new(),
+            };
+            tail.push(&entry, number <= selected);
+        }
+        let parts = tail.split_at(RaftIndex(to)).map(|part| {
+            let first = part.listed.first().map(|entry| entry.index.0);
+            (part.is_applied, part.count, first)
+        });
+        parts.collect()
+    }
+
+    #[test]
+    fn only_entries_that_the_replay_reached_are_reported_as_applied() {
+        assert_eq!(split(3, 3, 13), [(true, 3, Some(11))]);
+        assert_eq!(split(3, 3, 11), [(true, 1, Some(11)), (false, 2, Some(12))]);
+        for to in [4, 10] {
+            assert_eq!(split(3, 3, to), [(false, 3, Some(11))]);
+        }
+        assert_eq!(
+            split(1_500, 1_500, 1_210),
+            [(true, 1_200, Some(11)), (false, 300, None)]
+        );
+        assert_eq!(split(0, 0, 13), []);
+    }
+
+    #[test]
+    fn entries_that_differ_from_the_applied_log_are_not_reported_as_applied() {
+        assert_eq!(split(3, 0, 13), [(false, 3, Some(11))]);
+        assert_eq!(split(3, 2, 13), [(true, 2, Some(11)), (false, 1, Some(13))]);
     }
 }
