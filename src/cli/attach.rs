@@ -280,3 +280,47 @@ fn confirm_removal(found: &FoundLearner, verb: &ChangeFlags) -> Result<(), Fatal
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::wording::{Cases, printed, strings};
+
+    #[test]
+    fn output_of_attach_and_detach() {
+        use CheckOutcome::{Error, Ok, Warning};
+        let long = format!(
+            "{}`a command stays on one line`",
+            "a long finding, ".repeat(8)
+        );
+        let checks = [
+            ("members", Ok, "passed", None),
+            ("release", Warning, "a risk", Some("its remedy")),
+            ("our URL", Error, "an error; hint: its own remedy", None),
+            ("members reach us", Error, &long, Some("one; hint: another")),
+        ];
+        let checks = checks.map(|(what, outcome, found, remedy)| Check {
+            what,
+            outcome,
+            found: found.into(),
+            remedy: remedy.map(Into::into),
+        });
+        let rows = checks.map(|check| printed(|out| row(&check, Screen::default(), out)));
+        let mut cases = Cases::default();
+        cases.add("attach: a check with each outcome", &rows.concat());
+        for (heading, is_alive) in [
+            ("detach: a process listens at the learner's URL", true),
+            ("detach: no process listens there", false),
+        ] {
+            let learner = FoundLearner {
+                member: MemberId(0xc),
+                peer_urls: strings(&["http://l1:2390"]),
+                is_certain: true,
+                is_alive,
+            };
+            cases.add(heading, &described(&learner));
+        }
+        cases.add("detach: the learner was removed", REMOVED);
+        cases.assert("attach");
+    }
+}

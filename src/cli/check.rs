@@ -323,3 +323,110 @@ fn print_members(
         ),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::wording::{Cases, changed, printed, strings};
+    use crate::command::check::Repaired;
+
+    const USER: &str = "user \"alice\" is missing in the standby";
+
+    fn flags(endpoint: &str) -> ConnectionFlags {
+        ConnectionFlags {
+            endpoints: strings(&[endpoint]),
+            ..ConnectionFlags::default()
+        }
+    }
+
+    fn repaired() -> Option<Repaired> {
+        Some(Repaired {
+            by: "the running instance",
+            differences: Differences::default(),
+            users: strings(&[USER]),
+        })
+    }
+
+    #[test]
+    fn report_of_a_check() {
+        let connections = Connections {
+            standby: flags("http://s1:2379"),
+            stream: "orders".to_owned(),
+            ..Connections::default()
+        };
+        let equal = changed(CheckReport::default(), |it| {
+            (it.keys, it.bytes, it.leases, it.seconds) = (30, 900, 1, 0.5);
+            (it.revision, it.latest_revision) = (40, 40);
+        });
+        let mut cases = Cases::default();
+        let mut case = |heading, change: fn(&mut CheckReport)| {
+            let report = changed(equal.clone(), change);
+            cases.add(heading, &printed(|out| print(&report, &connections, out)));
+        };
+        case("no difference", |_| ());
+        case("the primary is at revision 42", |it| {
+            it.latest_revision = 42
+        });
+        case("other clients shadow 2 keys", |it| it.shadowed = 2);
+        case("the users cannot be read", |it| {
+            (it.leases, it.not_compared) = (0, Some("the reason; hint: its remedy".to_owned()));
+        });
+        case("a user differs", |it| it.users = strings(&[USER]));
+        case("the ledger differs", |it| {
+            it.ledger = vec!["a finding".into()]
+        });
+        case("--repair has added a user", |it| it.repaired = repaired());
+        case("--repair could not add a user", |it| {
+            (it.repaired, it.users) = (repaired(), strings(&[USER]));
+        });
+        cases.assert("check");
+    }
+
+    #[test]
+    fn report_of_a_check_of_members() {
+        let mut cases = Cases::default();
+        let mut case = |heading, digests: &[u32], is_3_4: bool, verdict| {
+            let members = digests
+                .iter()
+                .zip(1..)
+                .map(|(&digest, id)| members::Member {
+                    id: format!("a{id}"),
+                    name: format!("p{id}"),
+                    endpoint: format!("http://p{id}:2379"),
+                    version: if is_3_4 { "3.4.37" } else { "3.6.0" }.to_owned(),
+                    is_leader: id == 2,
+                    keys: 30,
+                    digest,
+                    auth_revision: (!is_3_4).then_some(5),
+                    users_digest: is_3_4.then_some(0xd),
+                });
+            let unreachable = (digests.len() < 3).then(|| "member a3 (p3): no response".to_owned());
+            let report = members::MembersReport {
+                revision: 40,
+                members: members.collect(),
+                unreachable: Vec::from_iter(unreachable),
+                verdict,
+            };
+            let primary = flags("http://p1:2379");
+            cases.add(
+                heading,
+                &printed(|out| print_members(&report, &primary, out)),
+            );
+        };
+        case("all agree", &[1, 1, 1], false, Verdict::Same);
+        case(
+            "two agree, one is down; etcd 3.4",
+            &[1, 1],
+            true,
+            Verdict::Same,
+        );
+        case(
+            "a3 differs",
+            &[1, 1, 2],
+            false,
+            Verdict::Off(strings(&["a3"])),
+        );
+        case("all differ", &[1, 2, 3], false, Verdict::Unclear);
+        cases.assert("check_members");
+    }
+}

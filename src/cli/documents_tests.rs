@@ -106,13 +106,17 @@ fn links_lead_to_files_and_headings() {
 #[test]
 fn paths_in_pages_and_comments_exist() {
     let pages = files(&DOCUMENTS, "md");
-    let folders = ["src/", "tests/", "deploy/", "docs/", "fixtures/", "proto/"];
+    let directories = ["src/", "tests/", "deploy/", "docs/", "fixtures/", "proto/"];
     let mut missing = Vec::new();
     for (file, text) in [pages, files(&["src", "tests"], "rs")].concat() {
         // A path with a capital letter or an asterisk is a placeholder.
         let is_plain = |c| matches!(c, 'a'..='z' | '0'..='9' | '/' | '.' | '_' | '-');
         let paths = text.split('`').filter(|span| span.chars().all(is_plain));
-        let paths = paths.filter(|path| folders.iter().any(|folder| path.starts_with(folder)));
+        let paths = paths.filter(|path| {
+            directories
+                .iter()
+                .any(|directory| path.starts_with(directory))
+        });
         let paths = paths.filter(|path| !Path::new(ROOT).join(path).exists());
         missing.extend(paths.map(|path| format!("{}: {path}", file.display())));
     }

@@ -1,5 +1,5 @@
 //! Tests that command lines, environment variables and configuration files written for earlier
-//! releases of etcd-syncer still work.
+//! versions of etcd-syncer still work.
 
 use std::path::{Path, PathBuf};
 
@@ -12,14 +12,14 @@ use crate::status::released;
 /// Finds the option `flag` of the subcommand at `path`.
 fn find<'a>(mut command: &'a Command, path: &[&str], flag: &str) -> Option<&'a Arg> {
     let name = flag.strip_prefix("--").unwrap();
-    let is_it = |option: &&Arg| {
+    let has_name = |option: &&Arg| {
         let aliases = option.get_all_aliases().unwrap_or_default();
         option.get_long() == Some(name) || aliases.contains(&name)
     };
-    let mut found = command.get_arguments().find(is_it);
+    let mut found = command.get_arguments().find(has_name);
     for name in path {
         command = command.find_subcommand(name)?;
-        let own = command.get_arguments().find(is_it);
+        let own = command.get_arguments().find(has_name);
         // Global options are accepted by subcommands too.
         found = own.or(found.filter(|option| option.is_global_set()));
     }
@@ -30,15 +30,15 @@ fn find<'a>(mut command: &'a Command, path: &[&str], flag: &str) -> Option<&'a A
 fn every_released_option_and_variable_is_still_accepted() {
     let mut command = command();
     command.build();
-    for folder in released() {
-        let options = std::fs::read_to_string(folder.join("options.txt")).unwrap();
-        assert!(options.lines().count() > 50, "{}", folder.display());
+    for directory in released() {
+        let options = std::fs::read_to_string(directory.join("options.txt")).unwrap();
+        assert!(options.lines().count() > 50, "{}", directory.display());
         for line in options.lines() {
             let (path, option) = line.split_at(line.find("--").unwrap());
             let path: Vec<&str> = path.split_whitespace().collect();
             let (flag, variable) = option.split_once(' ').unwrap_or((option, ""));
             let found = find(&command, &path, flag);
-            let found = found.unwrap_or_else(|| panic!("{line:?} of {folder:?} is gone"));
+            let found = found.unwrap_or_else(|| panic!("{line:?} of {directory:?} is gone"));
             let now = found.get_env().unwrap_or_default();
             assert!(variable.is_empty() || now == variable, "{line:?}: {now:?}");
         }
@@ -62,9 +62,9 @@ fn read(path: &Path) -> (Config, Vec<&'static str>) {
 
 #[test]
 fn every_configuration_file_is_still_understood() {
-    for folder in released() {
-        read(&folder.join("etcd-syncer.yaml"));
-        for file in std::fs::read_dir(folder.join("typed")).unwrap() {
+    for directory in released() {
+        read(&directory.join("etcd-syncer.yaml"));
+        for file in std::fs::read_dir(directory.join("typed")).unwrap() {
             read(&file.unwrap().path());
         }
     }

@@ -230,11 +230,11 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::wording::{Cases, changed, printed, strings};
     use crate::etcd::ids::{RaftIndex, Revision, Term};
 
-    #[test]
-    fn each_member_gets_its_own_restore_command() {
-        let report = SeedReport {
+    fn report() -> SeedReport {
+        SeedReport {
             file: "my seed.db".into(),
             bytes: 0,
             stream: "default".to_owned(),
@@ -242,11 +242,41 @@ mod tests {
             index: RaftIndex(9),
             term: Term(2),
             revision: Revision(7),
-            keys: 0,
-            leases: 0,
+            keys: 30,
+            leases: 1,
             users: 0,
-            primary_peer_urls: vec!["http://p:2380;`x`'".to_owned()],
-            primary_endpoints: vec!["http://p:2379".to_owned()],
+            primary_peer_urls: strings(&["http://p:2380"]),
+            primary_endpoints: strings(&["http://p:2379"]),
+        }
+    }
+
+    #[test]
+    fn report_of_a_seed() {
+        let members = ["a=http://a:2380", "b=http://b:2380"].map(|text| member(text).unwrap());
+        let tls = changed(report(), |it| {
+            it.primary_peer_urls = strings(&["https://p:2380"])
+        });
+        let mut cases = Cases::default();
+        for (heading, report, source) in [
+            ("raft source", report(), SourceKind::Raft),
+            (
+                "raft source; the primary's peers use TLS",
+                tls,
+                SourceKind::Raft,
+            ),
+            ("watch source", report(), SourceKind::Watch),
+        ] {
+            let next = NextSteps::of(&report, source, &members, ConnectionFlags::default());
+            cases.add(heading, &printed(|out| print(&next, out)));
+        }
+        cases.assert("seed");
+    }
+
+    #[test]
+    fn each_member_gets_its_own_restore_command() {
+        let report = SeedReport {
+            primary_peer_urls: strings(&["http://p:2380;`x`'"]),
+            ..report()
         };
         let members = ["a=http://a:1", "b=http://b:1", "b=http://b:2"];
         let next = NextSteps::of(

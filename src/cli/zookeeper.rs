@@ -202,3 +202,63 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     }
     writeln!(out, "{}", with_hint_lines(report.verdict().1))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::wording::{Cases, printed};
+
+    /// A comparison of 30 nodes, with this many keys for each finding.
+    fn report(findings: &[(Finding, usize)]) -> Report {
+        let keys = |count| (0..count).map(|number| format!("/app/{number}")).collect();
+        Report {
+            scope: "--zookeeper-prefix=/app".to_owned(),
+            nodes: 30,
+            zxid: 0x1_0000_002a,
+            keys: findings
+                .iter()
+                .map(|&(it, count)| (it, keys(count)))
+                .collect(),
+            seconds: 0.5,
+            is_preview: false,
+            process: None,
+        }
+    }
+
+    #[test]
+    fn report_of_a_check() {
+        use Finding::{Extra, Foreign, Leftover, Missing, Shadowed, Unreadable, Value};
+        let mut cases = Cases::default();
+        let mut case = |heading: &str, report: Report| {
+            let heading = format!("{heading} (exit code {})", report.verdict().0.code());
+            cases.add(&heading, &printed(|out| print(&report, out)));
+        };
+        case("no difference", report(&[]));
+        case(
+            "keys of others without a node",
+            report(&[(Foreign, 1), (Leftover, 1)]),
+        );
+        case("another client has a node's key", report(&[(Shadowed, 1)]));
+        case("a node is unreadable", report(&[(Unreadable, 1)]));
+        case(
+            "no node in scope",
+            Report {
+                nodes: 0,
+                ..report(&[])
+            },
+        );
+        let mut different = report(&[(Missing, KEYS_SHOWN + 1), (Extra, 1), (Value, 2)]);
+        different.process = Some("the instance's state; hint: its remedy".to_owned());
+        case("11 keys are missing, 1 is extra, 2 differ", different);
+        let mut preview = report(&[]);
+        preview
+            .keys
+            .insert(Missing, vec!["/app/\u{1b}[2J".to_owned()]);
+        preview.is_preview = true;
+        case(
+            "no stream yet; a missing key has a control character",
+            preview,
+        );
+        cases.assert("check_zookeeper");
+    }
+}

@@ -389,16 +389,21 @@ fn time(seconds: f64) -> String {
 mod tests {
     use std::time::Instant;
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::cli::wording::Cases;
     use crate::etcd::ids::{ClusterId, RaftIndex};
     use crate::exit::{Exit, Halt};
     use crate::source::zookeeper::ZooKeeperView;
-    use crate::status::{Board, HeadroomPage, Phase, SourceRow, SourceView};
+    use crate::status::{Board, HeadroomPage, OldPrimaryState, Phase, SourceRow, SourceView};
 
     /// The page of a busy stream, `silent` seconds after the last contact with the primary.
     fn page(source: &'static str, phase: Phase, silent: u64) -> Page {
+        page_with(source, phase, silent, |_| ())
+    }
+
+    fn page_with(source: &'static str, phase: Phase, silent: u64, change: fn(&Board)) -> Page {
         let now = Instant::now();
         let mut board = Board::new("orders", String::new(), Vec::new());
         (board.source_name, board.url) = (source, "https://10.1.0.8:2390".to_owned());
@@ -413,8 +418,9 @@ mod tests {
             "watch" => view.rows = vec![SourceRow::new("keys", "watched".into(), false); 3],
             _ => {}
         }
-        view.last_heard = Some(now);
+        (view.last_heard, view.evidence) = (Some(now), "the source's evidence".to_owned());
         board.source.send_replace(view);
+        change(&board);
         let mut page = Page::of(&board, now + Duration::from_secs(silent));
         (page.scope_keys.primary, page.scope_keys.standby) = (Some(4_187_700), Some(4_187_698));
         (page.revision.primary, page.revision.standby) = (604_311, 604_311);
@@ -451,14 +457,14 @@ mod tests {
         for source in ["raft", "watch", "zookeeper"] {
             for (phase, silent, verdict) in [
                 (Phase::Streaming, 0, "yes"),
-                (Phase::Streaming, 60, "no: no contact"),
-                (Phase::Joining("starting".into()), 0, "no: joining"),
-                (Phase::Contacting("loading".into()), 0, "no: contacting"),
-                (Phase::Installing(None), 0, "no: installing"),
-                (Phase::Waiting("locked".into()), 0, "unknown: locked"),
-                (halted(), 60, "no: halted"),
-                (Phase::Promoting, 0, "no: the standby is being promoted"),
-                (Phase::Promoted, 0, "no: the standby was promoted"),
+                (Phase::Streaming, 60, "no"),
+                (Phase::Joining("starting".into()), 0, "no"),
+                (Phase::Contacting("loading".into()), 0, "no"),
+                (Phase::Installing(None), 0, "no"),
+                (Phase::Waiting("locked".into()), 0, "unknown"),
+                (halted(), 60, "no"),
+                (Phase::Promoting, 0, "no"),
+                (Phase::Promoted, 0, "no"),
             ] {
                 let text = of(&page(source, phase, silent), Screen::default());
                 assert!(
@@ -471,24 +477,128 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_reason_appears_once_with_its_hint_on_the_next_line() {
-        let text = of(&page("raft", halted(), 60), Screen::default());
-        let start = "in sync     no: halted: entry 7 is new\n              hint: upgrade\n";
-        assert!(text.starts_with(start), "{text}");
-        assert_eq!(text.matches("halted").count(), 1, "{text}");
+    /// Formats a page without its events, after replacing the fields at these JSON pointers.
+    fn text(page: Page, fields: Value) -> String {
+        let mut page = json!(page);
+        page["events"] = json!([]);
+        for (pointer, value) in fields.as_object().unwrap() {
+            *page.pointer_mut(pointer).unwrap() = value.clone();
+        }
+        of(&serde_json::from_value(page).unwrap(), Screen::default())
     }
 
     #[test]
-    fn outdated_figures_are_left_out() {
-        let text = |phase, silent| of(&page("raft", phase, silent), Screen::default());
-        let passive = Phase::Waiting("locked".into());
-        for figure in ["312 leases", "100,000 log entries", "keep their watches"] {
-            assert!(text(Phase::Streaming, 0).contains(figure), "{figure}");
-            for phase in [Phase::Streaming, halted(), passive.clone()] {
-                assert!(!text(phase, 60).contains(figure), "{figure}");
-            }
+    fn status_in_each_phase() {
+        let mut cases = Cases::default();
+        let mut case = |heading, page| cases.add(heading, &text(page, json!({})));
+        let raft = |phase, silent| page("raft", phase, silent);
+        let waiting = || Phase::Waiting("locked".into());
+        case("streaming, unverified", raft(Phase::Streaming, 0));
+        case("a watch source", page("watch", Phase::Streaming, 0));
+        case("a ZooKeeper source", page("zookeeper", Phase::Streaming, 0));
+        case("no contact for 60 s", raft(Phase::Streaming, 60));
+        case("joining", raft(Phase::Joining("starting".into()), 60));
+        case("halted, no contact for 60 s", raft(halted(), 60));
+        case("passive", raft(waiting(), 60));
+        let blocked = page_with("raft", waiting(), 60, |board| {
+            board
+                .takeover_blocker
+                .send_replace(Some("the reason".into()));
+        });
+        case("passive, with an obstacle to a takeover", blocked);
+        let voter = page_with("raft", Phase::Streaming, 0, |board| {
+            board.learner.send_modify(|it| it.is_voter = true);
+        });
+        case("the learner is a voter", voter);
+        case("promoting", raft(Phase::Promoting, 0));
+        let promoted = page_with("raft", Phase::Promoted, 0, |board| {
+            board
+                .promotion
+                .send_modify(|it| it.old_primary = OldPrimaryState::Writable);
+        });
+        case("promoted; the old primary accepts writes", promoted);
+        let replaying = crate::replica::install::Stage::Replaying.name();
+        for (heading, stage, keys, left) in [
+            ("receiving a snapshot", "receiving", 0, None),
+            (
+                "installing a snapshot",
+                "writing the differences",
+                9_000,
+                Some(90),
+            ),
+            ("replaying a snapshot's history", replaying, 9_000, None),
+        ] {
+            let why = format!("the standby needs a snapshot of the primary ({stage})");
+            let loss = "the reason why the loss is unknown";
+            let fields = json!({"/not_in_sync": why, "/loss/unknown": loss, "/snapshot": {
+                "index": 80, "stage": stage, "received_bytes": 3 << 20, "seconds": 3,
+                "received_bytes_per_second": 1 << 20, "keys": keys, "keys_compared": keys / 3,
+                "puts": 0, "deletes": 0, "same_value": 0, "value_bytes": 0, "seconds_left": left,
+            }});
+            cases.add(heading, &text(raft(Phase::Installing(None), 0), fields));
         }
+        let events = of(&raft(halted(), 60), Screen::default());
+        cases.add(
+            "halted, with the event of the halt and four long events",
+            &events,
+        );
+        cases.assert("status_phases");
+    }
+
+    #[test]
+    fn status_while_streaming() {
+        let check = |differed, left| json!({"keys": 30, "differed": differed, "left": left, "seconds_ago": 120});
+        let variants = json!([
+            ["verified, with ordered writes; a check found nothing", {
+                "/ordered_writes": {"fallbacks": 0, "proposed": 1}, "/check": check(0, 0),
+            }],
+            ["1 entry is unreplicated; 1 entry of headroom at an unknown rate", {
+                "/loss": {"entries": 1, "bytes": 2048, "seconds": 0.5},
+                "/headroom": {"entries": 1},
+            }],
+            ["no headroom; one instance; the primary's keys are not counted; no check yet", {
+                "/headroom/entries": 0, "/members/0/peer_urls": ["https://10.1.0.8:2390"],
+                "/scope_keys/primary": null, "/check_every_seconds": 3600,
+            }],
+            ["not aligned; a check repaired 2 keys", {
+                "/revision/is_aligned": false, "/check": check(2, 0),
+            }],
+            ["a check could not repair 1 of 2 keys", {
+                "/not_in_sync": "the reason", "/check": check(2, 1),
+            }],
+            ["the standby is 11 revisions behind", {"/revision/standby": 604_300}],
+            ["the standby is 2 revisions ahead", {"/revision/standby": 604_313}],
+            ["no key is in scope", {"/scope_keys": {"primary": 0, "standby": 0}}],
+            ["revisions 50 to 60 were merged", {"/revision/merged": [50, 60]}],
+            ["the primary has compacted the merged revisions; 3 leased keys are misaligned", {
+                "/revision/merged": [50, 60], "/revision/primary_compact": 70,
+                "/revision/strayed_keys": 3,
+            }],
+            ["every warning", {
+                "/source/rows": [{"label": "label", "text": "a source's", "is_warning": true}],
+                "/primary_login_error": "the primary rejects the login; hint: its remedy",
+                "/ordered_writes": {"fallback": "the reason", "fallbacks": 1, "proposed": 0},
+                "/is_voter": true,
+                "/certificates": [
+                    {"link": "standby", "is_verified": false},
+                    {"link": "status", "is_verified": false, "alarm": "a certificate expires"},
+                ],
+                "/standby_users": {
+                    "auth_enabled": false, "enable_pending": "the reason", "users": 2, "roles": 1,
+                    "not_carried": [{"user": "alice", "why": "the reason"}],
+                    "permissions_not_carried": [{"role": "reader", "key": "b", "range_end": "a"}],
+                    "our_name_is_taken": true,
+                },
+            }],
+        ]);
+        let mut cases = Cases::default();
+        let variants: Vec<(String, Value)> = serde_json::from_value(variants).unwrap();
+        let proof = json!({"index": 7, "revision": 604_311, "member": "c", "seconds_ago": 0.5});
+        for (heading, mut fields) in variants {
+            fields["/proof"] = proof.clone();
+            cases.add(&heading, &text(page("raft", Phase::Streaming, 0), fields));
+        }
+        cases.assert("status_streaming");
     }
 
     #[test]
@@ -512,9 +622,6 @@ mod tests {
             seconds_ago: 0.0,
         });
         let text = of(&page, Screen::default());
-        for singular in ["1 entry ", "1 log entry;", "1 key,"] {
-            assert!(text.contains(singular), "{text}");
-        }
         for label in [
             "in sync",
             "at risk",
@@ -538,8 +645,8 @@ mod tests {
 
     #[test]
     fn durations_are_human_readable() {
-        for (seconds, said) in [(0.04, "0.0 s"), (1.5, "1.5 s"), (90.0, "2 minutes")] {
-            assert_eq!(time(seconds), said);
+        for (seconds, expected) in [(0.04, "0.0 s"), (1.5, "1.5 s"), (90.0, "2 minutes")] {
+            assert_eq!(time(seconds), expected);
         }
         assert!(!time(f64::INFINITY).is_empty());
     }

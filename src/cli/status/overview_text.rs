@@ -205,3 +205,96 @@ impl Stream {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::wording::{Cases, changed, strings};
+
+    /// A stream whose active instance reports that it is in sync.
+    fn stream(name: &str, change: impl FnOnce(&mut Stream)) -> Stream {
+        let stream = Stream {
+            stored: StoredStream {
+                name: name.to_owned(),
+                state: StoredState::Streaming,
+                error: None,
+                checkpoint: None,
+                is_locked: true,
+                replicas: Vec::new(),
+                waiting: 0,
+                status_addresses: Vec::new(),
+            },
+            lag_revisions: Some(9),
+            lag_unknown: None,
+            writer: Some(WriterStatus {
+                url: "http://l1:2390".to_owned(),
+                status_address: "l1:2391".to_owned(),
+                not_in_sync: None,
+                lag_entries: Some(0),
+                check: None,
+            }),
+            writer_unknown: None,
+        };
+        changed(stream, change)
+    }
+
+    /// A stream for which no instance responds.
+    fn silent(name: &str, state: StoredState, is_locked: bool) -> Stream {
+        stream(name, |it| {
+            (it.stored.state, it.stored.is_locked) = (state, is_locked);
+            let why = if is_locked {
+                "no response"
+            } else {
+                "no instance is running"
+            };
+            (it.writer, it.writer_unknown) = (None, Some(why.to_owned()));
+            if state == StoredState::Unreadable {
+                (it.stored.error, it.lag_revisions) = (Some("a newer format".to_owned()), None);
+            }
+        })
+    }
+
+    #[test]
+    fn table_of_streams() {
+        use StoredState::{Installing, Promoted, Promoting, Streaming, Unreadable};
+        let mut cases = Cases::default();
+        let mut case = |heading: &str, streams, missing: &[&str]| {
+            let overview = Overview {
+                standby_cluster_id: "b".to_owned(),
+                streams,
+                missing_streams: strings(missing),
+            };
+            let heading = format!("{heading} (exit code {})", overview.exit().code());
+            cases.add(&heading, &overview.table(Screen::default()));
+        };
+        let in_sync = || stream("with-a-passive", |it| it.stored.waiting = 1);
+        let promoted = || silent("promoted", Promoted, false);
+        case("no stream", Vec::new(), &[]);
+        case("only a promoted stream", vec![promoted()], &[]);
+        case("the others are in sync", vec![in_sync(), promoted()], &[]);
+        let unknown = vec![
+            in_sync(),
+            silent("locked", Streaming, true),
+            silent("locked-unreadable", Unreadable, true),
+        ];
+        case("instances hold the lock, but do not respond", unknown, &[]);
+        let halted = stream("halted", |it| {
+            let writer = it.writer.as_mut().unwrap();
+            writer.not_in_sync = Some("halted: \u{1b}[2J; hint: omitted".to_owned());
+            writer.lag_entries = None;
+        });
+        let failing = vec![
+            halted,
+            silent("stopped", Streaming, false),
+            silent("stopped-unreadable", Unreadable, false),
+            silent("installing", Installing, true),
+            silent("promoting", Promoting, false),
+        ];
+        case(
+            "streams that are not in sync",
+            failing,
+            &["only-configured"],
+        );
+        cases.assert("status_overview");
+    }
+}

@@ -163,3 +163,36 @@ fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
         }
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::wording::{Cases, printed, strings};
+    use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
+
+    #[test]
+    fn result_of_a_failback() {
+        let aligned = RejoinReport {
+            standby: ClusterId(0xa),
+            primary: ClusterId(0xb),
+            index: RaftIndex(90),
+            revision: Revision(40),
+            is_aligned: true,
+            ..RejoinReport::default()
+        };
+        let unaligned = RejoinReport {
+            is_aligned: false,
+            has_other_writers: true,
+            users_without_password: strings(&["alice"]),
+            ..aligned.clone()
+        };
+        let mut cases = Cases::default();
+        let mut case = |heading, report| cases.add(heading, &printed(|out| print(&report, out)));
+        case("a becomes an aligned standby of b", aligned);
+        case(
+            "not aligned; another writer; alice has no password",
+            unaligned,
+        );
+        cases.assert("failback_result");
+    }
+}

@@ -334,3 +334,6 @@ async fn forecast(
     };
     Ok((forecast, locked_out.unwrap_or_default()))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,171 +1,247 @@
-//! Tests the text that `promote` and `switch` print.
+//! Tests the summary and the progress that `promote` and `switch` print.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::progress::Progress;
-use super::report_text::{print_headline, print_outcome};
+use super::several;
 use super::summary::Summary;
+use crate::cli::wording::{Cases, changed, printed};
 use crate::command::primary_status::{MemberResponse, PrimaryStatus, Status};
 use crate::command::switchover::step_timings::{FinishedStep, StepKind};
 use crate::command::switchover::{
-    Assessment, ClientImpact, Forecast, Handover, PromotionReport, RecoveryOptions,
+    Assessment, Caveat, ClientImpact, Forecast, Handover, RecoveryOptions,
 };
-use crate::etcd::command_hints::{ConnectionFlags, Connections};
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::config::Hook;
+use crate::etcd::command_hints::Connections;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
+use crate::ledger::checkpoint::{
+    Basis, Checkpoint, Phase, Promotion, PromotionStep, RecordedSource,
+};
 use crate::pipeline::scope::Scope;
-use crate::replica::Attached;
+use crate::replica::unix_now;
+use crate::standby::Guard;
 
 const PRIMARY: ClusterId = ClusterId(0xa);
-const STANDBY: ClusterId = ClusterId(0xb);
+const FREEZE: MemberId = MemberId(0xf);
 
-fn text(print: impl FnOnce(&mut Vec<u8>) -> std::io::Result<()>) -> String {
-    let mut out = Vec::new();
-    print(&mut out).unwrap();
-    String::from_utf8(out).unwrap()
-}
-
-/// The summary for a primary with this many healthy members at `--primary-endpoints`.
-fn summary(
-    members: usize,
-    clients: ClientImpact,
+/// The input of a summary. Standby b has replicated primary a up to index 10, revision 4.
+struct Input {
+    assessment: Assessment,
+    clients: Option<ClientImpact>,
+    caveats: Vec<Caveat>,
+    locked_out: BTreeSet<String>,
+    recovery: RecoveryOptions,
+    handover: Handover,
     is_switchover: bool,
     is_detailed: bool,
-) -> String {
-    let status = Status {
+    is_one_of_several: bool,
+}
+
+type Response = Result<MemberResponse, String>;
+
+/// A member that has this many entries beyond the standby, each with a revision.
+fn member(ahead: u8, has_quorum: bool, frozen_by: &[MemberId]) -> Response {
+    let status = Some(Status {
         cluster: PRIMARY,
-        index: RaftIndex(10),
-        revision: 4,
+        index: RaftIndex(10 + u64::from(ahead)),
+        revision: 4 + i64::from(ahead),
         version: "3.6.0".to_owned(),
-        database_bytes: 0,
-        frozen_by: Vec::new(),
-    };
-    let member = MemberResponse {
-        status: Some(status),
-        has_quorum: true,
-    };
+        database_bytes: 20_480,
+        frozen_by: frozen_by.to_vec(),
+    });
+    Ok(MemberResponse { status, has_quorum })
+}
+
+fn healthy(ahead: u8) -> Response {
+    member(ahead, true, &[])
+}
+
+fn without_quorum(ahead: u8) -> Response {
+    member(ahead, false, &[])
+}
+
+fn down() -> Response {
+    Err("no response".to_owned())
+}
+
+fn failover(members: &[Response]) -> Input {
+    let members = members.iter().cloned().zip(1..);
+    let members = members.map(|(response, number)| (format!("http://p{number}"), response));
     let assessment = Assessment {
-        cluster: STANDBY,
+        cluster: ClusterId(0xb),
         checkpoint: Checkpoint {
             index: RaftIndex(10),
             revision: Revision(4),
+            time: unix_now() - 5,
             ..Checkpoint::initial(PRIMARY, [0; 32], Scope::all().prefixes().clone())
         },
         promotion: None,
         primary: PrimaryStatus {
-            members: vec![("http://a".to_owned(), Ok(member)); members],
+            members: members.collect(),
         },
     };
-    let summary = Summary {
-        assessment: &assessment,
-        forecast: &Forecast {
-            clients: Some(clients),
-            missing_at_least: None,
-            missing_about: None,
-            caveats: Vec::new(),
-            is_primary_checked: members > 0,
-        },
-        locked_out: &BTreeSet::new(),
-        recovery: &RecoveryOptions::default(),
-        handover: &Handover::default(),
-        connections: &Connections::default(),
+    Input {
+        assessment,
+        clients: Some(ClientImpact::Beyond),
+        caveats: Vec::new(),
+        locked_out: BTreeSet::new(),
+        recovery: RecoveryOptions::default(),
+        handover: Handover::default(),
+        is_switchover: false,
+        is_detailed: false,
         is_one_of_several: false,
-        is_switchover,
-        is_detailed,
-    };
-    text(|out| summary.print(out))
-}
-
-fn switchover_report() -> PromotionReport {
-    PromotionReport {
-        stream: "default".to_owned(),
-        standby: STANDBY,
-        primary: PRIMARY,
-        index: 10,
-        revision: 4,
-        written_at: 0,
-        brought_over: 0,
-        missing_at_least: None,
-        missing_about: None,
-        leases: Attached::default(),
-        users_without_password: Vec::new(),
-        alarms: Vec::new(),
-        user: None,
-        is_open_to_anybody: false,
-        has_auth: false,
-        has_leases: false,
-        elevated_user: None,
-        is_primary_checked: true,
-        is_primary_fenced: true,
-        on_open: None,
-        standby_revision: 4,
-        clients: ClientImpact::Same,
-        told_up_to: None,
-        is_planned: true,
-        seconds_without_writes: Some(0.2),
-        steps: Vec::new(),
     }
 }
 
-fn result(report: &PromotionReport) -> String {
-    text(|out| {
-        print_headline(std::slice::from_ref(report), None, out)?;
-        print_outcome(report, &ConnectionFlags::default(), false, out)
-    })
-}
-
-#[test]
-fn an_ordinary_switchover_prints_a_few_lines() {
-    let summary = summary(3, ClientImpact::Same, true, false);
-    let labels = Vec::from_iter(summary.lines().map(|line| line.split_at(12).0.trim_end()));
-    assert_eq!(labels, ["Standby:", "Primary:", "Data loss:", "Clients:"]);
-    assert!(summary.contains("Data loss:  none\n"), "{summary}");
-    let result = result(&switchover_report());
-    assert!(result.trim().lines().count() <= 7, "{result}");
-    assert!(result.contains(&format!("Cluster {STANDBY} now accepts writes.")));
-    for words in ["Data loss: none.", "disarms alarms", "stale reads"] {
-        assert!(result.contains(words), "{result}");
+fn switchover(clients: ClientImpact) -> Input {
+    Input {
+        clients: Some(clients),
+        is_switchover: true,
+        ..failover(&[healthy(0)])
     }
 }
 
-#[test]
-fn a_dry_run_lists_every_effect_on_clients() {
-    let summary = summary(3, ClientImpact::Merged, true, true);
-    for line in ClientImpact::Merged.advice(true, true) {
-        assert!(summary.contains(line), "{summary}");
+impl Input {
+    /// An earlier run of the command has reached `step`.
+    fn resumed(mut self, step: PromotionStep) -> Self {
+        if self.is_switchover {
+            self.assessment.checkpoint.frozen = Some(FREEZE);
+            self.assessment.primary.members[0].1 = member(0, true, &[FREEZE]);
+        }
+        let promotion = Promotion {
+            checkpoint: self.assessment.checkpoint.clone(),
+            time: unix_now() - 2,
+            step,
+            fenced_at: 4,
+            user: String::new(),
+            raised_to: 0,
+            strayed_keys: 0,
+            rewritten_keys: 0,
+        };
+        self.assessment.promotion = Some((promotion, Guard::WrittenAt(4)));
+        self.clients = None;
+        self
     }
-}
 
-#[test]
-fn a_failover_warns_of_split_brain_if_the_primary_may_accept_writes() {
-    for members in [0, 3] {
-        let summary = summary(members, ClientImpact::Beyond, false, false);
-        assert!(summary.contains("(split brain)"), "{summary}");
-        assert_eq!(summary.contains("NOT CHECKED"), members == 0, "{summary}");
+    fn with(self, change: impl FnOnce(&mut Self)) -> Self {
+        changed(self, change)
+    }
+
+    fn text(self) -> String {
+        let connections = changed(Connections::default(), |it| {
+            it.standby.endpoints = vec!["http://s1".to_owned()];
+            it.stream = "default".to_owned();
+        });
+        let summary = Summary {
+            assessment: &self.assessment,
+            forecast: &Forecast {
+                clients: self.clients,
+                missing_at_least: self.assessment.missing(),
+                missing_about: self.assessment.backlog(),
+                caveats: self.caveats,
+                is_primary_checked: self.assessment.primary.has_response(),
+            },
+            locked_out: &self.locked_out,
+            recovery: &self.recovery,
+            handover: &self.handover,
+            connections: &connections,
+            is_switchover: self.is_switchover,
+            is_detailed: self.is_detailed,
+            is_one_of_several: self.is_one_of_several,
+        };
+        printed(|out| summary.print(out))
     }
 }
 
 #[test]
-fn the_result_has_every_warning_that_applies() {
-    let result = result(&PromotionReport {
-        users_without_password: vec!["alice".to_owned()],
-        alarms: vec!["Nospace on member 7".to_owned()],
-        is_open_to_anybody: true,
-        is_planned: false,
-        is_primary_fenced: false,
-        clients: ClientImpact::Below,
-        ..switchover_report()
+fn summary_of_a_failover() {
+    let mut cases = Cases::default();
+    let mut case = |heading, input: Input| cases.add(heading, &input.text());
+    case("no --primary-endpoints", failover(&[]));
+    case("no member responds", failover(&[down()]));
+    let equal = || failover(&[without_quorum(0), down()]);
+    case("a survivor without quorum is not ahead", equal());
+    let watched = equal().with(|it| {
+        it.assessment.checkpoint.source = RecordedSource::Watch(None);
+        it.is_detailed = true;
     });
-    for words in [
-        "Data loss: unknown",
-        "AUTH IS DISABLED",
-        "\"alice\" needs a new password",
-        "ALARM Nospace",
-        "RESTART EVERY CLIENT",
-        "split brain",
-    ] {
-        assert_eq!(result.matches(words).count(), 1, "{words}: {result}");
+    case("the same for a watch source, with --dry-run", watched);
+    let ahead = || failover(&[without_quorum(3)]);
+    case("a survivor is 3 entries ahead", ahead());
+    let accepted = ahead().with(|it| it.recovery.accepts_loss = true);
+    case("the same with --accept-loss", accepted);
+    let no_login = Ok(MemberResponse {
+        status: None,
+        has_quorum: false,
+    });
+    case("a survivor refuses the login", failover(&[no_login]));
+    let live = || failover(&[healthy(1)]);
+    case("--force: the primary is healthy, 1 entry ahead", live());
+    let fenced = live().with(|it| it.handover.fences_primary = true);
+    case("the same with --fence-primary", fenced);
+    let frozen = failover(&[member(0, true, &[FREEZE])]).with(|it| {
+        it.assessment.checkpoint.frozen = Some(FREEZE);
+        (it.clients, it.is_detailed) = (Some(ClientImpact::Same), true);
+    });
+    case("the standby has replicated a freeze; --dry-run", frozen);
+    let from_files = failover(&[]).with(|it| {
+        it.recovery.data_dirs = vec!["/mnt/etcd".into()];
+        it.assessment.checkpoint.time = 0;
+    });
+    case("--data-dir; the checkpoint has no time", from_files);
+    let behind = || failover(&[]).with(|it| it.assessment.checkpoint.backlog = 70);
+    case("the checkpoint records a backlog of 70 entries", behind());
+    let installing = behind().with(|it| {
+        it.assessment.checkpoint.phase = Phase::Installing {
+            index: RaftIndex(80),
+            term: Term(2),
+            basis: Basis::Revisions,
+        };
+    });
+    case("the same during a snapshot installation", installing);
+    let interrupted = behind().resumed(PromotionStep::Fenced);
+    case("repeated after an interruption; backlog of 70", interrupted);
+    let finished = failover(&[]).resumed(PromotionStep::Open);
+    case("repeated after it has finished", finished);
+    cases.assert("failover_summary");
+}
+
+#[test]
+fn summary_of_a_switchover() {
+    use ClientImpact::{Ahead, Below, Merged, MergedButLocks, Same, SameButLocks};
+    let mut cases = Cases::default();
+    cases.add("a healthy primary", &switchover(Same).text());
+    for clients in [Same, SameButLocks, Merged, MergedButLocks, Ahead, Below] {
+        let input = switchover(clients).with(|it| it.is_detailed = true);
+        cases.add(&format!("--dry-run, impact {clients:?}"), &input.text());
     }
+    let warned = switchover(Same).with(|it| {
+        it.handover.on_open = Some(Hook {
+            command: "move-clients \u{1b}[2J".to_owned(),
+            timeout: Duration::from_secs(60),
+        });
+        it.locked_out.insert("alice".to_owned());
+        let (subject, text) = ("keys", "a caveat; hint: its remedy".to_owned());
+        it.caveats.push(Caveat { subject, text });
+    });
+    let heading = "--on-open with a control character, a caveat, a password is not replicated";
+    cases.add(heading, &warned.text());
+    let interrupted = || switchover(Same).resumed(PromotionStep::Granted);
+    cases.add("repeated after an interruption", &interrupted().text());
+    let streams = [
+        ("new", switchover(Same)),
+        ("merged", switchover(Merged)),
+        ("interrupted", interrupted()),
+        ("open", switchover(Same).resumed(PromotionStep::Open)),
+    ];
+    let texts = streams.map(|(stream, input)| {
+        let text = input.with(|it| it.is_one_of_several = true).text();
+        (stream, text.into_bytes())
+    });
+    let heading = "--all-streams: each stream is named after its state";
+    cases.add(heading, &several::merge(texts));
+    cases.assert("switchover_summary");
 }
 
 #[test]
@@ -177,25 +253,19 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
         ("d", 1.5, StepKind::Detail),
         ("e", 0.0, StepKind::Warning),
     ];
+    let steps = steps.map(|(what, seconds, kind)| FinishedStep {
+        id: "step",
+        what: what.to_owned(),
+        seconds,
+        kind,
+    });
     let print = |is_verbose| {
         let mut progress = Progress::new(is_verbose);
-        text(|out| {
-            steps.iter().try_for_each(|&(what, seconds, kind)| {
-                let what = what.to_owned();
-                progress.print(
-                    &FinishedStep {
-                        what,
-                        seconds,
-                        kind,
-                    },
-                    out,
-                )
-            })
-        })
+        printed(|out| steps.iter().try_for_each(|step| progress.print(step, out)))
     };
     assert_eq!(
         print(false),
         "   1.00 s  b\n   3.00 s  d\n   0.00 s  WARNING: e\n"
     );
-    assert_eq!(print(true).lines().count(), steps.len());
+    assert_eq!(print(true).matches(" [step]\n").count(), steps.len());
 }
