@@ -9,6 +9,8 @@ use crate::harness::{STREAM, Version, binary, clusters};
 
 const SYNCER_PASSWORD: &str = "password-of-the-syncer";
 
+/// The standby runs etcd 3.5, which often denies a request of `syncer` while it is writing the users
+/// that sort before that name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6, Version::V3_5).await?;
