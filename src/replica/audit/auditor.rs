@@ -279,6 +279,10 @@ impl Auditor {
         let seen = seen.unwrap_or(range);
         let names: Vec<_> = page.iter().map(|kv| kv.key.clone()).collect();
         let mut differing = differences(scope, state, &seen, page);
+        // After a promotion or a takeover, the differences are not stray writes.
+        if !differing.is_empty() {
+            writer.check_fence().await?;
+        }
         let later = differing.get(KEYS_PER_REPAIR).map(|it| it.name.clone());
         differing.truncate(KEYS_PER_REPAIR);
         self.found.keys += match later {

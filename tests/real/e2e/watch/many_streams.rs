@@ -10,8 +10,9 @@ use serde_json::Value;
 
 use super::endpoints;
 use crate::harness::{
-    Cluster, Fatal, Login, PATIENCE, Source, Syncer, Version, as_strs, binary, clusters, command,
-    eventually, primary_args, read_keys, wait_in_sync, wait_phase, wait_same_keys_and_values,
+    Cluster, Fatal, Login, PATIENCE, SMALL_MARGIN, Source, Syncer, Version, as_strs, binary,
+    clusters, command, eventually, primary_args, read_keys, wait_in_sync, wait_phase,
+    wait_same_keys_and_values,
 };
 
 /// The first stream starts on an empty standby, and is aligned until the others write.
@@ -45,7 +46,7 @@ async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<V
 async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
     let mut command = tokio::process::Command::new(binary());
     let endpoints = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
-    command.args(args);
+    command.args(args).envs(SMALL_MARGIN);
     if let Some(security) = standby.security() {
         command.args(security.standby_args()?);
         command.envs(
@@ -288,7 +289,9 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
     // A client's write to the promoted cluster is not a stray write.
     standby.client().await?.put("/0/new", "", None).await?;
     wait_phase(&mut syncers[0], "promoted").await?;
-    ensure!(!syncers[0].has_logged("stray-write")? && !syncers[0].has_logged("keys-differ")?);
+    let is_reported =
+        syncers[0].has_logged("stray-write")? || syncers[0].has_logged("keys-differ")?;
+    ensure!(!is_reported, "{}", syncers[0].log()?);
 
     for abort in ["--all-streams", "--stream=s0"] {
         let (code, text) = run(&standby, &["switch", "--abort", abort, &from]).await?;
