@@ -203,7 +203,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
     if let Some(repaired) = &report.repaired {
         print_differences(&repaired.differences, out)?;
         print_all(&repaired.users, out)?;
-        writeln!(out, "repaired by {}\n", repaired.by)?;
+        writeln!(out, "repair attempted by {}\n", repaired.by)?;
     }
     writeln!(
         out,
@@ -378,6 +378,15 @@ mod tests {
         case("--repair has added a user", |it| it.repaired = repaired());
         case("--repair could not add a user", |it| {
             (it.repaired, it.users) = (repaired(), strings(&[USER]));
+        });
+        case("k1 is missing, k2 extra, k3 changed, k4 leased", |it| {
+            let kinds = [Kind::Missing, Kind::Extra, Kind::Value, Kind::Leased];
+            for (kind, key) in kinds.into_iter().zip(["k1", "k2", "k3", "k4"]) {
+                it.differences.note(kind, &key.into());
+            }
+        });
+        case("the ledger differs for k1", |it| {
+            it.differences.note(Kind::Ledger, &"k1".into());
         });
         cases.assert("check");
     }

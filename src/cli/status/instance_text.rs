@@ -246,7 +246,7 @@ fn revisions(page: &Page) -> Option<String> {
         let keys = revision.strayed_keys;
         text += &format!("; locks or elections that would be lost: up to {keys}");
     } else if revision.merged.is_some() && page.check.is_none() {
-        text += "; locks are not checked yet";
+        text += "; locks have not been checked";
     }
     Some(text)
 }

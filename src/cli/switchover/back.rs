@@ -171,6 +171,29 @@ mod tests {
     use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 
     #[test]
+    fn summary_of_a_failback() {
+        let lost = LostWrites {
+            written: (0..=SHOWN).map(|number| format!("k{number}")).collect(),
+            deleted: strings(&["gone"]),
+            expired: 2,
+            users: strings(&["alice"]),
+        };
+        let mut cases = Cases::default();
+        for (heading, lost, saved) in [
+            ("no unreplicated writes", LostWrites::default(), None),
+            (
+                "11 written, 1 deleted, 2 expired, 1 user",
+                lost,
+                Some("old.db".into()),
+            ),
+        ] {
+            let found = OldPrimary::example(lost, saved);
+            cases.add(heading, &printed(|out| describe(&found, out)));
+        }
+        cases.assert("failback_summary");
+    }
+
+    #[test]
     fn result_of_a_failback() {
         let aligned = RejoinReport {
             standby: ClusterId(0xa),

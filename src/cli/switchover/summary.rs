@@ -147,9 +147,9 @@ impl Summary<'_> {
                 primary.furthest().map_or(0, |(_, it)| it.database_bytes)
             ),
             None if members.any(|(_, it)| it.as_ref().is_ok_and(refuses_login)) => {
-                "unknown: without a quorum, no member accepts a password. Log in with a \
-                 certificate (--primary-cert), or pass data directories of stopped members \
-                 (--data-dir)"
+                "unknown: a member rejects the login, and none accepts a password without a \
+                 quorum. Log in with a certificate (--primary-cert), or pass data directories of \
+                 stopped members (--data-dir)"
                     .to_owned()
             }
             None => "unknown".to_owned(),
@@ -171,7 +171,7 @@ impl Summary<'_> {
         };
         let text = format!(
             "the primary was at least {} ahead. A running etcd-syncer first writes the entries \
-             that it has buffered; the data directory of a stopped member has all of them \
+             that it has buffered; the data directory of a stopped member may have all of them \
              (--data-dir)",
             pluralize(backlog, "entry")
         );

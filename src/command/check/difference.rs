@@ -109,7 +109,7 @@ impl Differences {
         }
     }
 
-    pub(super) fn note(&mut self, kind: Kind, key: &Bytes) {
+    pub(crate) fn note(&mut self, kind: Kind, key: &Bytes) {
         let found = self.0.entry(kind).or_default();
         found.count += 1;
         if found.examples.len() < EXAMPLES_MAX {

@@ -65,6 +65,20 @@ const ROLES_HINT: &str = "pass the old primary, which will be overwritten, as --
                           and the cluster that clients use now as --primary-endpoints";
 
 impl OldPrimary {
+    /// Old primary a at revision 40, and new primary b at revision 50.
+    #[cfg(test)]
+    pub(crate) fn example(lost_writes: LostWrites, saved: Option<PathBuf>) -> Self {
+        Self {
+            old: ClusterId(0xa),
+            new: ClusterId(0xb),
+            old_revision: 40,
+            new_revision: 50,
+            lost_writes,
+            saved,
+            task: RejoinTask::Install,
+        }
+    }
+
     /// True if the old primary is already a standby.
     #[must_use]
     pub fn is_standby(&self) -> bool {
