@@ -1,6 +1,8 @@
 //! Implements `etcd-syncer promote`, the failover: recovers what is left of a lost primary, fences
 //! the stream and opens the standby for clients. `switch` reuses the steps that follow the fence.
 
+use std::str::FromStr;
+
 use etcd_client::AlarmType;
 use futures_util::future::{self, OptionFuture};
 
@@ -205,11 +207,21 @@ async fn recover_and_take_stream(
     Ok((replica, recovered))
 }
 
+/// Each unit of a margin costs one transaction, so tests may replace the margins. A release build
+/// ignores the variable.
+fn margin<T: FromStr>(default: T) -> T {
+    let variable = std::env::var("ETCD_SYNCER_TEST_MARGIN").ok();
+    let replacement = variable.filter(|_| cfg!(debug_assertions));
+    replacement
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(default)
+}
+
 /// Raises the standby's raft index beyond the primary's, if that takes at most `most` entries. An
 /// etcd simple token contains the raft index of its login, and a member blocks requests with that
 /// token until it has reached that index.
 pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64) -> Outcome {
-    let to = RaftIndex(index.0 + INDEX_MARGIN);
+    let to = RaftIndex(index.0 + margin(INDEX_MARGIN));
     let raising = async {
         let (mut standby, _) = clusters.standby().await?;
         standby.raise_index(to, most).await
@@ -297,7 +309,7 @@ fn outgoing_primary(
     open_standby::OutgoingPrimary {
         seen_revision: match is_frozen {
             true => revision,
-            false => seen + UNSEEN_REVISIONS,
+            false => seen + margin(UNSEEN_REVISIONS),
         },
         can_resume: is_frozen && assessment.primary.has_quorum() && !clusters.recovery.accepts_loss,
     }
