@@ -4,15 +4,19 @@
   monitoring page
 
 CARGO ?= cargo
-# More than the number of processors, because most tests spend their time waiting for clusters.
-TEST_THREADS ?= 4
+# How many tests run at once, in place of the number in .config/nextest.toml.
+TEST_THREADS =
+NEXTEST = tests/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
 # How long `make soak` generates random histories on real clusters.
 MINUTES ?= 10
 # The architecture for `make dist` and `make image`: x86_64 or aarch64.
 MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
-# An existing static binary for `make image`, in place of running `make dist`.
+# An existing static binary for `make image` and `make soak`, in place of running `make dist`.
 BINARY =
+STATIC_BINARY = $(or $(BINARY),target/dist/etcd-syncer-linux-$(ARCHITECTURE))
+# The parts of `make soak`; all by default.
+PARTS =
 # The scenarios for `make soak-kubernetes`; all by default.
 SCENARIOS =
 
@@ -20,11 +24,10 @@ help:
 	@echo "make demo    replicate a real etcd cluster, and move a client with its watch and lock"
 	@echo "make fast    the tests that run no etcd; ONLY=pipeline: those with that word in their path"
 	@echo "make lint    the formatters and linters of all languages"
-	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7"
+	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7; also takes ONLY"
 	@echo "make check   lint and test"
 	@echo "make bench   rates, lag and promotion times beside etcdctl make-mirror; BENCH=--help"
-	@echo "make soak    what a learner costs its primary, kills and losses by the hundred, and"
-	@echo "             MINUTES=$(MINUTES) of random histories"
+	@echo "make soak    hours of faults and measurements; PARTS=histories: one of its parts"
 	@echo "make soak-kubernetes    the image and the chart on a real cluster; needs root"
 	@echo "make chart   lint and render the Helm chart and the kustomize overlays"
 	@echo "make page    the status page in a real browser: pictures, and errors of accessibility"
@@ -45,7 +48,7 @@ dist:
 	deploy/dist.sh $(MACHINE)
 
 image: $(if $(BINARY),,dist)
-	deploy/image.sh $(or $(BINARY),target/dist/etcd-syncer-linux-$(ARCHITECTURE))
+	deploy/image.sh $(STATIC_BINARY)
 
 lint:
 	@tests/setup.sh lint
@@ -56,15 +59,17 @@ lint:
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps
 
 fast:
-	@tests/setup.sh build
-	$(CARGO) test --lib --test fast -- --test-threads=$(TEST_THREADS) $(ONLY)
+	@tests/setup.sh fast
+	NEXTEST_PROFILE=fast $(NEXTEST) --lib --test fast $(ONLY)
 
 chart:
 	@tests/setup.sh chart
 	tests/kubernetes/chart.sh
 
+# Dozens of etcd processes share the processors, and each needs less time with these Go settings.
 test: setup chart
-	$(CARGO) test --no-fail-fast -- --test-threads=$(TEST_THREADS)
+	binary=$$(tests/optimised-binary.sh) && \
+	  ETCD_SYNCER_TEST_BINARY=$$binary GOMAXPROCS=1 GOGC=400 $(NEXTEST) $(ONLY)
 
 check: lint test
 
@@ -75,22 +80,10 @@ demo:
 bench: setup
 	$(CARGO) test --release --test bench -- $(BENCH)
 
-soak: setup
+soak: setup $(if $(BINARY),,dist)
 	@tests/setup.sh soak
 	CGO_ENABLED=0 go -C tests/soak/kubernetes/clients vet -trimpath .
-	$(CARGO) test --release --test soak -- --test-threads=1 --nocapture
-	ETCD_SYNCER_TEST_RELEASES=all \
-	  $(CARGO) test --release --test main -- --test-threads=$(TEST_THREADS) real::
-	ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=20000 \
-	  $(CARGO) test --release --test main -- --test-threads=1 --nocapture \
-	  random_work a_backlog_of a_cut_log_is
-	ETCD_SYNCER_TEST_LEASES=50000 \
-	  $(CARGO) test --release --test main leases_of_living -- --nocapture
-	ETCD_SYNCER_TEST_LOSSES=20 \
-	  $(CARGO) test --release --test main replay::lost -- --test-threads=1 --nocapture
-	ETCD_SYNCER_TEST_MINUTES=$(MINUTES) ETCD_SYNCER_TEST_RELEASES=all \
-	  $(CARGO) test --release --test main histories::random -- --test-threads=1 --nocapture
-	$(MAKE) soak-kubernetes
+	MINUTES=$(MINUTES) tests/soak/run.sh $(STATIC_BINARY) $(PARTS)
 
 soak-kubernetes: setup image
 	@tests/setup.sh cluster

@@ -2,10 +2,11 @@
 # Installs the tools that a target of the Makefile needs.
 #
 #   tests/setup.sh build    protoc
-#   tests/setup.sh lint     also the linters
+#   tests/setup.sh fast     also openssl
+#   tests/setup.sh lint     the linters
 #   tests/setup.sh chart    jq, helm, kustomize, yq (needs micromamba or Go)
 #   tests/setup.sh cluster  a Kubernetes cluster with nodes (needs micromamba)
-#   tests/setup.sh soak     PostgreSQL, Patroni, a Kubernetes control plane (needs micromamba)
+#   tests/setup.sh soak     PostgreSQL, Patroni, libfaketime, a Kubernetes control plane (needs micromamba)
 #   tests/setup.sh          protoc, openssl, HAProxy, socat, four versions of etcd, two of ZooKeeper, promtool
 #
 # Debian's packages are installed only for root. For other users, the script prints the command.
@@ -35,6 +36,7 @@ java=(javac:default-jdk-headless mvn:maven)
 need protoc:protobuf-compiler
 case ${1:-all} in
   build) ;;
+  fast) need openssl:openssl ;;
   lint)
     need shellcheck:shellcheck pyflakes3:pyflakes3 go:golang-go npm:npm "${java[@]}"
     cd "$here/lint"
@@ -49,7 +51,7 @@ case ${1:-all} in
     "$here/kubernetes/cluster.sh" install > /dev/null
     ;;
   soak)
-    need pg_ctlcluster:postgresql
+    need pg_ctlcluster:postgresql faketime:faketime ip:iproute2
     "$here/patroni/install.sh"
     "$here/kubernetes/control-plane.sh"
     ;;
@@ -60,7 +62,7 @@ case ${1:-all} in
     "$here/monitoring/install.sh"
     ;;
   *)
-    echo "usage: $0 [build|lint|chart|cluster|soak]" >&2
+    echo "usage: $0 [build|fast|lint|chart|cluster|soak]" >&2
     exit 64
     ;;
 esac

@@ -1,26 +1,26 @@
 #!/usr/bin/env bash
 #
-# Puts real etcd binaries for the tests into a cache folder outside the
+# Puts real etcd binaries for the tests into a cache directory outside the
 # repository.
 #
 #   tests/etcd/install.sh [VERSION...]
 #
-# VERSION is a minor release (3.6: the patch release below) or a full one
+# VERSION is a minor version (3.6: the patch version below) or a full one
 # (3.6.14). Without arguments: 3.4 3.5 3.6 3.7. `any` is the release that is
 # quickest to get: one at hand, else the distribution's, else a build of 3.6.
 #
-# For each version one line "<full version> <folder>" is printed on stdout; the
-# folder holds etcd, etcdctl and, from 3.5 on, etcdutl. They are taken from the
+# For each version one line "<full version> <directory>" is printed on stdout; the
+# directory contains etcd, etcdctl and, from 3.5 on, etcdutl. They are taken from the
 # first of:
 #
-#   1. the folder named by ETCD_SYNCER_ETCD_<MAJOR>_<MINOR>,
+#   1. the directory named by ETCD_SYNCER_ETCD_<MAJOR>_<MINOR>,
 #      such as ETCD_SYNCER_ETCD_3_6=/opt/etcd-3.6/bin (a mismatch is an error);
-#   2. the folder of the etcd on PATH, if it is the version asked for;
+#   2. the directory of the etcd on PATH, if it is the version asked for;
 #   3. the cache, ${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-~/.cache}/etcd-syncer}/etcd;
 #   4. for 3.5 and later a build from the Go module proxy (needs go), for 3.4
 #      the Debian packages (needs apt-get and dpkg).
 #
-# A version that can't be had is named on stderr; the others are still tried and
+# A version that cannot be installed is named on stderr; the others are still tried and
 # the exit code is 1.
 
 set -euo pipefail
@@ -30,7 +30,7 @@ readonly DEFAULT_VERSIONS=(3.4 3.5 3.6 3.7)
 cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/etcd"
 scratch=""
 
-say() {
+log() {
   printf 'install.sh: %s\n' "$*" >&2
 }
 
@@ -38,7 +38,7 @@ cleanup() {
   [[ -z "$scratch" ]] || rm -rf "$scratch"
 }
 
-# The patch release that stands for a minor release.
+# The patch version that stands for a minor version.
 full_version() {
   case "$1" in
     3.4) echo 3.4.23 ;;
@@ -47,7 +47,7 @@ full_version() {
     3.7) echo 3.7.4 ;;
     3.[4-9].*) echo "$1" ;;
     *)
-      say "etcd $1: no such version is known; ask for 3.4 to 3.7 or a full version such as 3.6.14"
+      log "etcd $1: no such version is known; ask for 3.4 to 3.7 or a full version such as 3.6.14"
       return 1
       ;;
   esac
@@ -66,69 +66,69 @@ tools_of() {
   esac
 }
 
-# Whether folder $2 holds every tool of version $1; names the first missing one.
+# Whether directory $2 contains every tool of version $1; names the first missing one.
 has_tools() {
   local tool
   for tool in etcd $(tools_of "$1"); do
     if [[ ! -x "$2/$tool" ]]; then
-      say "$2 has no $tool"
+      log "$2 has no $tool"
       return 1
     fi
   done
 }
 
-# Whether reported version $2 is what was asked for as $1: any patch release
-# of a minor release, or exactly the full version.
+# Whether reported version $2 is what was asked for as $1: any patch version
+# of a minor version, or exactly the full version.
 matches() {
   [[ "$2" == "$1" || ("$1" =~ ^[0-9]+\.[0-9]+$ && "$2" == "$1".*) ]]
 }
 
-# Folder set by ETCD_SYNCER_ETCD_<MAJOR>_<MINOR>: prints the line, or returns 1
-# when unset and 2 when it does not hold what was asked for.
+# Directory set by ETCD_SYNCER_ETCD_<MAJOR>_<MINOR>: prints the line, or returns 1
+# when unset and 2 when it does not contain what was asked for.
 from_variable() {
-  local wanted="$1" major minor name folder found
+  local wanted="$1" major minor name directory found
   IFS=. read -r major minor _ <<<"$wanted"
   name="ETCD_SYNCER_ETCD_${major}_${minor}"
-  folder="${!name:-}"
-  [[ -n "$folder" ]] || return 1
-  found="$(reported_version "$folder/etcd")"
+  directory="${!name:-}"
+  [[ -n "$directory" ]] || return 1
+  found="$(reported_version "$directory/etcd")"
   if ! matches "$wanted" "$found"; then
-    say "etcd $wanted: $name=$folder holds version '${found:-none}'"
+    log "etcd $wanted: $name=$directory contains version '${found:-none}'"
     return 2
   fi
-  has_tools "$found" "$folder" || return 2
-  echo "$found $folder"
+  has_tools "$found" "$directory" || return 2
+  echo "$found $directory"
 }
 
-# Folder of the etcd on PATH, if it is the version asked for.
+# Directory of the etcd on PATH, if it is the version asked for.
 from_path() {
-  local wanted="$1" binary found folder
+  local wanted="$1" binary found directory
   binary="$(command -v etcd)" || return 1
   found="$(reported_version "$binary")"
   matches "$wanted" "$found" || return 1
-  folder="$(dirname "$binary")"
-  has_tools "$found" "$folder" || return 1
-  echo "$found $folder"
+  directory="$(dirname "$binary")"
+  has_tools "$found" "$directory" || return 1
+  echo "$found $directory"
 }
 
-# Builds the binaries of version $1 into folder $2. A module of our own is
+# Builds the binaries of version $1 into directory $2. A module of our own is
 # needed since `go install module@version` refuses modules whose go.mod has
-# replace directives, as those of etcd do. Of another patch release than the
+# replace directives, as those of etcd do. Of another patch version than the
 # usual one only the server matters: the tools are those of the usual one.
 build_with_go() {
-  local version="$1" out="$2" module="$scratch/module" tool usual folder
+  local version="$1" out="$2" module="$scratch/module" tool usual directory
   local -a tools=(server:etcd etcdctl:etcdctl etcdutl:etcdutl)
   if ! command -v go >/dev/null; then
-    say "etcd $version: go is needed to build it"
+    log "etcd $version: go is needed to build it"
     return 1
   fi
   usual="$(full_version "${version%.*}")" || return 1
   if [[ "$version" != "$usual" ]]; then
-    folder="$(install_cached "$usual")" || return 1
-    cp "${folder#* }"/etcd{ctl,utl} "$out/" || return 1
+    directory="$(install_cached "$usual")" || return 1
+    cp "${directory#* }"/etcd{ctl,utl} "$out/" || return 1
     tools=(server:etcd)
   fi
-  say "etcd $version: building it with go, which takes a few minutes"
+  log "etcd $version: building it with go, which takes a few minutes"
   mkdir -p "$module"
   (
     cd "$module"
@@ -145,11 +145,11 @@ build_with_go() {
   )
 }
 
-# Unpacks the Debian packages of version $1 into folder $2.
+# Unpacks the Debian packages of version $1 into directory $2.
 unpack_debian() {
   local version="$1" out="$2" packages="$scratch/packages" package
   if ! command -v apt-get >/dev/null || ! command -v dpkg >/dev/null; then
-    say "etcd $version: comes from Debian packages (apt-get and dpkg are needed)"
+    log "etcd $version: comes from Debian packages (apt-get and dpkg are needed)"
     return 1
   fi
   mkdir -p "$packages"
@@ -166,25 +166,25 @@ unpack_debian() {
   )
 }
 
-# Makes the cache folder of full version $1, verified, in one rename. The
+# Makes the cache directory of full version $1, verified, in one rename. The
 # version `packaged` is that of the distribution.
 make_cached() {
   local version="$1" out found
   scratch="$(mktemp -d "$cache/.install.XXXXXX")" || return 1
   out="$scratch/out"
   mkdir "$out" || return 1
-  say "etcd $version: installing into $cache/$version"
+  log "etcd $version: installing into $cache/$version"
   case "$version" in
     3.4.* | packaged) unpack_debian "$version" "$out" || return 1 ;;
     *) build_with_go "$version" "$out" || return 1 ;;
   esac
   found="$(reported_version "$out/etcd")"
   if [[ "$version" != packaged && "$found" != "$version" ]]; then
-    say "etcd $version: the binary got reports version '${found:-none}'"
+    log "etcd $version: the binary got reports version '${found:-none}'"
     return 1
   fi
   has_tools "$found" "$out" || return 1
-  # Whoever renames first wins; a folder that exists is complete and verified.
+  # The first rename wins; a directory that exists is complete and verified.
   mv -T "$out" "$cache/$version" 2>/dev/null || [[ -x "$cache/$version/etcd" ]]
 }
 
@@ -204,8 +204,8 @@ install_cached() {
   echo "$version $cache/$version"
 }
 
-# Prints the line for folder $1 if it holds a supported release.
-from_folder() {
+# Prints the line for directory $1 if it contains a supported release.
+from_directory() {
   local found
   found="$(reported_version "$1/etcd")"
   [[ "$found" == 3.[4-7].* ]] && has_tools "$found" "$1" && echo "$found $1"
@@ -214,11 +214,11 @@ from_folder() {
 install_any() {
   local minor
   for minor in 3.7 3.6 3.5 3.4; do
-    if from_variable "$minor" || from_path "$minor" || from_folder "$cache/$(full_version "$minor")"; then
+    if from_variable "$minor" || from_path "$minor" || from_directory "$cache/$(full_version "$minor")"; then
       return 0
     fi
   done
-  { install_cached packaged >/dev/null && from_folder "$cache/packaged"; } || install 3.6
+  { install_cached packaged >/dev/null && from_directory "$cache/packaged"; } || install 3.6
 }
 
 install() {
@@ -245,7 +245,7 @@ main() {
     install "$wanted" || failed+=("$wanted")
   done
   if ((${#failed[@]} > 0)); then
-    say "could not be had: ${failed[*]}; ETCD_SYNCER_ETCD_<MAJOR>_<MINOR> can name a folder with the binaries"
+    log "cannot be installed: ${failed[*]}; ETCD_SYNCER_ETCD_<MAJOR>_<MINOR> can name a directory with the binaries"
     exit 1
   fi
 }

@@ -406,7 +406,10 @@ fn primary_user_with_the_syncers_name_is_reported_and_skipped() {
     let none = AuthState::new(true, 3);
     let there = plan(&none, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
-    assert!(there.shortfall.enable.is_some(), "without root nobody can");
+    assert!(
+        there.shortfall.enable.is_some(),
+        "auth was enabled without root"
+    );
     assert_eq!(model.users.keys().collect::<Vec<_>>(), [SYNCER_USER]);
 }
 

@@ -28,6 +28,7 @@ pub struct Flags {
     pub log_level: String,
     pub fsync: bool,
     pub reconfig_check: bool,
+    pub has_real_margins: bool,
     pub snapshot_count: Option<u64>,
     pub catch_up_entries: Option<u64>,
     /// The address to listen on. The default is the loopback address.
@@ -157,7 +158,8 @@ impl Member {
         if !self.binaries.version.starts_with("3.3") {
             command
                 .args(["--logger", "zap", "--log-outputs", "stderr"])
-                .args(["--log-level", &flags.log_level]);
+                .args(["--log-level", &flags.log_level])
+                .arg("--bcrypt-cost=4");
         }
         if !flags.fsync {
             command.arg("--unsafe-no-fsync");

@@ -27,6 +27,7 @@ mod binaries;
 mod certificates;
 mod client;
 mod cluster;
+mod cluster_builder;
 mod compare;
 mod grpc_proxy;
 mod haproxy;
@@ -63,7 +64,8 @@ pub use auth_load::Load;
 pub use binaries::{Binaries, Version, cases, on};
 pub use certificates::{Authority, CertificateSpec, Files};
 pub use client::{connect, is_unavailable, standby};
-pub use cluster::{Cluster, ClusterBuilder};
+pub use cluster::Cluster;
+pub use cluster_builder::ClusterBuilder;
 pub use compare::{
     Keys, LeaseInfo, Leases, META_PREFIX, Stored, assert_same_keys_and_values, assert_same_leases,
     damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
@@ -91,10 +93,10 @@ pub use start_replication::{
     wait_in_sync, wait_phase,
 };
 pub use subcommand::{
-    STREAM, command, report, report_via, run_killed_at_each_step, run_quoted_commands,
-    run_until_step, run_until_step_with,
+    SMALL_MARGIN, STREAM, command, report, report_via, run_killed_at_each_step,
+    run_quoted_commands, run_until_step, run_until_step_with,
 };
 pub use syncer::{Host, Syncer, SyncerBuilder, binary};
 pub use terminal::Terminal;
-pub use wording::assert_wording;
+pub use wording::{assert_wording, assert_wording_and_numbers};
 pub use workload::{Counters, Op, OpStream, Workload};

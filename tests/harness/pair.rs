@@ -5,7 +5,8 @@ use std::process::Output;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::cluster::{Cluster, ClusterBuilder};
+use super::cluster::Cluster;
+use super::cluster_builder::ClusterBuilder;
 use super::compare::wait_same;
 use super::poll::PATIENCE;
 use super::secured_cluster::Security;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::auth_load::Load;
-use super::cluster::{Cluster, ClusterBuilder};
+use super::cluster::Cluster;
+use super::cluster_builder::ClusterBuilder;
 use super::compare::assert_same_leases;
 use super::observer::{Observations, Observer};
 use super::pair::as_strs;
@@ -137,7 +138,7 @@ impl Scene {
         let syncer = &mut self.syncer;
         let settled = eventually("equal or halted", SETTLED_WITHIN, async || {
             if syncer.exit_status()?.is_some() {
-                let log = syncer.log()?;
+                let log = syncer.log()?.replace("\n  hint: ", "; hint: ");
                 let last = log.lines().last().unwrap_or_default();
                 return Ok(Some(last.to_owned()));
             }
@@ -174,10 +175,7 @@ impl Scene {
             if let Some(learner) = learner {
                 self.primary.remove_member(learner.id()).await?;
             }
-        } else if !reason.contains("member add")
-            && !reason.contains("a restart is required")
-            && !reason.contains("start it")
-        {
+        } else if !reason.contains("member add") && !reason.contains("start etcd-syncer again") {
             bail!("no remedy");
         }
         self.readd_learner_and_restart().await?;

@@ -98,11 +98,7 @@ impl Security {
     pub fn member_args(&self, name: &str) -> Result<Vec<String>> {
         let Files { cert, key } = self.issue(name)?;
         let (cert, key, ca) = (cert.display(), key.display(), self.ca_file());
-        let mut args = vec![
-            "--bcrypt-cost=4".to_owned(),
-            format!("--cert-file={cert}"),
-            format!("--key-file={key}"),
-        ];
+        let mut args = vec![format!("--cert-file={cert}"), format!("--key-file={key}")];
         args.extend(self.peer_tls_args(name)?);
         if self.login != Login::Passwords {
             args.push(format!("--trusted-ca-file={ca}"));

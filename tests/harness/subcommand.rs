@@ -20,6 +20,9 @@ use super::secured_cluster::PASSWORD;
 
 /// The default stream name in tests.
 pub const STREAM: &str = "test";
+/// The variable that sets how far a promotion raises the standby's raft index and revision beyond
+/// the primary's.
+pub const SMALL_MARGIN: [(&str, &str); 1] = [("ETCD_SYNCER_TEST_MARGIN", "200")];
 
 /// Builds an `etcd-syncer` command for the default stream, with credentials for `standby`.
 fn program(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Command> {
@@ -40,6 +43,9 @@ fn program_via(
         command.args(security.standby_args()?);
         let password = security.password();
         command.envs(password.map(|word| ("ETCD_SYNCER_STANDBY_PASSWORD", word)));
+    }
+    if !standby.flags.has_real_margins {
+        command.envs(SMALL_MARGIN);
     }
     command.args(args).kill_on_drop(true);
     Ok(command)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 #
 # Builds kube-apiserver, kubeadm and kubectl for the soak tests, from the Go module proxy, into a
-# cache folder outside the repository, and prints that folder.
+# cache directory outside the repository, and prints that directory.
 #
 #   tests/kubernetes/install.sh [VERSION]
 #
@@ -13,7 +13,7 @@ set -euo pipefail
 version="${1:-1.36.3}"
 cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/kubernetes"
 
-say() {
+log() {
   printf 'install.sh: %s\n' "$*" >&2
 }
 
@@ -24,7 +24,7 @@ write_module() {
   local module="$1" libraries="v${version/#1./0.}" kubernetes
   kubernetes="$(cd "$module" && go mod download -json "k8s.io/kubernetes@v$version" |
     sed -n 's/^\t"Dir": "\(.*\)",$/\1/p')"
-  [[ -n "$kubernetes" ]] || { say "the module proxy has no k8s.io/kubernetes v$version"; return 1; }
+  [[ -n "$kubernetes" ]] || { log "the module proxy has no k8s.io/kubernetes v$version"; return 1; }
   sed -e 's|^module .*|module kubernetes-binaries|' \
     -e "s|^\(\tk8s\.io/[a-z-]*\) v0\.0\.0$|\1 $libraries|" \
     -e "s|=> \./staging/src/\(.*\)|=> \1 $libraries|" "$kubernetes/go.mod" >"$module/go.mod"
@@ -32,7 +32,7 @@ write_module() {
   install -m 644 "$kubernetes/go.sum" "$module/go.sum"
 }
 
-# The folder appears in one rename: if it exists, it is complete.
+# The directory appears in one rename: if it exists, it is complete.
 build() {
   local scratch="$1" found
   mkdir "$scratch/module" "$scratch/out"
@@ -45,7 +45,7 @@ build() {
   )
   found="$("$scratch/out/kube-apiserver" --version)"
   if [[ "$found" != "Kubernetes v$version" ]]; then
-    say "the kube-apiserver that was built is '$found'"
+    log "the kube-apiserver that was built is '$found'"
     return 1
   fi
   mv -T "$scratch/out" "$cache/$version"
@@ -55,8 +55,8 @@ mkdir -p "$cache"
 exec 9>"$cache/.$version.lock"
 flock 9
 if [[ ! -d "$cache/$version" ]]; then
-  command -v go >/dev/null || { say "go is needed to build Kubernetes"; exit 1; }
-  say "building Kubernetes $version into $cache/$version"
+  command -v go >/dev/null || { log "go is needed to build Kubernetes"; exit 1; }
+  log "building Kubernetes $version into $cache/$version"
   scratch="$(mktemp -d "$cache/.install.XXXXXX")"
   trap 'rm -rf "$scratch"' EXIT
   build "$scratch"

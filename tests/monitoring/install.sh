@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the path of promtool, which checks the alerts. It is the one on PATH, or that of Debian's package
-# `prometheus`, which is unpacked into a cache folder and not installed.
+# `prometheus`, which is unpacked into a cache directory and not installed.
 set -euo pipefail
 
 if command -v promtool; then

@@ -90,7 +90,7 @@ async function look(browser, url, name) {
     await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: theme }]);
     for (const [width, pixels] of Object.entries(widths)) {
       await page.setViewport({ width: pixels, height: 900 });
-      const path = `${folder}/${name}-${theme}-${width}.png`;
+      const path = `${directory}/${name}-${theme}-${width}.png`;
       await page.screenshot({ path, fullPage: true });
       const isTooWide = await page.evaluate("document.documentElement.scrollWidth > innerWidth");
       if (isTooWide) errors.push(`${path}: wider than the window`);
@@ -106,8 +106,8 @@ async function look(browser, url, name) {
   return errors;
 }
 
-const [folder, running] = process.argv.slice(2);
-await mkdir(folder, { recursive: true });
+const [directory, running] = process.argv.slice(2);
+await mkdir(directory, { recursive: true });
 const server = await serve();
 const browser = await puppeteer.launch({
   executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
@@ -125,5 +125,5 @@ for (const [name, url] of Object.entries(pages)) {
 }
 await browser.close();
 server.close();
-console.log(errors.length ? errors.join("\n") : `no errors; the pictures are in ${folder}`);
+console.log(errors.length ? errors.join("\n") : `no errors; the pictures are in ${directory}`);
 process.exit(errors.length ? 1 : 0);

@@ -455,8 +455,11 @@ async fn logs_in_on_demand(cluster: &Cluster) -> Result<()> {
         idle.about().await.context("while roles change")?;
     }
 
-    let mut nobody = logged_in(cluster, None);
-    let response = nobody.about().await.map_err(|failure| failure.to_string());
+    let mut anonymous = logged_in(cluster, None);
+    let response = anonymous
+        .about()
+        .await
+        .map_err(|failure| failure.to_string());
     ensure!(
         response
             .as_ref()

@@ -252,7 +252,7 @@ fn assert_auth(contents: &Contents, responses: &Responses) {
         match (&user.password, user.login) {
             (Password::Hash(hash), Login::Password) => {
                 let hash = hash.expose();
-                assert!(hash.starts_with(b"$2a$10$") && hash.len() == 60, "{name}");
+                assert!(hash.starts_with(b"$2a$04$") && hash.len() == 60, "{name}");
                 hashes.insert(hash.clone());
             }
             (Password::None, Login::NoPassword) => assert_eq!(name, "cert"),

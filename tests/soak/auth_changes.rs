@@ -78,7 +78,8 @@ async fn change_users(mut root: Client, seconds: usize) -> Result<()> {
 
 async fn under_load(from: Version, to: Version) -> Result<()> {
     let seconds = setting("SECONDS", 30)?;
-    let pair = Pair::builder(from, to)
+    let cluster = |version| Cluster::builder(version).with_real_bcrypt_cost();
+    let pair = Pair::builder(cluster(from), cluster(to))
         .with_primary_endpoints()
         .args(["--primary-user=root"])
         .env("ETCD_SYNCER_STANDBY_PASSWORD", "Qw3-standby-password")

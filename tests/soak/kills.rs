@@ -30,11 +30,7 @@ const EXIT_WITHIN: Duration = Duration::from_secs(30);
 /// A member retains between this many and twice this many raft log entries.
 const LOG_ENTRIES: u64 = 500;
 /// With this `--max-txn-ops`, one nested transaction on the standby carries about 900 operations.
-const STANDBY: [&str; 3] = [
-    "--bcrypt-cost=4",
-    "--max-txn-ops=24",
-    "--quota-backend-bytes=8589934592",
-];
+const STANDBY: [&str; 2] = ["--max-txn-ops=24", "--quota-backend-bytes=8589934592"];
 
 /// Two clusters with auth enabled, and etcd-syncer between them.
 struct Fixture {
@@ -78,8 +74,7 @@ impl Fixture {
         let primary = Cluster::builder(from)
             .members(3)
             .snapshot_count(LOG_ENTRIES)
-            .catch_up_entries(LOG_ENTRIES)
-            .extra_args(["--bcrypt-cost=4"]);
+            .catch_up_entries(LOG_ENTRIES);
         let standby = Cluster::builder(to).extra_args(STANDBY);
         let pair = Pair::builder(primary, standby)
             .with_primary_endpoints()

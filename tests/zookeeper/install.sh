@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 #
-# Puts the jars of ZooKeeper servers, or of Dubbo, into the cache that also holds etcd, and prints
-# the folder of each. Needs Maven.
+# Puts the jars of ZooKeeper servers, or of Dubbo, into the cache that also contains etcd, and prints
+# the directory of each. Needs Maven.
 #
 #   tests/zookeeper/install.sh [3.4.5|3.4|3.5|3.6|3.8|3.9|dubbo]...
 #
@@ -12,7 +12,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/zookeeper"
 
 install() {
-  local pom="$here/pom.xml" release folder
+  local pom="$here/pom.xml" release directory
   case "$1" in
     3.4.5) release=3.4.5 pom="$here/pom-3.4.5.xml" ;;
     3.4) release=3.4.14 ;;
@@ -26,19 +26,19 @@ install() {
       exit 64
       ;;
   esac
-  folder="$cache/$release-$(cksum < "$pom" | cut -d' ' -f1)"
-  [[ -d "$folder" ]] || (
+  directory="$cache/$release-$(cksum < "$pom" | cut -d' ' -f1)"
+  [[ -d "$directory" ]] || (
     flock 9
-    [[ ! -d "$folder" ]] || exit 0
-    echo "install.sh: installing $1 into $folder" >&2
-    rm -rf "$folder.part"
+    [[ ! -d "$directory" ]] || exit 0
+    echo "install.sh: installing $1 into $directory" >&2
+    rm -rf "$directory.part"
     MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}" \
       mvn --batch-mode --quiet --strict-checksums --file "$pom" -Drelease="$release" \
-      -DoutputDirectory="$folder.part" \
+      -DoutputDirectory="$directory.part" \
       org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies >&2
-    mv "$folder.part" "$folder"
+    mv "$directory.part" "$directory"
   ) 9> "$cache/.lock"
-  echo "$folder"
+  echo "$directory"
 }
 
 (($# > 0)) || set -- 3.4 3.9

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::program::{assert_contains_all, last_error, run};
-use crate::harness::assert_wording;
+use crate::harness::assert_wording_and_numbers;
 
 const SAMPLE: &str = include_str!("../../../deploy/etcd-syncer.yaml");
 
@@ -120,7 +120,7 @@ async fn values_are_refused_with_the_cause_and_the_line() -> Result<()> {
             errors += &error;
         }
     }
-    assert_wording("config-invalid-values", &errors);
+    assert_wording_and_numbers("config-invalid-values", &errors);
     Ok(())
 }
 
@@ -154,7 +154,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
         assert_contains_all(&error, &[&full(input), &full(expected)])?;
         errors += &error;
     }
-    assert_wording("config-misspelt-variables", &errors);
+    assert_wording_and_numbers("config-misspelt-variables", &errors);
     let from_kubernetes = "SERVICE_HOST SERVICE_PORT_PEER PORT PORT_2390_TCP_ADDR STANDBY_PORT";
     let from_project = "STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
     // `STREAMS` resembles `STREAM`, but a script may use it for itself and pass `--stream`.
@@ -171,7 +171,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
         .filter(|line| line.contains("ETCD_SYNCER_OPTS"))
         .collect();
     ensure!(!notes.is_empty(), "{printed}");
-    assert_wording("config-unknown-variable", &notes.join("\n"));
+    assert_wording_and_numbers("config-unknown-variable", &notes.join("\n"));
     Ok(())
 }
 
@@ -223,7 +223,7 @@ async fn config_file_error_is_reported_with_its_line() -> Result<()> {
         assert_contains_all(&error, &["s.yaml: line 2: "])?;
         errors += &format!("> {case}\n{error}\n");
     }
-    assert_wording("config-file-syntax-errors", &errors);
+    assert_wording_and_numbers("config-file-syntax-errors", &errors);
     Ok(())
 }
 

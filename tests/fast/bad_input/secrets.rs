@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::program::{last_error, run};
-use crate::harness::{Authority, CertificateSpec, LEARNER, assert_wording};
+use crate::harness::{Authority, CertificateSpec, LEARNER, assert_wording_and_numbers};
 
 /// The canary. It uses only characters that are valid in every file format under test.
 const SECRET: &str = "c4naryc4nary";
@@ -182,7 +182,7 @@ async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
         std::fs::write(directory.path().join("x"), "")?;
         errors += &assert_hidden(directory.path(), &protected, &envs, "--standby-key").await?;
     }
-    assert_wording("secret-in-place-of-a-path", &errors);
+    assert_wording_and_numbers("secret-in-place-of-a-path", &errors);
     Ok(())
 }
 
@@ -208,7 +208,7 @@ async fn a_password_that_cannot_be_used_is_not_shown() -> Result<()> {
     std::fs::write(directory.path().join("password"), bytes)?;
     let args = [&run[..], &["--standby-password-file=password"]].concat();
     errors += &assert_hidden(directory.path(), &args, &[], "UTF-8").await?;
-    assert_wording("secret-unusable-password", &errors);
+    assert_wording_and_numbers("secret-unusable-password", &errors);
     Ok(())
 }
 
@@ -247,7 +247,7 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
         let hidden = assert_hidden(directory.path(), &args, &[], fact).await;
         errors += &format!("> {line:?}\n{}\n", hidden.context(line)?);
     }
-    assert_wording("secret-in-config-file", &errors);
+    assert_wording_and_numbers("secret-in-config-file", &errors);
     Ok(())
 }
 

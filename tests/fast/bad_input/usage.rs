@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::program::{assert_contains_all, last_error, run};
-use crate::harness::{as_strs, assert_wording, free_port};
+use crate::harness::{as_strs, assert_wording_and_numbers, free_port};
 
 const USAGE: i32 = 64;
 /// The exit code for a data directory that is a file. It proves that the configuration was
@@ -95,7 +95,7 @@ async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
         let error = failure(directory.path(), &args, &[], USAGE, &[&flag, fact]).await?;
         errors += &format!("$ {flag}={value}\n{error}\n");
     }
-    assert_wording("usage-invalid-options", &errors);
+    assert_wording_and_numbers("usage-invalid-options", &errors);
     Ok(())
 }
 
@@ -113,7 +113,7 @@ async fn https_url_requires_a_trusted_ca() -> Result<()> {
         let facts = [url, ca_option, "insecure-skip-tls-verify"];
         errors += &failure(directory.path(), &args, &[], USAGE, &facts).await?;
     }
-    assert_wording("usage-https-without-ca", &errors);
+    assert_wording_and_numbers("usage-https-without-ca", &errors);
     Ok(())
 }
 
@@ -143,7 +143,7 @@ async fn conflicting_prefixes_are_reported() -> Result<()> {
         let envs = [("ETCD_SYNCER_INCLUDE_PREFIX", included)];
         errors += &failure(directory, &args, &envs, USAGE, &[fact]).await?;
     }
-    assert_wording("usage-conflicting-prefixes", &errors);
+    assert_wording_and_numbers("usage-conflicting-prefixes", &errors);
     Ok(())
 }
 
@@ -163,7 +163,7 @@ async fn missing_or_unknown_option_is_reported() -> Result<()> {
         )
         .await?;
     }
-    assert_wording("usage-missing-options", &errors);
+    assert_wording_and_numbers("usage-missing-options", &errors);
     let args = flags(&[("standby-endpoint", Some("http://127.0.0.1:3"))]);
     failure(directory, &args, &[], USAGE, &["--standby-endpoint"]).await?;
     failure(directory, &["follow".to_owned()], &[], USAGE, &["follow"]).await?;
@@ -194,7 +194,7 @@ async fn invalid_config_file_is_reported_with_path_and_line() -> Result<()> {
         std::fs::write(&file, text)?;
         errors += &failure(directory.path(), &args, &[], USAGE, facts).await?;
     }
-    assert_wording("usage-invalid-config-file", &errors);
+    assert_wording_and_numbers("usage-invalid-config-file", &errors);
     Ok(())
 }
 
@@ -219,7 +219,7 @@ async fn config_file_accepts_comma_separated_and_yaml_lists() -> Result<()> {
         std::fs::write(&file, format!("primary-peer-urls: {urls}\n{rest}"))?;
         errors += &failure(directory.path(), &args, &[], code, &[fact]).await?;
     }
-    assert_wording("usage-config-file-lists", &errors);
+    assert_wording_and_numbers("usage-config-file-lists", &errors);
     Ok(())
 }
 
@@ -273,7 +273,7 @@ async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
     ensure!(output.stdout.is_empty(), "{output:?}");
     let error = String::from_utf8(output.stderr)?;
     assert_contains_all(&error, &[&address, "refused"])?;
-    assert_wording("status-no-instance", &error);
+    assert_wording_and_numbers("status-no-instance", &error);
     let output = run(directory.path(), &["status", "--listen-status", "x"], &[]).await?;
     ensure!(output.status.code() == Some(2), "{output:?}");
     Ok(())

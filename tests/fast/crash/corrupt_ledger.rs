@@ -208,7 +208,7 @@ fn assert_refused(error: &Fatal, what: &str) {
 async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
     let moments = moments().await;
     let mut rng = Rng::with_seed(3);
-    let (mut exact, mut damaged, mut unreadable, mut mended) = (0, 0, 0, 0);
+    let (mut exact, mut damaged, mut unreadable, mut repaired) = (0, 0, 0, 0);
     for number in 0..RANDOM {
         let moment = pick(&mut rng, &moments);
         let Verdict::Loaded(expected) = verdict(&moment.keys).await else {
@@ -233,7 +233,7 @@ async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
                 if damaged % REPAIRED == 0 {
                     let standby = standby(&keys, moment.revision);
                     repair(standby, &what).await;
-                    mended += 1;
+                    repaired += 1;
                 }
             }
             Verdict::Refused(error) => {
@@ -242,8 +242,8 @@ async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
             }
         }
     }
-    println!("{exact} exact, {damaged} damaged, {mended} mended, {unreadable} unreadable");
-    assert!(exact > 5 && damaged > 250 && mended > 10 && unreadable > 50);
+    println!("{exact} exact, {damaged} damaged, {repaired} repaired, {unreadable} unreadable");
+    assert!(exact > 5 && damaged > 250 && repaired > 10 && unreadable > 50);
 }
 
 /// Builds a record with arbitrary content and a valid checksum.

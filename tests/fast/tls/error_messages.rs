@@ -56,7 +56,7 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
         exchange(Some(&issuer.tls("not-client", &not_client)), Some(&ours)).await;
     errors += &line_with(&server, &["clientAuth"]);
     errors += &line_with(&client, &["clientAuth", &issuer.shown("not-client.crt")]);
-    assert_wording("tls-remote-certificate-faults", &errors);
+    assert_wording_and_numbers("tls-remote-certificate-faults", &errors);
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn untrusted_issuer_is_reported_by_name() {
     let [client, server] = exchange(Some(&theirs), Some(&ours)).await;
     errors += &line_with(&server, &verifying);
     errors += &line_with(&client, &rejected);
-    assert_wording("tls-untrusted-issuer", &errors);
+    assert_wording_and_numbers("tls-untrusted-issuer", &errors);
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn revoked_and_unwanted_certificates_are_refused() {
     };
     let [_, server] = exchange(Some(&theirs), Some(&Tls::load(by_host).unwrap())).await;
     errors += &line_with(&server, &["127.0.0.1", "--peer-cert-allowed-hostname"]);
-    assert_wording("tls-revoked-or-not-allowed", &errors);
+    assert_wording_and_numbers("tls-revoked-or-not-allowed", &errors);
     let both = TlsSettings {
         allowed_names: vec!["x".to_owned()],
         allowed_hosts: vec!["etcd.example".to_owned()],
@@ -147,7 +147,7 @@ async fn missing_client_certificate_is_reported_by_both_ends() {
         });
         let [client, server] = exchange(Some(&client.unwrap()), Some(&server)).await;
         let errors = line_with(&client, &["--standby-cert"]) + &server;
-        assert_wording("tls-missing-client-certificate", &errors);
+        assert_wording_and_numbers("tls-missing-client-certificate", &errors);
     }
 }
 
@@ -161,7 +161,7 @@ async fn plain_http_and_tls_are_told_apart() {
     let to_tls = exchange(None, Some(&tls))
         .await
         .map(|error| line_with(&error, &["https://"]));
-    assert_wording("tls-wrong-scheme", &[to_plain, to_tls].concat().concat());
+    assert_wording_and_numbers("tls-wrong-scheme", &[to_plain, to_tls].concat().concat());
 }
 
 /// Members close the connection in this way if a peer's certificate does not list the peer's
@@ -191,11 +191,11 @@ async fn close_after_handshake_is_diagnosed_as_wrong_address_or_revocation() {
     let (address, file) = (address.to_string(), issuer.shown("client.crt"));
     let error = connect(&["10.0.0.7", "no-such-host.invalid"]).await;
     let error = line_with(&error, &[&address, &file, "10.0.0.7", " 127.0.0.1"]);
-    assert_wording("tls-closed-for-wrong-address", &error);
+    assert_wording_and_numbers("tls-closed-for-wrong-address", &error);
     // A certificate that lists no hosts matches any address.
     for hosts in [&["127.0.0.1"][..], &["localhost"], &[]] {
         let error = line_with(&connect(hosts).await, &[&address, &file, "ABCDEF"]);
-        assert_wording("tls-closed-after-certificate", &error);
+        assert_wording_and_numbers("tls-closed-after-certificate", &error);
     }
     closing.abort();
 }
@@ -235,7 +235,7 @@ async fn own_certificate_is_checked_without_a_connection() {
     let elsewhere = Some([10, 0, 0, 9].into());
     let error = of(&["127.0.0.1"]).check_own_certificate(elsewhere).await;
     errors += &line_with(&error.unwrap(), &[&file, "127.0.0.1", "10.0.0.9"]);
-    assert_wording("tls-own-certificate", &errors);
+    assert_wording_and_numbers("tls-own-certificate", &errors);
 }
 
 #[test]
@@ -257,5 +257,5 @@ fn unusable_files_are_reported_with_option_and_path() {
         let fact = format!("{option} {}", issuer.shown(faulty));
         errors += &line_with(&loaded.unwrap_err().to_string(), &[&fact]);
     }
-    assert_wording("tls-unusable-files", &errors);
+    assert_wording_and_numbers("tls-unusable-files", &errors);
 }

@@ -40,7 +40,7 @@ async fn host_names_match_as_in_go() {
             errors += &line_with(&received, &[host]);
         }
     }
-    assert_wording("tls-host-name-mismatch", &errors);
+    assert_wording_and_numbers("tls-host-name-mismatch", &errors);
 }
 
 #[tokio::test]
@@ -106,5 +106,5 @@ async fn a_valid_certificate_without_its_key_is_refused() {
             errors += &line_with(&error.to_string(), &["signature"]);
         }
     }
-    assert_wording("tls-certificate-without-its-key", &errors);
+    assert_wording_and_numbers("tls-certificate-without-its-key", &errors);
 }

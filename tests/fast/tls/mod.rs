@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::harness::{Authority, CertificateSpec, Files, PATIENCE, assert_wording};
+use crate::harness::{Authority, CertificateSpec, Files, PATIENCE, assert_wording_and_numbers};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -60,7 +60,7 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
         .unwrap();
     let text = alarm(&server).await.unwrap();
     let (cert, from) = (issuer.shown("server.crt"), timestamp(later.from));
-    assert_wording(
+    assert_wording_and_numbers(
         "tls-reload-not-yet-valid",
         &line_with(&text, &[&cert, &from]),
     );
@@ -85,7 +85,7 @@ async fn a_certificate_without_its_key_is_not_used() {
         &text,
         &[&issuer.shown("server.key"), &issuer.shown("server.crt")],
     );
-    assert_wording("tls-reload-key-mismatch", &line);
+    assert_wording_and_numbers("tls-reload-key-mismatch", &line);
     assert!(is_for(&server, &issuer, "one.example").await);
     std::fs::copy(&other.key, &key).unwrap();
     wait_until_for(&server, &issuer, "two.example").await;
@@ -141,5 +141,5 @@ fn expiry_alarm_is_raised_before_and_after_expiry() {
     let (before, after) = (alarm(HOUR * 8).unwrap(), alarm(HOUR * 10).unwrap());
     assert_eq!((before.is_expired, after.is_expired), (false, true));
     let lines = [before, after].map(|alarm| line_with(&alarm.text, &[&file, &end]));
-    assert_wording("tls-expiry-alarms", &lines.concat());
+    assert_wording_and_numbers("tls-expiry-alarms", &lines.concat());
 }

@@ -33,8 +33,7 @@ struct Scene<'a> {
 
 impl<'a> Scene<'a> {
     async fn start(version: Version, documented: &'a [DocumentedCommand]) -> Result<Self> {
-        let cluster = Cluster::builder(version);
-        let cluster = cluster.extra_args(["--bcrypt-cost=4"]).start().await?;
+        let cluster = Cluster::builder(version).start().await?;
         let mut operator = Operator::new(documented, cluster.binaries()?, PASSWORD)?;
         for variable in ["ETCD", "MEMBER", "OLD", "PRIMARY", "STANDBY"] {
             let endpoint = cluster.endpoints();

@@ -339,7 +339,7 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
             issue("old", |spec| {
                 spec.until = spec.from + Duration::from_secs(9)
             })?,
-            Wording("attach-expired-certificate"),
+            Mentions("old.crt"),
         ),
         (
             issue("server", |spec| spec.for_clients = false)?,

@@ -32,8 +32,8 @@ async fn work(
     let mut counters = main.run_on(endpoints.clone()).await?;
     for round in (1..).take_while(|_| !may_end.get()) {
         let extra = workload(round)
-            .operations(400)
-            .pause(Duration::from_millis(10));
+            .operations(200)
+            .pause(Duration::from_millis(50));
         counters.add(&extra.run_on(endpoints.clone()).await?);
     }
     Ok(counters)

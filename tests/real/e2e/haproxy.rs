@@ -29,7 +29,7 @@ impl Session {
     }
 }
 
-/// Restarts HAProxy and connects in a tight loop. The first connection that succeeds must reach
+/// Restarts HAProxy and connects every 10 ms. The first connection that succeeds must reach
 /// `cluster`.
 async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()> {
     let id = cluster.cluster_id().await?;
@@ -40,6 +40,7 @@ async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()>
             ensure!(reached == id, "wrong cluster: {}", haproxy.log());
             return Ok(());
         }
+        sleep(Duration::from_millis(10)).await;
     }
     bail!("no route: {}", haproxy.log())
 }
@@ -54,7 +55,7 @@ async fn refuses_until(haproxy: &Haproxy, logged: usize, text: &str) -> Result<(
         if is_logged {
             return Ok(());
         }
-        sleep(Duration::from_millis(5)).await;
+        sleep(Duration::from_millis(20)).await;
     }
     bail!("no {text:?} in {}", haproxy.log())
 }

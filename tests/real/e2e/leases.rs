@@ -145,7 +145,7 @@ async fn revision_of(client: &Client) -> Result<i64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_keys_of_a_large_lease_vanish_in_one_revision() -> Result<()> {
     let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
-    large_lease(&pair, 10_000, 10, "").await?;
+    Box::pin(large_lease(&pair, 10_000, 10, "")).await?;
     let standby = pair.standby.client().await?;
     let before = revision_of(&standby).await?;
     revoke(&pair.primary.client().await?, 9).await?;
@@ -191,7 +191,7 @@ async fn keys_of_a_lease_larger_than_one_request_vanish_in_one_revision() -> Res
         (Version::V3_6, Version::V3_6),
     ]) {
         let mut pair = Pair::start(*from, *to).await?;
-        large_lease(&pair, 4_000, 1, &"x".repeat(900)).await?;
+        Box::pin(large_lease(&pair, 4_000, 1, &"x".repeat(900))).await?;
         Box::pin(revoke_large_lease(&mut pair, 4_000, None)).await?;
     }
     Ok(())
@@ -210,7 +210,7 @@ async fn keys_of_a_large_lease_vanish_in_one_revision_despite_a_kill() -> Result
     };
     // The names of the leased keys alone take 2,267,500 bytes.
     for bytes in [10_000, 800_000, 1_600_000, 2_260_000] {
-        large_lease(&pair, 2_500, 1, &"x".repeat(900)).await?;
+        Box::pin(large_lease(&pair, 2_500, 1, &"x".repeat(900))).await?;
         let revoking = revoke_large_lease(&mut pair, 2_500, Some((&link, bytes)));
         Box::pin(revoking)
             .await

@@ -41,7 +41,8 @@ async fn promotion_cancels_watches_from_the_lost_backlog() -> Result<()> {
     let (mut pair, _link, last) =
         Box::pin(lose_primary(Version::V3_6, true, 5_500, &PATIENT)).await?;
     pair.syncer.kill()?;
-    let standby = pair.standby;
+    let mut standby = pair.standby;
+    standby.use_real_margins();
     let done = report("promote", &standby, &["--yes"]).await?;
     let replicated = done["revision"].as_i64().context("no revision")?;
     ensure!(
@@ -130,8 +131,10 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()> {
-    let (primary, standby, mut syncer) =
+    let (primary, mut standby, mut syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_6, false)).await?;
+    // An abort recognises the raised revision by its distance from the checkpoint.
+    standby.use_real_margins();
     drop(run_until_step("promote", &standby, &["--yes"], "revision-raised").await?);
     let aborted = command("promote", &standby, &["--abort"]).await?;
     ensure!(aborted.status.success(), "{aborted:?}");

@@ -191,6 +191,7 @@ async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> 
     );
     assert_same_history(&pair, 2).await?;
     pair.primary.kill(0)?;
+    pair.standby.use_real_margins();
     let requests = async || {
         let metrics = http_get(&pair.standby.client_address(0)?, "/metrics").await?;
         requests_started(&metrics.body, "Txn")

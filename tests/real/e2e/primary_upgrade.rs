@@ -124,8 +124,7 @@ async fn put_blindly(cluster: &Cluster, key: &str) -> Result<()> {
 
 #[tokio::test]
 async fn entries_follow_the_rules_of_the_version_that_applied_them() -> Result<()> {
-    let cluster = |version| Cluster::builder(version).extra_args(["--bcrypt-cost=4"]);
-    let mut pair = Pair::builder(cluster(Version::V3_4), cluster(Version::V3_7))
+    let mut pair = Pair::builder(Version::V3_4, Version::V3_7)
         .with_primary_endpoints()
         .args(["--primary-user=root"])
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD)

@@ -149,7 +149,6 @@ async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Result<()> {
     let primary = Cluster::builder(Version::V3_5);
-    let primary = primary.extra_args(["--bcrypt-cost=4"]);
     let standby = Cluster::builder(Version::V3_6);
     let standby = standby.secured(Login::Passwords);
     let (primary, standby) = clusters(primary, standby).await?;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, PutOptions};
 use serde_json::Value;
 
-use super::users::{ALICE_PASSWORD, AuthPair, ROOT_PASSWORD, builder, client, cluster};
+use super::users::{ALICE_PASSWORD, AuthPair, ROOT_PASSWORD, builder, client};
 use crate::harness::{
     self, Cluster, Keys, META_PREFIX, Stored, Version, Workload, assert_fails, assert_wording,
     attach, binary, cases, clusters, read_leases,
@@ -99,7 +99,7 @@ async fn check(standby: &Cluster, file: &Path, revision: i64) -> Result<()> {
 }
 
 async fn seeded(from: Version, to: Version) -> Result<()> {
-    let (primary, mut standby) = clusters(cluster(from), cluster(to)).await?;
+    let (primary, mut standby) = clusters(Cluster::builder(from), Cluster::builder(to)).await?;
     let builder = builder(&primary, &standby)?;
     primary.add_learner(&builder.peer_url()).await?;
     let id = format!("{:x}", primary.cluster_id().await?);
@@ -242,7 +242,7 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
 /// entry before it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> {
-    let primary = cluster(Version::V3_4).start().await?;
+    let primary = Cluster::builder(Version::V3_4).start().await?;
     primary.client().await?.put("a", "b", None).await?;
     let root = format!("user add root:{ROOT_PASSWORD}");
     for line in [&root, "user grant-role root root", "auth enable"] {

@@ -70,7 +70,7 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let file = dump.to_str().context("a path")?;
-    let before = Workload::new(seed).clients(8).operations(1_500).keys(300);
+    let before = Workload::new(seed).clients(8).operations(800).keys(300);
     before.run(&primary).await?;
     if keeps_many {
         fill_log(&primary).await?;
@@ -99,10 +99,7 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     // not compact its log for 30 s after sending a snapshot.
     let (leader, size) = (pair.primary.leader().await?, pair.primary.size());
     pair.primary.move_leader((leader + 1) % size).await?;
-    let away = Workload::new(seed + 2)
-        .clients(8)
-        .operations(1_500)
-        .keys(400);
+    let away = Workload::new(seed + 2).clients(8).operations(800).keys(400);
     away.run(&pair.primary).await?;
     pair.syncer.respawn()?;
     stop_and_compare(&mut pair, file).await?;

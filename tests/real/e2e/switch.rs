@@ -30,7 +30,7 @@ async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> usize {
             .put(format!("{writer}/{}", acknowledged + 1), "", None)
             .await;
         acknowledged += usize::from(put.is_ok());
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     acknowledged
 }

@@ -23,7 +23,7 @@ async fn count(mut client: Client, stop: Arc<AtomicBool>) -> Result<()> {
         }
         let key = format!("count/{:02}", number % 20);
         client.put(key, number.to_string(), None).await?;
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
     Ok(())
 }

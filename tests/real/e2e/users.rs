@@ -31,11 +31,6 @@ pub(super) struct AuthPair {
     puts: u32,
 }
 
-/// A cluster that hashes passwords quickly.
-pub(super) fn cluster(version: Version) -> ClusterBuilder {
-    Cluster::builder(version).extra_args(["--bcrypt-cost=4"])
-}
-
 /// Waits for the cluster version. A new cluster has none for a few seconds, and accepts no password
 /// hashes until then.
 async fn wait_version(standby: &Cluster) -> Result<()> {
@@ -274,7 +269,7 @@ impl AuthPair {
 
 /// Makes every kind of change to users, roles and auth, and compares the clusters after each.
 async fn everything(from: Version, to: Version) -> Result<()> {
-    let mut auth = AuthPair::start(cluster(from), cluster(to)).await?;
+    let mut auth = AuthPair::start(Cluster::builder(from), Cluster::builder(to)).await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
     auth.assert_login("root", ROOT_PASSWORD, true).await?;
@@ -425,7 +420,11 @@ async fn users_are_replicated_to_another_etcd_version() -> Result<()> {
 
 #[tokio::test]
 async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> {
-    let mut auth = AuthPair::start(cluster(Version::V3_6), cluster(Version::V3_4)).await?;
+    let mut auth = AuthPair::start(
+        Cluster::builder(Version::V3_6),
+        Cluster::builder(Version::V3_4),
+    )
+    .await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
     for name in ["root", "alice", "cert"] {
@@ -451,10 +450,10 @@ async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> Result<()> {
     // Only the 1,000 puts below make the primary compact its raft log.
-    let primary = cluster(Version::V3_5)
+    let primary = Cluster::builder(Version::V3_5)
         .snapshot_count(500)
         .catch_up_entries(10);
-    let mut auth = AuthPair::start(primary, cluster(Version::V3_4).members(3)).await?;
+    let mut auth = AuthPair::start(primary, Cluster::builder(Version::V3_4).members(3)).await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
     auth.wait_missing_passwords(&["alice", "root"]).await?;
@@ -551,7 +550,10 @@ async fn wait_accepts_hashes(standby: &Cluster) -> Result<()> {
 
 #[tokio::test]
 async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<()> {
-    let (primary, standby) = (cluster(Version::V3_6), cluster(Version::V3_6));
+    let (primary, standby) = (
+        Cluster::builder(Version::V3_6),
+        Cluster::builder(Version::V3_6),
+    );
     let mut auth = AuthPair::start_with(primary, standby, Syncer::builder).await?;
     auth.populate().await?;
     let status = auth
@@ -584,10 +586,10 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
 /// Users from a snapshot are reconciled in the same way as users from the raft log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
-    let primary = cluster(Version::V3_6)
+    let primary = Cluster::builder(Version::V3_6)
         .snapshot_count(50)
         .catch_up_entries(10);
-    let mut auth = AuthPair::start(primary, cluster(Version::V3_7)).await?;
+    let mut auth = AuthPair::start(primary, Cluster::builder(Version::V3_7)).await?;
     let root = ("root", ROOT_PASSWORD);
     auth.pair.syncer.kill()?;
     auth.populate().await?;
@@ -621,7 +623,8 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_changes_are_replicated_across_kills() -> Result<()> {
     // With the default bcrypt cost, the standby needs about 60 ms for each new user.
-    let mut auth = AuthPair::start(cluster(Version::V3_7), Version::V3_6.into()).await?;
+    let standby = Cluster::builder(Version::V3_6).with_real_bcrypt_cost();
+    let mut auth = AuthPair::start(Cluster::builder(Version::V3_7), standby).await?;
     auth.populate().await?;
     let mut passwords = BTreeMap::new();
     for round in 0..6 {
@@ -684,7 +687,12 @@ async fn assert_no_secret_leaks(from: Version) -> Result<()> {
                 .args(["--dump-state".into(), dump.clone().into_os_string()]),
         )
     };
-    let mut auth = AuthPair::start_with(cluster(from), cluster(Version::V3_7), verbose).await?;
+    let mut auth = AuthPair::start_with(
+        Cluster::builder(from),
+        Cluster::builder(Version::V3_7),
+        verbose,
+    )
+    .await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
     let (value, new_alice) = ("a-value-of-a-key-8s7d", "another-of-alice-4h2k");
@@ -794,7 +802,11 @@ fn tokens(text: &str) -> impl Iterator<Item = &str> {
 
 #[tokio::test]
 async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
-    let (mut primary, standby) = clusters(cluster(Version::V3_6), cluster(Version::V3_5)).await?;
+    let (mut primary, standby) = clusters(
+        Cluster::builder(Version::V3_6),
+        Cluster::builder(Version::V3_5),
+    )
+    .await?;
     for line in [
         format!("user add root:{ROOT_PASSWORD}"),
         "user grant-role root root".to_owned(),

@@ -41,7 +41,7 @@ fn entry(name: &'static str, user: &'static str, at: At, request: Request, effec
     }
 }
 
-fn nobody(name: &'static str, request: Request, effect: bool) -> Entry {
+fn anonymous(name: &'static str, request: Request, effect: bool) -> Entry {
     entry(name, "", At::Never, request, effect)
 }
 
@@ -62,7 +62,7 @@ fn begin() -> Vec<Entry> {
         leased("k1", 1).into_request(),
         enable(),
     ]
-    .map(|request| nobody("a beginning", request, true))
+    .map(|request| anonymous("a beginning", request, true))
     .into()
 }
 
@@ -91,7 +91,7 @@ fn rows(version: Version) -> Vec<Entry> {
             !is_3_7,
         ),
         // 21: the leader takes seconds to repeat a revoke.
-        nobody("corrupt", alarm(1, 1, 2), true),
+        anonymous("corrupt", alarm(1, 1, 2), true),
     ]);
     // Up to 3.5, an alarm disables permission checks.
     rows.extend([
@@ -194,7 +194,7 @@ fn compares() -> Vec<Entry> {
         .into_request()
     };
     let value = |text: &'static str| Some(TargetUnion::Value(text.into()));
-    let mut entries = vec![nobody("a key", put("k1", "b").into_request(), true)];
+    let mut entries = vec![anonymous("a key", put("k1", "b").into_request(), true)];
     let all = [
         compare(1, 3, value("a")),
         compare(2, 3, value("c")),
@@ -217,7 +217,7 @@ fn compares() -> Vec<Entry> {
                 key: key.into(),
                 ..compare.clone()
             };
-            entries.push(nobody("a compare", with("out", compare), true));
+            entries.push(anonymous("a compare", with("out", compare), true));
         }
     }
     entries
@@ -429,7 +429,7 @@ fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
     let setup = |requests: Vec<Request>| -> Vec<Entry> {
         let requests = requests.into_iter();
         requests
-            .map(|request| nobody("a beginning", request, true))
+            .map(|request| anonymous("a beginning", request, true))
             .collect()
     };
     let mut deleted = setup(vec![

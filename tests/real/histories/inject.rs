@@ -21,14 +21,9 @@ const STARTUP_ENTRIES: u64 = 2;
 
 /// The minimum lease TTL under [`FLAGS`]: 1.5 election timeouts, rounded up.
 pub(crate) const LEASE_TTL_MIN: i64 = 1;
-const FLAGS: [&str; 3] = [
-    "--heartbeat-interval=20",
-    "--election-timeout=200",
-    "--bcrypt-cost=4",
-];
+const FLAGS: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=200"];
 
-/// A member with short raft timers and cheap password hashes, whose database can be read as soon
-/// as it has stopped.
+/// A member with short raft timers, whose database can be read as soon as it has stopped.
 pub(crate) fn cluster_builder(version: Version) -> ClusterBuilder {
     let builder = Cluster::builder(version)
         .log_level("error")

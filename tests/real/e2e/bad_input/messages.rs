@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     LOOKUP_FAILED, V3_7, assert_contains_all, assert_exits, assert_exits_on_event, assert_stops,
-    assert_waits, last_error, one_member, run, wait_streaming, without_detail,
+    assert_waits, last_error, run, wait_streaming, without_detail,
 };
 use crate::harness::{
     PASSWORD, Pair, Syncer, Version, assert_fails, assert_wording, clusters, run_quoted_commands,
@@ -94,7 +94,7 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
 
 #[tokio::test]
 async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> {
-    let (primary, standby) = clusters(one_member().extra_args(["--bcrypt-cost=4"]), V3_7).await?;
+    let (primary, standby) = clusters(V3_7, V3_7).await?;
     let mut client = primary.client().await?;
     client.user_add("root", PASSWORD, None).await?;
     client.user_grant_role("root", "root").await?;

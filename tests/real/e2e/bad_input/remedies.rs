@@ -109,7 +109,7 @@ async fn halted_instance_exits_after_a_promotion() -> Result<()> {
 
 #[tokio::test]
 async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result<()> {
-    let standby = one_member().extra_args(["--bcrypt-cost=4"]).start().await?;
+    let standby = one_member().start().await?;
     let mut auth = standby.client().await?.auth_client();
     auth.role_add("root").await?;
     // Earlier versions of etcd-syncer created their user with the byte order mark in the password.

@@ -186,7 +186,7 @@ async fn full_standby_is_reported_and_replication_resumes_afterwards() -> Result
         .args(["--lock-ttl=10m"])
         .start()
         .await?;
-    let reason = fill_standby(&pair).await?;
+    let reason = Box::pin(fill_standby(&pair)).await?;
     let facts = [
         "database space exceeded",
         "--quota-backend-bytes",

@@ -222,12 +222,18 @@ const VERSIONS: [Version; 1] = [Version::V3_6];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whole_wal_of_a_single_member_is_replayed() -> Result<()> {
-    on(&VERSIONS, async |version| killed(version, 1_000_000).await).await
+    on(&VERSIONS, async |version| {
+        Box::pin(killed(version, 1_000_000)).await
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compacted_log_is_replayed_on_top_of_the_database() -> Result<()> {
-    on(&VERSIONS, async |version| killed(version, 50).await).await
+    on(&VERSIONS, async |version| {
+        Box::pin(killed(version, 50)).await
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -40,21 +40,21 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	answer("ready")
+	respond("ready")
 	lines := bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
 		result, err := execute(session, lines.Text())
 		if err != nil {
 			log.Fatalf("%s: %v", lines.Text(), err)
 		}
-		answer(result)
+		respond(result)
 	}
 	if err := lines.Err(); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func answer(result any) {
+func respond(result any) {
 	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
 		log.Fatal(err)
 	}

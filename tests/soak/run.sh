@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+#
+# Runs the parts of `make soak` against a static binary, and prints the result of each. A part that
+# fails does not stop the others.
+#
+#   tests/soak/run.sh BINARY [PART...]
+#
+# ONLY=TEXT selects the tests with that text in their name. tests/README.md lists the parts, and the
+# variables that shorten them.
+set -euo pipefail
+
+parts=(faults timings versions workloads leases losses histories kubernetes)
+binary=$(realpath "${1:?usage: $0 BINARY [PART...]}")
+chosen=("${@:2}")
+((${#chosen[@]} > 0)) || chosen=("${parts[@]}")
+for part in "${chosen[@]}"; do
+  if [[ " ${parts[*]} " != *" $part "* ]]; then
+    echo "unknown part $part; the parts are: ${parts[*]}" >&2
+    exit 64
+  fi
+done
+cd "$(dirname "$0")/../.."
+
+# Tests that follow the manual put the binary's directory into PATH.
+mkdir -p target/soak
+ln -sf "$binary" target/soak/etcd-syncer
+export ETCD_SYNCER_TEST_BINARY=$PWD/target/soak/etcd-syncer NEXTEST_PROFILE=soak
+
+# The tests that assert on a duration or a rate, or that use both processors.
+timed='test(/^(auth_changes|bursts|certificates::certificates_are|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|revision_costs|service_registry|sizes|snapshots|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy))/)'
+
+# Arguments: TARGET TESTS_AT_ONCE FILTER
+run() {
+  tests/nextest.sh --test "$1" --test-threads "$2" --filterset "$3" ${ONLY:+"$ONLY"}
+}
+
+run_part() {
+  case $1 in
+    faults) run soak 3 "not $timed" ;;
+    timings) run soak 1 "$timed" ;;
+    versions) ETCD_SYNCER_TEST_RELEASES=all run main 6 'all()' ;;
+    workloads)
+      ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=${ETCD_SYNCER_TEST_OPERATIONS:-20000} \
+        run main 1 'test(differential::)'
+      ;;
+    leases) ETCD_SYNCER_TEST_LEASES=${ETCD_SYNCER_TEST_LEASES:-50000} run main 1 'test(leases_of_living)' ;;
+    losses) ETCD_SYNCER_TEST_LOSSES=${ETCD_SYNCER_TEST_LOSSES:-20} run main 2 'test(replay::lost)' ;;
+    histories)
+      ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-10} \
+        run main 1 'test(histories::random)'
+      ;;
+    kubernetes) make soak-kubernetes BINARY="$binary" ;;
+  esac
+}
+
+results=()
+status=0
+for part in "${chosen[@]}"; do
+  started=$SECONDS
+  result=passed
+  run_part "$part" || { result=FAILED; status=1; }
+  results+=("$(printf '%-10s  %s in %d s' "$part" "$result" $((SECONDS - started)))")
+done
+printf '%s\n' "${results[@]}"
+exit "$status"
