@@ -314,9 +314,7 @@ impl EtcdStandby {
                     self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
                 }
             };
-            answer?;
-            self.cluster.session().note_users_changed();
-            Ok(())
+            answer.map(drop)
         })
     }
 
