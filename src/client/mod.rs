@@ -344,6 +344,10 @@ impl Cluster {
             return Failure::Refused(why.into());
         }
         if status.message().contains("permission denied") {
+            if self.session.may_be_denied_wrongly() {
+                let what = "a request was denied immediately after a change of users";
+                return Failure::NotApplied(what.to_owned());
+            }
             return Failure::Refused(self.missing_root_message(status.message()));
         }
         Failure::of(error).with_endpoint(self.endpoint())

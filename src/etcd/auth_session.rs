@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_client::{Client, ConnectOptions};
 use futures_util::future::BoxFuture;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -46,6 +47,9 @@ const TOKEN_SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
 /// Limits logins for a suspect token: an unresponsive member has the same symptom, and each login
 /// costs the cluster a bcrypt hash.
 const SUSPECT_LOGIN_EVERY: Duration = Duration::from_secs(10);
+/// How long after a change of users etcd 3.5 may read an outdated record of the requesting user: a
+/// few backend batches of 100 ms, with a margin. See `StaleUserTracker`.
+const STALE_RECORD_FOR: Duration = Duration::from_secs(2);
 /// The largest accepted response. etcd accepts no request above 512 MiB, so no value is larger.
 pub const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
@@ -56,6 +60,7 @@ pub struct AuthSession {
     second_password: Option<Secret>,
     tls: Option<Tls>,
     token: Token,
+    users_changed_at: watch::Sender<Option<Instant>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +88,7 @@ impl AuthSession {
             second_password: None,
             tls: None,
             token: Token::default(),
+            users_changed_at: watch::Sender::default(),
         }
     }
 
@@ -120,7 +126,10 @@ impl AuthSession {
             .with_tls(self.tls.clone());
         let is_other = self.credentials.as_ref().is_some_and(|it| it.name != name);
         session.token.lock_state().is_refused = is_other && self.certificate_user().is_some();
-        session
+        Self {
+            users_changed_at: self.users_changed_at.clone(),
+            ..session
+        }
     }
 
     #[must_use]
@@ -174,6 +183,18 @@ impl AuthSession {
             channel,
             leader_required,
         })
+    }
+
+    /// Records that the cluster applied a change of users or roles from this session.
+    pub fn note_users_changed(&self) {
+        self.users_changed_at.send_replace(Some(Instant::now()));
+    }
+
+    /// True if a denied request may succeed when it is repeated.
+    #[must_use]
+    pub fn may_be_denied_wrongly(&self) -> bool {
+        let changed_at = *self.users_changed_at.borrow();
+        changed_at.is_some_and(|at| at.elapsed() < STALE_RECORD_FOR)
     }
 
     /// Records that the cluster rejected the token, or required one.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use etcd_client::{Client, ConnectOptions};
 use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::ids::LeaseId;
@@ -479,7 +479,14 @@ async fn logs_in_on_demand(cluster: &Cluster) -> Result<()> {
         "{response:?}"
     );
     change(&mut standby, &revoke(SYNCER_USER, "root")).await?;
-    let response = standby.about().await;
+    // Right after a change of users, a denial is retried, because etcd 3.5 may be wrong about it.
+    let refusal = eventually("a final denial", PATIENCE, async || {
+        match standby.about().await {
+            Err(Failure::NotApplied(why)) => Err(anyhow!(why)),
+            response => Ok(response),
+        }
+    });
+    let response = refusal.await?;
     ensure!(
         matches!(&response, Err(Failure::Refused(text)) if text.contains("user grant-role")),
         "{response:?}"

@@ -314,7 +314,9 @@ impl EtcdStandby {
                     self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
                 }
             };
-            answer.map(drop)
+            answer?;
+            self.cluster.session().note_users_changed();
+            Ok(())
         })
     }
 

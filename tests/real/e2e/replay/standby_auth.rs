@@ -5,15 +5,15 @@ use etcd_client::{Client, ConnectOptions};
 use tokio::process::Command;
 
 use super::path;
-use crate::harness::{Cluster, STREAM, Version, binary, clusters};
+use crate::harness::{STREAM, Version, binary, clusters};
 
 const SYNCER_PASSWORD: &str = "password-of-the-syncer";
 
+/// The standby runs etcd 3.5, which often denies a request of `syncer` while it is writing the users
+/// that sort before that name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result<()> {
-    // With fast hashing, etcd 3.5 often reads an outdated record of `syncer` and denies a request.
-    let standby = Cluster::builder(Version::V3_5).with_real_bcrypt_cost();
-    let (mut primary, standby) = clusters(Version::V3_6, standby).await?;
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_5).await?;
     for line in [
         "user add root:root",
         "user grant-role root root",
