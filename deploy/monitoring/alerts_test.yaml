@@ -124,7 +124,7 @@ tests:
       - alertname: EtcdSyncerAbsent
         eval_time: 20m
       - alertname: EtcdSyncerAbsent
-        eval_time: 2d
+        eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:

@@ -33,7 +33,10 @@ fn run_promtool(directory: &Path, arguments: [&str; 3]) -> Result<()> {
 #[test]
 fn alerts_fire_when_they_should() -> Result<()> {
     run_promtool(Path::new(DIRECTORY), ["check", "rules", "alerts.yaml"])?;
-    run_promtool(Path::new(DIRECTORY), ["test", "rules", "alerts_test.yaml"])
+    for tests in ["alerts_test.yaml", "alerts_days_test.yaml"] {
+        run_promtool(Path::new(DIRECTORY), ["test", "rules", tests])?;
+    }
+    Ok(())
 }
 
 /// Turns each query of the dashboard into a recording rule named `<panel title>:<refId>`, with all
