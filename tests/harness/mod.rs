@@ -44,6 +44,7 @@ mod poll;
 mod ports;
 mod prefix_check;
 mod process;
+pub mod program;
 mod restore;
 mod scene;
 mod secured_cluster;
@@ -80,7 +81,7 @@ pub use ledger::ledger;
 pub use link::Link;
 pub use observer::{Observations, Observer};
 pub use pair::{Pair, PairBuilder, as_strs, clusters};
-pub use poll::{Fatal, PATIENCE, eventually};
+pub use poll::{Fatal, PATIENCE, bound, eventually};
 pub use ports::free_port;
 pub use prefix_check::{PrefixCheck, compare_at_checkpoint};
 pub use process::Process;
@@ -93,8 +94,8 @@ pub use start_replication::{
     wait_in_sync, wait_phase,
 };
 pub use subcommand::{
-    SMALL_MARGIN, STREAM, command, report, report_via, run_killed_at_each_step,
-    run_quoted_commands, run_until_step, run_until_step_with,
+    SMALL_MARGIN, STREAM, command, command_without_stream, report, report_via,
+    run_killed_at_each_step, run_quoted_commands, run_until_step, run_until_step_with,
 };
 pub use syncer::{Host, Syncer, SyncerBuilder, binary};
 pub use terminal::Terminal;

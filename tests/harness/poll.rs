@@ -24,9 +24,17 @@ impl std::fmt::Display for Fatal {
 
 impl std::error::Error for Fatal {}
 
-/// How long a test waits for a condition before it fails. This only detects a hang: a bound on how
-/// long something may take belongs in a soak test or the benchmark.
+/// How long a test waits for a condition before it fails. This only detects a hang.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A bound on how long something may take. It applies in the `bounds` part of `make soak`, which
+/// runs one test at a time, and is [`PATIENCE`] otherwise.
+pub fn bound(limit: Duration) -> Duration {
+    match std::env::var_os("ETCD_SYNCER_TEST_BOUNDS") {
+        Some(_) => limit,
+        None => PATIENCE,
+    }
+}
 
 /// The longest pause after a slow attempt.
 const DELAY_MAX: Duration = Duration::from_secs(1);

@@ -35,9 +35,16 @@ fn program_via(
     standby: &Cluster,
     args: &[&str],
 ) -> Result<Command> {
+    let mut command = connected(urls, &[subcommand, "--stream", STREAM], standby)?;
+    command.args(args);
+    Ok(command)
+}
+
+/// Builds a command from `args` and the options that connect to `standby` at `urls`.
+fn connected(urls: &[String], args: &[&str], standby: &Cluster) -> Result<Command> {
     let mut command = Command::new(super::syncer::binary());
     command
-        .args([subcommand, "--stream", STREAM])
+        .args(args)
         .args(["--standby-endpoints", &urls.join(",")]);
     if let Some(security) = standby.security() {
         command.args(security.standby_args()?);
@@ -47,8 +54,14 @@ fn program_via(
     if !standby.flags.has_real_margins {
         command.envs(SMALL_MARGIN);
     }
-    command.args(args).kill_on_drop(true);
+    command.kill_on_drop(true);
     Ok(command)
+}
+
+/// Like [`command`], without `--stream`. The subcommand is the first of `args`.
+pub async fn command_without_stream(standby: &Cluster, args: &[&str]) -> Result<Output> {
+    let mut command = connected(&standby.client_endpoints(), args, standby)?;
+    command.output().await.context("run etcd-syncer")
 }
 
 /// Runs a subcommand and returns its output, whatever its exit code.

@@ -3,8 +3,8 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::program::{assert_contains_all, last_error, run};
 use crate::harness::assert_wording_and_numbers;
+use crate::harness::program::{assert_contains_all, last_error, run};
 
 const SAMPLE: &str = include_str!("../../../deploy/etcd-syncer.yaml");
 

@@ -2,6 +2,5 @@
 //! other cases.
 
 mod config_values;
-mod program;
 mod secrets;
 mod usage;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::program::{last_error, run};
+use crate::harness::program::{last_error, run};
 use crate::harness::{Authority, CertificateSpec, LEARNER, assert_wording_and_numbers};
 
 /// The canary. It uses only characters that are valid in every file format under test.

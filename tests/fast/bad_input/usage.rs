@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::program::{assert_contains_all, last_error, run};
+use crate::harness::program::{assert_contains_all, last_error, run};
 use crate::harness::{as_strs, assert_wording_and_numbers, free_port};
 
 const USAGE: i32 = 64;

@@ -7,13 +7,13 @@ mod certificates;
 mod joining;
 mod membership;
 mod messages;
-#[path = "../../fast/bad_input/program.rs"]
-mod program;
 mod remedies;
 mod snapshot_transfer;
 mod standby;
 mod startup;
 mod status;
+
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
@@ -22,8 +22,8 @@ use etcd_syncer::pipeline::reserved;
 use serde_json::Value;
 
 use crate::harness::Version::V3_7;
-use crate::harness::{Cluster, ClusterBuilder, Fatal, PATIENCE, STREAM, Syncer, eventually};
-use program::{assert_contains_all, last_error, run};
+use crate::harness::program::{assert_contains_all, last_error, run};
+use crate::harness::{Cluster, ClusterBuilder, Fatal, PATIENCE, STREAM, Syncer, bound, eventually};
 
 /// The standard library's error for an unknown host. The resolver's own text follows, and varies.
 const LOOKUP_FAILED: &str = "failed to lookup address information";
@@ -151,6 +151,7 @@ async fn assert_halts(syncer: &mut Syncer, code: i32, id: &str, facts: &[&str]) 
 /// Sends SIGTERM and asserts that the instance shuts down cleanly.
 async fn assert_stops(syncer: &mut Syncer) -> Result<()> {
     syncer.terminate()?;
+    syncer.wait_exit(bound(Duration::from_secs(5))).await?;
     assert_exit_code(syncer, 0).await
 }
 

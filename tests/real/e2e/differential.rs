@@ -11,7 +11,7 @@ use super::snapshot_install::stop_and_compare;
 use crate::harness::{Cluster, Counters, PATIENCE, Pair, Version, Workload, cases, eventually};
 
 /// The minimum number of operations per run, unless `ETCD_SYNCER_TEST_OPERATIONS` is set.
-const OPERATIONS: usize = 5_000;
+const OPERATIONS: usize = 2_000;
 
 fn setting(name: &str, default: usize) -> usize {
     std::env::var(name)

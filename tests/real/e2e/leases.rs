@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::harness::{
     Cluster, Link, PATIENCE, Pair, Syncer, Version, assert_same_leases, attach, attach_within,
-    cases, clusters, eventually, run_until_step,
+    bound, cases, clusters, eventually, run_until_step, wait_same,
 };
 
 const TTL: i64 = 600;
@@ -54,7 +54,8 @@ async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
 
     // A revocation deletes the lease's keys on both clusters, long before the TTL has passed.
     revoke(&client, a).await?;
-    pair.wait_same().await?;
+    let promptly = bound(Duration::from_secs(2));
+    wait_same(&pair.primary, &pair.standby, promptly).await?;
 
     // So does an expiry, which only the primary decides.
     eventually(
@@ -73,7 +74,7 @@ async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
         Ok(())
     })
     .await?;
-    pair.wait_same().await?;
+    wait_same(&pair.primary, &pair.standby, promptly).await?;
 
     // Reuse the lease id many times in quick succession.
     for round in 0..50 {

@@ -7,7 +7,7 @@ use etcd_client::{Client, Compare, CompareOp, ConnectOptions, Permission, PutOpt
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, PATIENCE, Pair, Syncer, Version, assert_same_keys_and_values, eventually,
+    Cluster, PATIENCE, Pair, Syncer, Version, assert_same_keys_and_values, bound, eventually,
 };
 use crate::real::e2e::replay::replay_report;
 
@@ -29,7 +29,8 @@ async fn count(client: Client) {
 /// Waits until the standby has `key`.
 async fn wait_key(standby: &Cluster, key: &str) -> Result<()> {
     let mut client = standby.client().await?;
-    eventually(&format!("the standby has {key}"), PATIENCE, async || {
+    let within = bound(Duration::from_secs(8));
+    eventually(&format!("the standby has {key}"), within, async || {
         ensure!(
             client.get(key, None).await?.count() == 1,
             "the key is missing"
@@ -75,6 +76,7 @@ async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Resu
                 .put(format!("upgraded/{member}/{n}"), "value", None)
                 .await?;
         }
+        wait_key(&pair.standby, &format!("upgraded/{member}/99")).await?;
         counting.abort();
         pair.wait_same().await?;
     }

@@ -9,8 +9,8 @@ use etcd_client::Client;
 use tokio::net::TcpStream;
 
 use crate::harness::{
-    Cluster, ClusterBuilder, Login, PATIENCE, Syncer, Version, attach_pair, clusters, command,
-    eventually, read_keys, wait_phase, wait_same_keys_and_values,
+    Cluster, ClusterBuilder, Login, PATIENCE, Syncer, Version, attach_pair, bound, clusters,
+    command, eventually, read_keys, wait_phase, wait_same_keys_and_values,
 };
 
 /// Outlasts [`PATIENCE`], so a takeover shows that the instance did not wait for the expiry.
@@ -32,9 +32,10 @@ fn secured(version: Version) -> ClusterBuilder {
     Cluster::builder(version).secured(Login::Certificates)
 }
 
-/// Waits until `syncer` is active and has written a batch.
-async fn takes_over(syncer: &mut Syncer) -> Result<()> {
-    let active = syncer.wait_status("the instance takes over", PATIENCE, |status| {
+/// Waits until `syncer` is active and has written a batch, with a [`bound`] of `seconds`.
+async fn takes_over(syncer: &mut Syncer, seconds: u64) -> Result<()> {
+    let within = bound(Duration::from_secs(seconds));
+    let active = syncer.wait_status("the instance takes over", within, |status| {
         status["phase"] == "streaming" && status["batches"]["written"].as_u64() > Some(0)
     });
     active.await.map(drop)
@@ -58,20 +59,20 @@ async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let counting = tokio::spawn(count(primary.client().await?, Arc::clone(&stop)));
     one.kill()?;
-    takes_over(&mut two).await?;
+    takes_over(&mut two, 10).await?;
     // With the default TTL, so that the lock expires during the pause below.
     one.respawn_with(&args[1..])?;
     wait_phase(&mut one, "waiting").await?;
 
     two.terminate()?;
-    takes_over(&mut one).await?;
-    let code = two.wait_exit(PATIENCE).await?;
+    takes_over(&mut one, 3).await?;
+    let code = two.wait_exit(bound(Duration::from_secs(5))).await?;
     ensure!(code == Some(0), "{code:?}: {}", two.log()?);
     two.respawn()?;
     wait_phase(&mut two, "waiting").await?;
 
     one.pause()?;
-    takes_over(&mut two).await?;
+    takes_over(&mut two, 20).await?;
     one.resume()?;
     wait_phase(&mut one, "waiting").await?;
     ensure!(
@@ -141,7 +142,7 @@ async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
     })
     .await?;
     let mut two = two.spawn()?;
-    takes_over(&mut two).await?;
+    takes_over(&mut two, 20).await?;
     wait_phase(&mut one, "waiting").await?;
     eventually("the first instance is not ready", PATIENCE, async || {
         let ready = one.get("/readyz").await?;

@@ -611,9 +611,18 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
     for number in 0..200 {
         writer.put(format!("key/more/{number}"), "", None).await?;
     }
+    // A leader does not compact its log for 30 s after sending a snapshot, unless it restarts.
+    auth.pair.primary.stop(0).await?;
+    auth.pair.primary.restart(0).await?;
     auth.pair.syncer.respawn()?;
     auth.wait_users_equal("another snapshot is installed")
         .await?;
+    eventually("both installations are logged", PATIENCE, async || {
+        let installations = auth.pair.syncer.installations()?;
+        ensure!(installations.len() == 2, "{installations:?}");
+        Ok(())
+    })
+    .await?;
     auth.assert_login("alice", "alice-2", true).await?;
     auth.assert_login("root", ROOT_PASSWORD, true).await?;
     auth.stop().await

@@ -364,9 +364,9 @@ fn users(version: Version) -> Vec<Row> {
         refused("53 unknown role", give_role("u", "nope")),
         refused("53 unknown user", give_role("nope", "r")),
         refused("53 role not held", take_role("u", "nope")),
-        refused("53 user is nobody", user_delete("nope")),
+        refused("53 delete of an unknown user", user_delete("nope")),
         refused("53 role is none", role_delete("nope")),
-        refused("53 password of nobody", password("nope", "p", "")),
+        refused("53 password of an unknown user", password("nope", "p", "")),
         refused("54 permission not granted", forbid("r", "k", "")),
         governs("the same permission again", permit("r", 2, "k", "l")),
         governs("the same password again", password("u", "p", "")),
@@ -402,7 +402,7 @@ fn users(version: Version) -> Vec<Row> {
         refused("55 delete role root", role_delete("root")).by(ROOT),
         refused("55 take role root from root", take_role("root", "root")).by(ROOT),
         refused("56 admin request by a user", role_add("more")).by(U),
-        refused("56 admin request by nobody", role_add("more")),
+        refused("56 admin request without a login", role_add("more")),
     ]
 }
 
@@ -429,7 +429,7 @@ fn permissions(version: Version) -> Vec<Row> {
     };
     let wo = Who::Fresh("wo");
     vec![
-        refused("31 put by nobody", put("k1", "").into_request()),
+        refused("31 put without a login", put("k1", "").into_request()),
         writes("put by a user", put("k1", "").into_request()).by(U),
         refused("32 put outside", put("z1", "").into_request()).by(U),
         refused("33 delete beyond", delete("k", "m").into_request()).by(U),
@@ -459,9 +459,9 @@ fn permissions(version: Version) -> Vec<Row> {
         .by(U),
         lease_in_txn.by(U),
         refused("40 revoke of that lease", revoke(5)).by(U),
-        open("compaction by nobody", compact(3)),
-        open("grant by nobody", grant(99, LONG)),
-        open("alarms by nobody", alarm(0, 0, 0)),
+        open("compaction without a login", compact(3)),
+        open("grant without a login", grant(99, LONG)),
+        open("alarms without a login", alarm(0, 0, 0)),
         refused(
             "44 put after the role is gone",
             put("w2", "").into_request(),

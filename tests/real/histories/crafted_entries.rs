@@ -349,7 +349,12 @@ fn poison() -> Vec<Poison> {
         ),
         harmful("undefined alarm", vec![], alarm(1, 1, 5), only_3_5),
         harmful("undefined action", vec![], alarm(7, 1, 1), none),
-        harmful("alarm none of nobody", vec![], alarm(1, 0, 0), ONLY_3_4),
+        harmful(
+            "alarm of type NONE without a member",
+            vec![],
+            alarm(1, 0, 0),
+            ONLY_3_4,
+        ),
         harmful(
             "no permission",
             vec![role_add("r")],

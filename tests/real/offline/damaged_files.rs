@@ -1,6 +1,8 @@
 //! Fuzzes the readers of WAL and snap files with damaged copies of real files. Each read must
 //! either fail or return correct data.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use etcd_syncer::etcd::pb::raftpb;
@@ -8,7 +10,7 @@ use etcd_syncer::etcd::wal::{MemorySegments, SegmentName, Wal, WalEnd};
 use etcd_syncer::source::files::offline::{SnapFile, SnapName};
 use fastrand::Rng;
 
-use crate::harness::{Cluster, Version, Workload, on};
+use crate::harness::{Cluster, Version, Workload, bound, on};
 
 const FILES: usize = 1000;
 /// How much all mutations of one file may raise the peak memory of the test process.
@@ -85,8 +87,11 @@ fn each(seed: u64, file: &[u8], check: impl Fn(Vec<u8>, bool) -> Result<bool>) -
     for number in 0..FILES {
         let mut bytes = file.to_vec();
         let shorter = mutate(&mut random, &mut bytes);
+        let started = Instant::now();
         let result = check(bytes, shorter).with_context(|| format!("file {number}"))?;
         accepted += usize::from(result);
+        let (took, limit) = (started.elapsed(), bound(Duration::from_secs(2)));
+        ensure!(took < limit, "file {number} took {took:?}");
     }
     // The kernel's figure is approximate, and can decrease.
     let more = peak_kib()?.saturating_sub(before);

@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::endpoints;
 use crate::harness::{
-    Cluster, Fatal, Login, PATIENCE, SMALL_MARGIN, Source, Syncer, Version, as_strs, binary,
-    clusters, command, eventually, primary_args, read_keys, wait_in_sync, wait_phase,
+    Cluster, Fatal, Login, PATIENCE, Source, Syncer, Version, as_strs, binary, clusters, command,
+    command_without_stream, eventually, primary_args, read_keys, wait_in_sync, wait_phase,
     wait_same_keys_and_values,
 };
 
@@ -44,18 +44,7 @@ async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<V
 
 /// Runs a command on the standby without `--stream`. Returns its exit code and all its output.
 async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
-    let mut command = tokio::process::Command::new(binary());
-    let endpoints = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
-    command.args(args).envs(SMALL_MARGIN);
-    if let Some(security) = standby.security() {
-        command.args(security.standby_args()?);
-        command.envs(
-            security
-                .password()
-                .map(|password| ("ETCD_SYNCER_STANDBY_PASSWORD", password)),
-        );
-    }
-    let output = command.arg(endpoints).output().await?;
+    let output = command_without_stream(standby, args).await?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     Ok((output.status.code(), text))
 }

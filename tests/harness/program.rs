@@ -1,15 +1,15 @@
-//! Runs etcd-syncer with arbitrary arguments, and examines its errors. Shared with
-//! `real/e2e/bad_input.rs`.
+//! Runs etcd-syncer with arbitrary arguments, and examines its errors.
 
 use std::path::Path;
 use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{PATIENCE, binary};
+use super::poll::PATIENCE;
+use super::syncer::binary;
 
 /// Runs etcd-syncer to completion in `directory`, without inherited `ETCD_SYNCER_` variables.
-pub(super) async fn run(directory: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {
+pub async fn run(directory: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {
     let mut command = tokio::process::Command::new(binary());
     command.current_dir(directory).args(args);
     for (name, _) in std::env::vars_os() {
@@ -25,13 +25,13 @@ pub(super) async fn run(directory: &Path, args: &[&str], envs: &[(&str, &str)]) 
 }
 
 /// The error at the end of a log or of stderr, with its hints and without the preceding log lines.
-pub(super) fn last_error(text: &str) -> String {
+pub fn last_error(text: &str) -> String {
     let start = text.rfind("\netcd-syncer: ").map_or(0, |at| at + 1);
     text[start..].to_owned()
 }
 
 /// `facts` are options, addresses, numbers and the like. Sentences belong in a snapshot.
-pub(super) fn assert_contains_all(text: &str, facts: &[&str]) -> Result<()> {
+pub fn assert_contains_all(text: &str, facts: &[&str]) -> Result<()> {
     for fact in facts {
         ensure!(text.contains(fact), "no {fact:?} in {text:?}");
     }
