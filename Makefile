@@ -7,8 +7,6 @@ CARGO ?= cargo
 # How many tests run at once, in place of the number in .config/nextest.toml.
 TEST_THREADS =
 NEXTEST = tests/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
-# How long `make soak` generates random histories on real clusters.
-MINUTES ?= 10
 # The architecture for `make dist` and `make image`: x86_64 or aarch64.
 MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
@@ -27,7 +25,7 @@ help:
 	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7; also takes ONLY"
 	@echo "make check   lint and test"
 	@echo "make bench   rates, lag and promotion times beside etcdctl make-mirror; BENCH=--help"
-	@echo "make soak    hours of faults and measurements; PARTS=histories: one of its parts"
+	@echo "make soak    hours of faults and measurements; SIZE=short; PARTS=histories: one part"
 	@echo "make soak-kubernetes    the image and the chart on a real cluster; needs root"
 	@echo "make chart   lint and render the Helm chart and the kustomize overlays"
 	@echo "make page    the status page in a real browser: pictures, and errors of accessibility"
@@ -68,8 +66,7 @@ chart:
 
 # Dozens of etcd processes share the processors, and each needs less time with these Go settings.
 test: setup chart
-	binary=$$(tests/optimised-binary.sh) && \
-	  ETCD_SYNCER_TEST_BINARY=$$binary GOMAXPROCS=1 GOGC=400 $(NEXTEST) $(ONLY)
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh GOMAXPROCS=1 GOGC=400 $(NEXTEST) $(ONLY)
 
 check: lint test
 
@@ -83,7 +80,7 @@ bench: setup
 soak: setup $(if $(BINARY),,dist)
 	@tests/setup.sh soak
 	CGO_ENABLED=0 go -C tests/soak/kubernetes/clients vet -trimpath .
-	MINUTES=$(MINUTES) tests/soak/run.sh $(STATIC_BINARY) $(PARTS)
+	tests/soak/run.sh $(STATIC_BINARY) $(PARTS)
 
 soak-kubernetes: setup image
 	@tests/setup.sh cluster
@@ -91,7 +88,7 @@ soak-kubernetes: setup image
 
 monitoring:
 	promtool=$$(tests/monitoring/install.sh) && cd deploy/monitoring && \
-	  $$promtool check rules alerts.yaml && $$promtool test rules alerts_test.yaml
+	  $$promtool check rules alerts.yaml && $$promtool test rules alerts_test.yaml alerts_days_test.yaml
 
 # Needs Node.js and Chromium (CHROMIUM=/path/to/it).
 page:

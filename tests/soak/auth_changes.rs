@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::harness::{Cluster, PATIENCE, Pair, Version};
 use crate::lag_recorder::{delays, observe, show};
-use crate::settings::setting;
+use crate::settings::{setting, sized};
 
 const PUTS_PER_SECOND: usize = 2_000;
 const WORKERS: usize = 20;
@@ -77,7 +77,7 @@ async fn change_users(mut root: Client, seconds: usize) -> Result<()> {
 }
 
 async fn under_load(from: Version, to: Version) -> Result<()> {
-    let seconds = setting("SECONDS", 30)?;
+    let seconds = setting("SECONDS", sized(30, 5))?;
     let cluster = |version| Cluster::builder(version).with_real_bcrypt_cost();
     let pair = Pair::builder(cluster(from), cluster(to))
         .with_primary_endpoints()

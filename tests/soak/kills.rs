@@ -21,7 +21,7 @@ use crate::harness::{
     Cluster, Pair, Version, eventually, key_differences, known_leases, lease_differences, put_last,
     read_keys, read_leases, read_standby_leases,
 };
-use crate::settings::setting;
+use crate::settings::{setting, sized};
 
 const KILLS: usize = 100;
 const ROOT_PASSWORD: &str = "Vb7-root-password";
@@ -212,7 +212,7 @@ impl Fixture {
 }
 
 async fn kills(from: Version, to: Version, seed: u64) -> Result<()> {
-    let kills = setting("KILLS", KILLS)?;
+    let kills = setting("KILLS", sized(KILLS, 12))?;
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let started = Instant::now();

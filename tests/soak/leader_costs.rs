@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Cluster, Syncer, Version, attach, clusters, http_get};
-use crate::settings::load_duration;
+use crate::settings::{load_duration, sized};
 
 const VALUE_BYTES: usize = 8 << 10;
 const WRITES_PER_SECOND: u32 = 100;
@@ -142,7 +142,7 @@ async fn costs(version: Version, case: Case, duration: Duration) -> Result<Figur
 }
 
 async fn compare(version: Version) -> Result<()> {
-    let duration = load_duration(600)?;
+    let duration = load_duration(sized(600, 300))?;
     ensure!(
         duration >= SETTLED_AFTER + 4 * SAMPLE_PERIOD,
         "{duration:?} is too short for three samples"

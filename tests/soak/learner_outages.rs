@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use tokio::task::JoinSet;
 
 use crate::harness::{Cluster, Version, attach, clusters, connect};
-use crate::settings::outage_duration;
+use crate::settings::{outage_duration, sized};
 
 const WRITERS: usize = 16;
 const VALUE_BYTES: usize = 256;
@@ -84,7 +84,7 @@ async fn harmless(version: Version) -> Result<()> {
     let (mut primary, standby) = clusters(Cluster::builder(version).members(3), version).await?;
     let term = raft_term(&primary).await?;
     let ten = Duration::from_secs(10);
-    let remainder = outage_duration(60)?.saturating_sub(ten).max(ten);
+    let remainder = outage_duration(sized(60, 20))?.saturating_sub(ten).max(ten);
     let mut phases = Vec::new();
 
     let mut syncer = attach(&primary, &standby, &[]).await?;

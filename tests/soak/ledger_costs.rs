@@ -8,7 +8,7 @@ use etcd_client::{EventType, WatchOptions};
 use tokio::task::JoinHandle;
 
 use crate::harness::{Cluster, META_PREFIX, Version, attach, clusters};
-use crate::settings::load_duration;
+use crate::settings::{load_duration, sized};
 use crate::snapshots::{Load, fill};
 
 const KEYS: usize = 100_000;
@@ -48,7 +48,7 @@ async fn ledger_writes_less_than_half_as_much_as_the_keys() -> Result<()> {
     println!("after a snapshot: {state}");
     let counting = count_bytes(&standby).await?;
     let load = Load::start(&primary, 2_000, KEYS);
-    tokio::time::sleep(load_duration(90)?).await;
+    tokio::time::sleep(load_duration(sized(90, 30))?).await;
     let writes = load.stop().await?;
     primary.client().await?.put(END, "", None).await?;
     let totals = tokio::time::timeout(Duration::from_secs(30), counting).await??;

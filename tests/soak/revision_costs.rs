@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Cluster, Pair, Version, http_get};
-use crate::settings::setting;
+use crate::settings::{setting, sized};
 use crate::snapshots::Load;
 
 const PUTS_PER_SECOND: u32 = 500;
@@ -47,7 +47,7 @@ async fn read(standby: &mut Cluster) -> Result<Reading> {
 }
 
 async fn costs(revisions: &str) -> Result<()> {
-    let seconds: u64 = setting("SECONDS", 60)?;
+    let seconds: u64 = setting("SECONDS", sized(60, 5))?;
     let pair = Pair::builder(Version::V3_6, Cluster::builder(Version::V3_6).with_fsync());
     let mut pair = Box::pin(pair.args(["--revisions", revisions]).start()).await?;
     let load = Load::start(&pair.primary, PUTS_PER_SECOND, 1_000_000);

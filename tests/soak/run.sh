@@ -5,11 +5,11 @@
 #
 #   tests/soak/run.sh BINARY [PART...]
 #
-# ONLY=TEXT selects the tests with that text in their name. tests/README.md lists the parts, and the
-# variables that shorten them.
+# ONLY=TEXT selects the tests with that text in their name, and SIZE=short runs each test at a small
+# size. tests/README.md lists the parts.
 set -euo pipefail
 
-parts=(faults timings versions workloads leases losses histories kubernetes)
+parts=(faults timings bounds versions workloads leases losses histories kubernetes)
 binary=$(realpath "${1:?usage: $0 BINARY [PART...]}")
 chosen=("${@:2}")
 ((${#chosen[@]} > 0)) || chosen=("${parts[@]}")
@@ -19,15 +19,25 @@ for part in "${chosen[@]}"; do
     exit 64
   fi
 done
+export ETCD_SYNCER_TEST_SIZE=${SIZE:-full}
+case $ETCD_SYNCER_TEST_SIZE in
+  full) operations=20000 leases=50000 losses=20 minutes=10 ;;
+  short) operations=5000 leases=10000 losses=5 minutes=1 ;;
+  *) echo "SIZE is full or short" >&2; exit 64 ;;
+esac
 cd "$(dirname "$0")/../.."
 
 # Tests that follow the manual put the binary's directory into PATH.
 mkdir -p target/soak
 ln -sf "$binary" target/soak/etcd-syncer
 export ETCD_SYNCER_TEST_BINARY=$PWD/target/soak/etcd-syncer NEXTEST_PROFILE=soak
+export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/optimising-rustc.sh
 
 # The tests that assert on a duration or a rate, or that use both processors.
 timed='test(/^(auth_changes|bursts|certificates::certificates_are|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|revision_costs|service_registry|sizes|snapshots|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy))/)'
+
+# The tests in tests/real that call `bound`.
+bounded='test(/e2e::bad_input::(joining|messages|standby|startup|status)|lease_grants_revocations|rolling_upgrade_is|passive_instance_takes_over|damaged_wal_and_snap/)'
 
 # Arguments: TARGET TESTS_AT_ONCE FILTER
 run() {
@@ -38,15 +48,16 @@ run_part() {
   case $1 in
     faults) run soak 3 "not $timed" ;;
     timings) run soak 1 "$timed" ;;
+    bounds) ETCD_SYNCER_TEST_BOUNDS=1 run main 1 "$bounded" ;;
     versions) ETCD_SYNCER_TEST_RELEASES=all run main 6 'all()' ;;
     workloads)
-      ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=${ETCD_SYNCER_TEST_OPERATIONS:-20000} \
+      ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=${ETCD_SYNCER_TEST_OPERATIONS:-$operations} \
         run main 1 'test(differential::)'
       ;;
-    leases) ETCD_SYNCER_TEST_LEASES=${ETCD_SYNCER_TEST_LEASES:-50000} run main 1 'test(leases_of_living)' ;;
-    losses) ETCD_SYNCER_TEST_LOSSES=${ETCD_SYNCER_TEST_LOSSES:-20} run main 2 'test(replay::lost)' ;;
+    leases) ETCD_SYNCER_TEST_LEASES=${ETCD_SYNCER_TEST_LEASES:-$leases} run main 1 'test(leases_of_living)' ;;
+    losses) ETCD_SYNCER_TEST_LOSSES=${ETCD_SYNCER_TEST_LOSSES:-$losses} run main 2 'test(replay::lost)' ;;
     histories)
-      ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-10} \
+      ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-$minutes} \
         run main 1 'test(histories::random)'
       ;;
     kubernetes) make soak-kubernetes BINARY="$binary" ;;

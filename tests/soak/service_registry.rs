@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::harness::{Cluster, Pair, Version, connect, wait_same};
 use crate::lag_recorder::{delays, observe, show};
-use crate::settings::setting;
+use crate::settings::{setting, sized};
 
 const TTL: i64 = 10;
 const CLIENTS: usize = 32;
@@ -96,8 +96,8 @@ async fn register(endpoints: &[String], ids: Vec<i64>, alive: &Arc<Alive>) -> Re
 }
 
 async fn registry(from: Version, to: Version) -> Result<()> {
-    let instances = setting::<usize>("LEASES", 20_000)?;
-    let seconds = setting::<usize>("SECONDS", 60)?;
+    let instances = setting::<usize>("LEASES", sized(20_000, 2_000))?;
+    let seconds = setting::<usize>("SECONDS", sized(60, 5))?;
     let rate = setting::<usize>("RATE", 200)?;
     println!("{from:?} -> {to:?}: {instances} leases, {rate} registrations/s");
     let cluster = |version| Cluster::builder(version).log_level("error");

@@ -5,6 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 
+/// Returns `short` for `make soak SIZE=short`. That is about the smallest size at which all of a
+/// test's assertions still apply.
+pub(crate) fn sized<T>(full: T, short: T) -> T {
+    match std::env::var("ETCD_SYNCER_TEST_SIZE").as_deref() {
+        Ok("short") => short,
+        _ => full,
+    }
+}
+
 /// The number in `ETCD_SYNCER_TEST_` followed by `name`, if that variable is set.
 pub(crate) fn optional_setting<T: FromStr>(name: &str) -> Result<Option<T>> {
     let variable = format!("ETCD_SYNCER_TEST_{name}");

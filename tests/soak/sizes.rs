@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::harness::{Cluster, Source, Syncer, Version, attach_within, clusters};
-use crate::settings::optional_setting;
+use crate::settings::{optional_setting, sized};
 use crate::snapshots::fill;
 
 const WITHIN: Duration = Duration::from_secs(120);
@@ -92,7 +92,10 @@ async fn sizes(source: Source, keys: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sizes_by_number_of_keys() -> Result<()> {
     let selected = optional_setting("KEYS")?;
-    for keys in selected.map_or_else(|| vec![100_000, 500_000], |keys| vec![keys]) {
+    for keys in selected.map_or_else(
+        || sized(vec![100_000, 500_000], vec![10_000]),
+        |keys| vec![keys],
+    ) {
         for source in [Source::Raft, Source::Watch] {
             Box::pin(sizes(source, keys)).await?;
         }

@@ -14,7 +14,7 @@ use crate::harness::{
     Cluster, Pair, Syncer, Version, at_one_revision, attach, attach_within, clusters, connect,
     merged, put_last, wait_same_keys_and_values,
 };
-use crate::settings::{outage_duration, setting};
+use crate::settings::{outage_duration, setting, sized};
 
 const VALUE_BYTES: usize = 256;
 /// etcd 3.4 retains 5,000 log entries, and `large` makes it compact after every 1,000.
@@ -145,7 +145,7 @@ async fn measure_restart(syncer: &mut Syncer, what: &str) -> Result<()> {
 
 /// Attaches under load to a large primary whose raft log is compacted.
 async fn large(version: Version) -> Result<()> {
-    let keys = setting("KEYS", 1_000_000)?;
+    let keys = setting("KEYS", sized(1_000_000, 50_000))?;
     println!("{version:?}: {keys} keys of {VALUE_BYTES} bytes");
     let quota = ["--quota-backend-bytes", "8589934592"];
     let cluster = || Cluster::builder(version).extra_args(quota);
@@ -193,7 +193,7 @@ async fn large(version: Version) -> Result<()> {
 
 /// Stops the instance for a minute under 2,000 writes/s, and expects this number of snapshots.
 async fn long_outage(version: Version, expected: usize) -> Result<()> {
-    let (keys, changing) = (setting("KEYS", 200_000)?, 20_000);
+    let (keys, changing) = (setting("KEYS", sized(200_000, 20_000))?, 20_000);
     let mut builder = Cluster::builder(version).members(3);
     if expected == 0 {
         // A minute of writes exceeds what etcd 3.5 retains by default.
@@ -208,7 +208,7 @@ async fn long_outage(version: Version, expected: usize) -> Result<()> {
     let load = Load::start(&primary, 2_000, changing);
     tokio::time::sleep(Duration::from_secs(3)).await;
     syncer.kill()?;
-    tokio::time::sleep(outage_duration(60)?).await;
+    tokio::time::sleep(outage_duration(sized(60, 20))?).await;
     let started = Instant::now();
     syncer.respawn()?;
     syncer
@@ -260,7 +260,7 @@ async fn exact_replay_after_outage(version: Version) -> Result<()> {
     let load = Load::start(&primary, 500, 2_000);
     tokio::time::sleep(Duration::from_secs(5)).await;
     syncer.kill()?;
-    tokio::time::sleep(outage_duration(300)?).await;
+    tokio::time::sleep(outage_duration(sized(300, 40))?).await;
     let started = Instant::now();
     syncer.respawn()?;
     let is_close = |status: &Value| {

@@ -113,7 +113,7 @@ impl SteadyLoad {
         // Only replication has a deadline. Reading hundreds of thousands of keys can take minutes.
         self.wait_caught_up("last").await?;
         let started = Instant::now();
-        let (primary, standby) = tokio::try_join!(self.primary.client(), self.standby.client())?;
+        let (primary, standby) = (self.primary.client().await?, self.standby.client().await?);
         let (_, keys) = read_keys(&primary).await.context("read the primary")?;
         let (_, copies) = read_keys(&standby).await.context("read the standby")?;
         let took = started.elapsed();

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::harness::{
     Cluster, Syncer, Version, attach, clusters, report, wait_phase, wait_same_keys_and_values,
 };
-use crate::settings::setting;
+use crate::settings::{setting, sized};
 
 /// The default of `ETCD_SYNCER_TEST_SWITCHES`. Every second switchover is a failback.
 const SWITCHES: usize = 20;
@@ -184,7 +184,7 @@ async fn leases(client: &Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
-    let switches = setting("SWITCHES", SWITCHES)?;
+    let switches = setting("SWITCHES", sized(SWITCHES, 4))?;
     let (one, other) = clusters(Version::V3_5, Version::V3_6).await?;
     let first = attach(&one, &other, &[]).await?;
     leases(&one.client().await?).await?;

@@ -9,7 +9,7 @@ use crate::harness::{
     Cluster, Login, PATIENCE, Syncer, Version, attach_pair, clusters, wait_phase,
 };
 use crate::lag_recorder::show;
-use crate::settings::setting;
+use crate::settings::{setting, sized};
 use crate::steady_load::SteadyLoad;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ async fn diagnose<T>(result: Result<T>, what: &str, instances: [&Syncer; 2]) -> 
 
 /// Runs takeovers, and prints the maximum replication lag during each.
 async fn takeovers(from: Version, to: Version, fault: Fault, rounds: usize) -> Result<()> {
-    let rounds = setting("TAKEOVERS", rounds)?;
+    let rounds = setting("TAKEOVERS", sized(rounds, 4))?;
     let cluster = |version| {
         let cluster = Cluster::builder(version).members(3);
         cluster.secured(Login::Certificates)

@@ -16,7 +16,7 @@ use crate::harness::{
     assert_same_keys_and_values, at_one_revision, cases, clusters, eventually, merged, put_last,
     read_keys, report, seed, wait_in_sync, wait_same,
 };
-use crate::settings::outage_duration;
+use crate::settings::{outage_duration, sized};
 
 const SOON: Duration = Duration::from_secs(120);
 const ROUTE: Route = Route::ToPrimaryClients;
@@ -290,7 +290,7 @@ async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
     let mut syncer = start_watching(&primary, &mut standby, &[]).await?;
     let (client, started) = (primary.client().await?, Instant::now());
     syncer.kill()?;
-    let outage = outage_duration(60)?;
+    let outage = outage_duration(sized(60, 20))?;
     let alone = load(&client, 256, |_| started.elapsed() >= outage).await?;
     let behind = revision(&client).await?;
     syncer.respawn()?;

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 
 use super::{cluster, finish, run_load_for, start};
 use crate::harness::{ClusterBuilder, Version};
-use crate::settings::outage_duration;
+use crate::settings::{outage_duration, sized};
 
 const OUTAGE_SECONDS: u64 = 120;
 
@@ -19,7 +19,7 @@ async fn replication_resumes_after_standby_is_paused() -> Result<()> {
     let primary = primary(Version::V3_5);
     let mut scene = start(primary, Version::V3_7).await?;
     scene.standby.pause(0)?;
-    tokio::time::sleep(outage_duration(OUTAGE_SECONDS)?).await;
+    tokio::time::sleep(outage_duration(sized(OUTAGE_SECONDS, 40))?).await;
     scene.standby.resume(0)?;
     scene.wait_in_sync().await?;
     finish("standby paused", scene, None).await
@@ -30,7 +30,7 @@ async fn replication_resumes_after_standby_is_killed() -> Result<()> {
     let primary = primary(Version::V3_7);
     let mut scene = start(primary, Version::V3_5).await?;
     scene.standby.kill(0)?;
-    tokio::time::sleep(outage_duration(OUTAGE_SECONDS)?).await;
+    tokio::time::sleep(outage_duration(sized(OUTAGE_SECONDS, 40))?).await;
     scene.standby.restart(0).await?;
     scene.wait_in_sync().await?;
     finish("standby killed", scene, None).await
@@ -46,7 +46,7 @@ async fn replication_resumes_after_standby_is_out_of_space() -> Result<()> {
         let key = format!("big/{}", number % 10);
         client.put(key, vec![number; 64 << 10], None).await?;
     }
-    tokio::time::sleep(outage_duration(OUTAGE_SECONDS)?).await;
+    tokio::time::sleep(outage_duration(sized(OUTAGE_SECONDS, 40))?).await;
     let status = scene.syncer.status().await?;
     ensure!(
         status["standby_trouble_id"] == "standby-out-of-space",

@@ -17,7 +17,7 @@ use crate::harness::{
     Cluster, Login, Pair, Syncer, Version, as_strs, attach_within, clusters, eventually,
     primary_args, report, seed,
 };
-use crate::settings::{outage_duration, setting};
+use crate::settings::{outage_duration, setting, sized};
 
 /// The default of `ETCD_SYNCER_TEST_MOVES`.
 const MOVES: usize = 20;
@@ -130,7 +130,7 @@ impl Recording {
             Disturbance::Burst => self.clients.burst().await,
             Disturbance::Pause => {
                 self.pair.standby.pause(0)?;
-                tokio::time::sleep(outage_duration(PAUSE_SECONDS)?).await;
+                tokio::time::sleep(outage_duration(sized(PAUSE_SECONDS, 10))?).await;
                 self.pair.standby.resume(0)
             }
         }
@@ -167,7 +167,7 @@ impl Recording {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_see_a_consistent_history_across_moves() -> Result<()> {
-    let moves = setting("MOVES", MOVES)?;
+    let moves = setting("MOVES", sized(MOVES, 3))?;
     let mut failed = Vec::new();
     for (tour, first) in (1..=moves).step_by(TOUR.len()).enumerate() {
         // First a seeded pair for each etcd version, then unseeded pairs.

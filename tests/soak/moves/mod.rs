@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::harness::{Sites, eventually};
-use crate::settings::setting;
+use crate::settings::{setting, sized};
 
 const SOON: Duration = Duration::from_secs(120);
 
@@ -36,9 +36,9 @@ const TOUR: [Move; 4] = [
     Move::Switchover,
 ];
 
-/// The number of steps of [`TOUR`] to perform: all, unless `ETCD_SYNCER_TEST_MOVES` is smaller.
+/// The number of steps of [`TOUR`] to perform, at most `ETCD_SYNCER_TEST_MOVES`.
 fn tour_length() -> Result<usize> {
-    Ok(setting("MOVES", TOUR.len())?.min(TOUR.len()))
+    Ok(setting("MOVES", sized(TOUR.len(), 3))?.min(TOUR.len()))
 }
 
 /// Performs one step of [`TOUR`], and returns the time at which the move started.

@@ -32,7 +32,7 @@ use self::deployment::Deployment;
 use self::plan::{Ending, Fault, Round, Schedule, Setup, Side};
 use self::stage::Stage;
 use crate::harness::{Source, Version, on};
-use crate::settings::{optional_setting, setting};
+use crate::settings::{optional_setting, setting, sized};
 
 /// The default of `ETCD_SYNCER_TEST_MINUTES`.
 const MINUTES: u64 = 3;
@@ -116,7 +116,7 @@ async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()
 
 async fn play_seeds(version: Version, draw: fn(u64) -> Schedule) -> Result<()> {
     let replayed = optional_setting::<u64>("SEED")?;
-    let minutes = setting("MINUTES", MINUTES)?;
+    let minutes = setting("MINUTES", sized(MINUTES, 0))?;
     disk_and_clock::faketime_library()?;
     let (started, tally, mut failed) = (Instant::now(), Tally::default(), Vec::new());
     loop {
@@ -163,14 +163,14 @@ async fn on_3_7() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_ordered_writes() -> Result<()> {
-    on(&Version::ALL, async |version| {
+    on(sized(&Version::ALL, &[Version::V3_6]), async |version| {
         play_seeds(version, Schedule::draw_ordered).await
     })
     .await
 }
 
 async fn play_deployments(draw: fn(u64) -> Schedule) -> Result<()> {
-    on(&Version::ALL, async |version| {
+    on(sized(&Version::ALL, &[Version::V3_6]), async |version| {
         play_seeds(version, draw).await
     })
     .await

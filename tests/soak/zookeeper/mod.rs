@@ -13,7 +13,7 @@ use crate::harness::zookeeper::{
     Kind, Relay, ZooKeeper, create, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
 use crate::harness::{Cluster, Version};
-use crate::settings::{load_duration, setting};
+use crate::settings::{load_duration, setting, sized};
 use churn::Churn;
 
 /// The length of the fault script. A tick is a second, unless `ETCD_SYNCER_TEST_SECONDS` is set.
@@ -32,7 +32,7 @@ async fn durable_etcd() -> Result<Cluster> {
 #[tokio::test]
 async fn three_writers_share_a_prefix() -> Result<()> {
     let (minutes, seed) = (
-        setting::<u64>("MINUTES", 3)?,
+        setting::<u64>("MINUTES", sized(3, 1))?,
         setting("SEED", fastrand::u64(..))?,
     );
     let tally = Box::pin(three_writers(
@@ -58,7 +58,7 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
     let mut syncer = stream(&servers.join(","), &etcd)?.spawn()?;
     wait_in_sync(&mut syncer).await?;
     let (client, mut cuts) = (etcd.client().await?, 0);
-    let period = load_duration(600)? / u32::try_from(TICKS)?;
+    let period = load_duration(sized(600, 300))? / u32::try_from(TICKS)?;
     let ticks_per_cut = usize::try_from(CUT_EVERY.as_micros() / period.as_micros())?.max(1);
     let faults = async {
         let mut clock = tokio::time::interval(period);
@@ -105,7 +105,7 @@ async fn delay_from_node_to_key() -> Result<()> {
     wait_in_sync(&mut syncer).await?;
     let cpu = syncer.cpu_seconds()?;
     Box::pin(churn.run(etcd.client().await?, async {
-        sleep(load_duration(60)?).await;
+        sleep(load_duration(sized(60, 5))?).await;
         Ok(())
     }))
     .await?;
