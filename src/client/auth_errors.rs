@@ -50,7 +50,12 @@ impl Cluster {
         Some(format!("{what}: {warning}"))
     }
 
-    pub(super) fn missing_root_message(&self, what: &str) -> Message {
+    /// The message for a denied request. After a rejected password, the request was sent as the
+    /// client certificate's user, so the roles of the configured user are not the cause.
+    pub(super) fn denied_message(&self, what: &str) -> Message {
+        if self.session.has_rejected_password() {
+            return self.login_rejected_message(what);
+        }
         let named = self.session.credentials().map(|user| user.name.clone());
         // On a standby, the client certificate's user may not exist yet.
         let certified = self

@@ -348,7 +348,7 @@ impl Cluster {
                 let what = "a request was denied immediately after a change of users";
                 return Failure::NotApplied(what.to_owned());
             }
-            return Failure::Refused(self.missing_root_message(status.message()));
+            return Failure::Refused(self.denied_message(status.message()));
         }
         Failure::of(error).with_endpoint(self.endpoint())
     }

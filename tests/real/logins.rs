@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::{
     Cluster, Login, PASSWORD, PATIENCE, Pair, Version, as_strs, attach, clusters, command,
-    wait_in_sync, wait_same_keys_and_values,
+    error_id, program, wait_in_sync, wait_same_keys_and_values,
 };
 
 /// A simple token ends in a raft index, and etcd blocks a request until its log reaches that index.
@@ -75,4 +75,27 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
         .wait_logged("primary-password-rejected")
         .await
         .map(drop)
+}
+
+/// etcd accepts the certificate, and then denies the requests of the certificate's user.
+#[tokio::test]
+async fn a_wrong_password_for_the_standby_is_not_reported_as_a_missing_role() -> Result<()> {
+    let standby = Cluster::builder(Version::V3_6).secured(Login::Both);
+    let standby = standby.start().await?;
+    let security = standby.security().context("not secured")?;
+    let files = security.issue("a-host-without-a-user")?;
+    let args = [
+        "promote".to_owned(),
+        "--dry-run".to_owned(),
+        format!("--standby-endpoints={}", standby.endpoints()),
+        format!("--standby-cacert={}", security.ca_file()),
+        format!("--standby-cert={}", files.cert.display()),
+        format!("--standby-key={}", files.key.display()),
+        "--standby-user=root".to_owned(),
+    ];
+    let password = [("ETCD_SYNCER_STANDBY_PASSWORD", "wrong")];
+    let output = program::run(&std::env::temp_dir(), &as_strs(&args), &password).await?;
+    let text = String::from_utf8(output.stderr)?;
+    ensure!(error_id(&text) == Some("login-rejected"), "{text}");
+    Ok(())
 }
