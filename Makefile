@@ -64,9 +64,8 @@ chart:
 	@tests/setup.sh chart
 	tests/kubernetes/chart.sh
 
-# Dozens of etcd processes share the processors, and each needs less time with these Go settings.
-test: setup chart
-	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh GOMAXPROCS=1 GOGC=400 $(NEXTEST) $(ONLY)
+test: setup
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh tests/share-processors.sh $(NEXTEST) $(ONLY)
 
 check: lint test
 

@@ -4,6 +4,7 @@
 //! two suites check that the fakes behave like etcd.
 
 mod auth_suite;
+mod chart;
 mod commands;
 mod e2e;
 mod histories;

@@ -11,7 +11,7 @@ const LEVELS: usize = 4;
 /// or deletes and puts it, on the same execution path.
 #[derive(Clone)]
 struct Writable {
-    /// The keys for which no put or delete is planned yet.
+    /// The keys for which no put or delete is planned yet. They are taken from the end.
     free: Vec<usize>,
     /// The key group reserved for range deletes, which no put touches.
     deletable: usize,
@@ -44,7 +44,7 @@ impl OpStream {
         let mut other = writable.clone();
         let then = self.steps(writable, level);
         let or_else = self.steps(&mut other, level);
-        writable.free.retain(|i| other.free.contains(i));
+        writable.free.truncate(other.free.len());
         TxnPlan {
             when,
             then,

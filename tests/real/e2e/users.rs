@@ -613,7 +613,12 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
     }
     // A leader does not compact its log for 30 s after sending a snapshot, unless it restarts.
     auth.pair.primary.stop(0).await?;
-    auth.pair.primary.restart(0).await?;
+    auth.pair.primary.spawn(0)?;
+    eventually("the primary responds", PATIENCE, async || {
+        let mut reader = client(&auth.pair.primary, Some(root)).await?;
+        Ok(reader.get("key/many/0", None).await?)
+    })
+    .await?;
     auth.pair.syncer.respawn()?;
     auth.wait_users_equal("another snapshot is installed")
         .await?;
