@@ -48,7 +48,8 @@ fn renew(primary: &Cluster, standby: &Cluster, lifetime: Duration) -> Result<Ren
     let (expires, mut files) = (SystemTime::now() + lifetime, Vec::new());
     for (cluster, name) in [(primary, LEARNER), (standby, SYNCER)] {
         let spec = CertificateSpec {
-            from: SystemTime::now() - Duration::from_secs(60),
+            // Warnings start a tenth of a certificate's lifetime before it expires.
+            from: SystemTime::now() - Duration::from_hours(1),
             until: expires,
             ..CertificateSpec::new(name, &["127.0.0.1"])
         };

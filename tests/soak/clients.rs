@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::go_client::{GoClient, RESPONSE_TIMEOUT};
 use crate::harness::{Cluster, Login, PASSWORD, Pair, Version, as_strs, cases, report};
 
-/// Large enough that revisions are merged, and small enough for the standby to catch up quickly.
+/// Small enough for the standby to catch up without merging revisions.
 const BURST: &str = "burst 3000";
 const COMPACTED: &str = "required revision has been compacted";
 
@@ -106,6 +106,8 @@ async fn run_switchover(
     wait_caught_up(&mut pair).await?;
     clients.send("cut").await?;
     clients.send(BURST).await?;
+    // A switchover merges a backlog, and then compacts the revisions that the clients need.
+    wait_caught_up(&mut pair).await?;
 
     let urls = pair.primary.endpoints();
     let mut args = vec!["--yes".to_owned(), format!("--primary-endpoints={urls}")];

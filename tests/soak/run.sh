@@ -6,7 +6,7 @@
 #   tests/soak/run.sh BINARY [PART...]
 #
 # ONLY=TEXT selects the tests with that text in their name, and SIZE=short runs each test at a small
-# size. tests/README.md lists the parts.
+# size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
 set -euo pipefail
 
 parts=(faults timings bounds versions workloads leases losses histories kubernetes)
@@ -41,7 +41,7 @@ bounded='test(/e2e::bad_input::(joining|messages|standby|startup|status)|lease_g
 
 # Arguments: TARGET TESTS_AT_ONCE FILTER
 run() {
-  tests/nextest.sh --test "$1" --test-threads "$2" --filterset "$3" ${ONLY:+"$ONLY"}
+  tests/nextest.sh --test "$1" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" ${ONLY:+"$ONLY"}
 }
 
 run_part() {

@@ -12,8 +12,14 @@ async fn replication_resumes_after_force_new_cluster() -> Result<()> {
     let primary = cluster(Version::V3_5).members(3);
     let mut scene = start(primary, Version::V3_7).await?;
     run_load_for(3).await;
+    // etcd discards the entries above the commit index in the survivor's WAL. Only a leader that
+    // has lost its quorum and then stops cleanly is sure to keep all that the standby has applied.
     let leader = scene.primary.leader().await?;
-    scene.primary.force_new_cluster((leader + 1) % 3).await?;
+    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        scene.primary.kill(follower)?;
+    }
+    scene.primary.stop(leader).await?;
+    scene.primary.force_new_cluster(leader).await?;
     scene.start_load().await?;
     run_load_for(3).await;
     scene.readd_learner_and_restart().await?;
