@@ -113,9 +113,11 @@ impl SteadyLoad {
         // Only replication has a deadline. Reading hundreds of thousands of keys can take minutes.
         self.wait_caught_up("last").await?;
         let started = Instant::now();
-        let (primary, standby) = (self.primary.client().await?, self.standby.client().await?);
-        let (_, keys) = read_keys(&primary).await.context("read the primary")?;
-        let (_, copies) = read_keys(&standby).await.context("read the standby")?;
+        let read = async |cluster: &Cluster| read_keys(&cluster.client().await?).await;
+        let keys = Box::pin(read(&self.primary)).await;
+        let (_, keys) = keys.context("read the primary")?;
+        let copies = Box::pin(read(&self.standby)).await;
+        let (_, copies) = copies.context("read the standby")?;
         let took = started.elapsed();
         println!("read {} keys from both clusters in {took:.1?}", keys.len());
         let mut differences = key_differences(&keys, &copies);
