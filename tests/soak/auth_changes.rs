@@ -81,7 +81,8 @@ async fn under_load(from: Version, to: Version) -> Result<()> {
     let cluster = |version| Cluster::builder(version).with_real_bcrypt_cost();
     let pair = Pair::builder(cluster(from), cluster(to))
         .with_primary_endpoints()
-        .args(["--primary-user=root"])
+        // Preserving revisions at this rate would itself cause a lag of up to the replay limit.
+        .args(["--primary-user=root", "--revisions=any"])
         .env("ETCD_SYNCER_STANDBY_PASSWORD", "Qw3-standby-password")
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD);
     let mut pair = Box::pin(pair.start()).await?;

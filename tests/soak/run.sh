@@ -49,7 +49,10 @@ run_part() {
     faults) run soak 3 "not $timed" ;;
     timings) run soak 1 "$timed" ;;
     bounds) ETCD_SYNCER_TEST_BOUNDS=1 run main 1 "$bounded" ;;
-    versions) ETCD_SYNCER_TEST_RELEASES=all run main 6 'all()' ;;
+    versions)
+      ETCD_SYNCER_TEST_RELEASES=all NEXTEST_PROFILE=default \
+        tests/share-processors.sh tests/nextest.sh --test main ${ONLY:+"$ONLY"}
+      ;;
     workloads)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=${ETCD_SYNCER_TEST_OPERATIONS:-$operations} \
         run main 1 'test(differential::)'

@@ -248,15 +248,16 @@ async fn long_outage(version: Version, expected: usize) -> Result<()> {
     Ok(())
 }
 
-/// Stops the instance until the raft log is compacted, at a write rate that allows exact replay.
+/// Stops the instance until the raft log is compacted, with a limit that allows exact replay.
 /// Afterwards every field of every key must be as if there had been no outage, except for up to two
 /// keys whose revisions were merged.
 async fn exact_replay_after_outage(version: Version) -> Result<()> {
+    let pair = Pair::builder(version, Version::V3_6).args(["--exact-replay-max=1h"]);
     let Pair {
         mut syncer,
         primary,
         standby,
-    } = Pair::start(version, Version::V3_6).await?;
+    } = Box::pin(pair.start()).await?;
     let load = Load::start(&primary, 500, 2_000);
     tokio::time::sleep(Duration::from_secs(5)).await;
     syncer.kill()?;
