@@ -38,7 +38,7 @@ pub(super) async fn stop_and_compare(pair: &mut Pair, dump: &str) -> Result<()> 
 }
 
 /// Writes more than the 5,000 entries that etcd 3.4 retains.
-async fn fill_log(primary: &Cluster) -> Result<()> {
+pub(super) async fn fill_log(primary: &Cluster) -> Result<()> {
     let mut writers = JoinSet::new();
     for writer in 0..50 {
         let client = primary.client().await?;

@@ -5,6 +5,7 @@ use etcd_client::{Txn, TxnOp};
 use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer::pipeline::reserved;
 
+use super::super::snapshot_install::fill_log;
 use super::{assert_replay_refused, keys, path, replay_report};
 use crate::harness::state_dump::{Dump, assert_same_state};
 use crate::harness::{
@@ -26,8 +27,14 @@ async fn checkpoint(standby: &Cluster) -> Result<Option<Checkpoint>> {
 }
 
 async fn interrupted(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version).snapshot_count(100);
-    let (mut primary, standby) = clusters(primary.catch_up_entries(100), Version::V3_6).await?;
+    let mut primary = Cluster::builder(version).snapshot_count(100);
+    if version != Version::V3_4 {
+        primary = primary.catch_up_entries(100);
+    }
+    let (mut primary, standby) = clusters(primary, Version::V3_6).await?;
+    if version == Version::V3_4 {
+        fill_log(&primary).await?;
+    }
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
     let dump = path(&dump)?.to_owned();
