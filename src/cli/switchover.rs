@@ -14,13 +14,13 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::move_clients::{Move, run};
+use self::move_clients::run;
 use self::progress::printer;
 use super::confirm::confirm;
 use super::output::{self, output_error};
 use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
-use crate::command::switchover::{self, Clusters, Handover, RecoveryOptions};
+use crate::command::switchover::{self, Clusters, Handover, MoveKind, RecoveryOptions};
 use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::exit::{Exit, Fatal};
 
@@ -165,7 +165,7 @@ pub(super) fn promote(args: Promote, file: Option<PathBuf>) -> Result<Exit, Fata
         ..options(&args.common)?
     };
     options.handover.fences_primary = args.fence_primary;
-    run(&args.common, options, Move::Failover, file)
+    run(&args.common, options, (MoveKind::Failover, None), file)
 }
 
 pub(super) fn switch(args: Switch, file: Option<PathBuf>) -> Result<Exit, Fatal> {
@@ -179,7 +179,7 @@ pub(super) fn switch(args: Switch, file: Option<PathBuf>) -> Result<Exit, Fatal>
     run(
         &args.common,
         options,
-        Move::Switchover { hold: args.hold },
+        (MoveKind::Switchover, args.hold),
         file,
     )
 }

@@ -1,9 +1,10 @@
 //! Detects whether all members of a cluster run etcd 3.5 or later, which password hashes and
 //! `AuthStatus` require.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::{Cluster, Failure};
 use crate::etcd::pb::etcdpb;

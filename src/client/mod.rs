@@ -33,10 +33,11 @@ mod watch;
 
 use std::future::Future;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use prost::Message;
+use tokio::time::Instant;
 
 pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
 pub use failure::Failure;

@@ -2,7 +2,9 @@
 //! instance reaches a position, and build the options for writing to the stream briefly.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::client::Cluster;
 use crate::config::ClusterConfig;

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
+use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
 use crate::replica::lock::Lock;
-use crate::source::{Context, Environment};
+use crate::source::{Context, Environment, OpenSource};
 use crate::standby::EtcdStandby;
 
 /// The state that lives as long as the process.
-pub(super) struct Instance {
+pub struct Instance {
     pub(super) env: Environment,
+    pub(super) source: Box<dyn OpenSource>,
     pub(super) metrics: Metrics,
     pub(super) data_dir: DataDir,
 }
@@ -29,6 +31,22 @@ pub(super) struct ActiveInstance {
 }
 
 impl Instance {
+    /// Locks the data directory, and adds the instance's metrics to `registry`.
+    pub fn new(
+        env: Environment,
+        source: Box<dyn OpenSource>,
+        registry: &prometheus::Registry,
+    ) -> Result<Self, Fatal> {
+        let data_dir = DataDir::lock(&env.config.data_dir)?;
+        let failed = |error| Fatal::new(Exit::Failed, format!("cannot register metrics: {error}"));
+        Ok(Self {
+            env,
+            source,
+            metrics: Metrics::register(registry).map_err(failed)?,
+            data_dir,
+        })
+    }
+
     pub(super) fn activate(&self, lock: &Lock<EtcdStandby>) -> ActiveInstance {
         let quit = self.env.shutdown.child_token();
         ActiveInstance {

@@ -12,7 +12,7 @@ use super::promotion_watch;
 use crate::client::Role;
 use crate::exit::{Exit, Fatal};
 use crate::replica::Replica;
-use crate::source::{self, Outcome, Session, Source, Stop};
+use crate::source::{Outcome, Session, Source, Stop};
 use crate::standby::EtcdStandby;
 use crate::status;
 
@@ -21,7 +21,7 @@ const YIELD_FOR: Duration = Duration::from_secs(1);
 
 impl Instance {
     /// Alternates between replicating and, after a promotion, guarding the old primary.
-    pub(super) async fn run(&self) -> Result<Exit, Fatal> {
+    pub async fn run(&self) -> Result<Exit, Fatal> {
         let mut is_first = true;
         loop {
             let counting = self.spawn_key_counter();
@@ -54,7 +54,7 @@ impl Instance {
     async fn compete_for_lock(&self, mut is_first: bool) -> Result<Exit, Fatal> {
         loop {
             self.env.board.clear();
-            let source = source::open(&self.env, is_first).await?;
+            let source = self.source.open(&self.env, is_first).await?;
             let outcome = Box::pin(self.replicate_with_lock(&source, is_first)).await;
             match source.close(outcome).await? {
                 Outcome::Exit(exit) => return Ok(exit),

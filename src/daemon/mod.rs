@@ -30,15 +30,13 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
+pub use self::instance::Instance;
 pub use self::sigterm::until_safe_to_stop;
 use crate::config::Config;
 use crate::etcd::url::first_shared;
 use crate::exit::{Exit, Fatal};
-use crate::replica::Metrics;
-use crate::source::{Environment, zookeeper};
+use crate::source::{Configured, Environment, zookeeper};
 use crate::status::{self, Board};
-use data_dir::DataDir;
-use instance::Instance;
 
 /// Replicates until `shutdown` is cancelled or the process must exit, and returns the exit code.
 /// Publishes its status on `board`.
@@ -47,7 +45,13 @@ pub async fn run(
     board: Arc<Board>,
     shutdown: CancellationToken,
 ) -> Result<Exit, Fatal> {
-    let data_dir = DataDir::lock(&config.data_dir)?;
+    let (config, registry) = (Arc::new(config), prometheus::Registry::new());
+    let env = Environment {
+        config: Arc::clone(&config),
+        board: Arc::clone(&board),
+        shutdown,
+    };
+    let instance = Instance::new(env, Box::new(Configured), &registry)?;
     if let Some(primary) = &config.primary
         && let Some(url) = first_shared(&config.standby.endpoints, primary.endpoints.iter())
     {
@@ -58,9 +62,6 @@ pub async fn run(
         );
         return Err(Fatal::new(Exit::SameCluster, message).with_id("same-endpoint"));
     }
-    let registry = prometheus::Registry::new();
-    let metrics = Metrics::register(&registry)
-        .map_err(|error| Fatal::new(Exit::Failed, format!("cannot register metrics: {error}")))?;
     let status = std::net::TcpListener::bind(config.listen_status)
         .map_err(|error| Fatal::cannot_listen("--listen-status", config.listen_status, &error))?;
     let status_tls = config.status_tls.clone();
@@ -82,16 +83,6 @@ pub async fn run(
     for tls in config.tls_configs() {
         tokio::spawn(tls.watch());
     }
-    let env = Environment {
-        config: Arc::new(config),
-        board,
-        shutdown,
-    };
-    let instance = Instance {
-        env,
-        metrics,
-        data_dir,
-    };
     let result = tokio::select! {
         result = Box::pin(instance.run()) => result,
         never = return_memory::while_idle(&instance.env.board) => match never {},

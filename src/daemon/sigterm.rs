@@ -1,7 +1,9 @@
 //! Delays the exit after SIGTERM while exiting would lose data or stop the primary. IO.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::source::raft;
 use crate::status::Board;

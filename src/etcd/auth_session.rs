@@ -15,8 +15,7 @@
 //! use, separately on each member. `server/auth/jwt.go`: a JWT expires a fixed time after it was
 //! issued.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,14 +23,11 @@ use etcd_client::{Client, ConnectOptions};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::body::Body;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::codegen::http::{HeaderValue, Request, Response};
-use tonic::codegen::{Service, StdError};
 use tonic::{Code, Status};
-use tower::util::BoxCloneSyncService;
 
-use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel};
+use crate::etcd::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
+use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
 use crate::etcd::grpc_codec::{self, Encode, RawCodec};
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
@@ -40,13 +36,6 @@ use crate::tls::Tls;
 /// Half of etcd's default token TTL.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 
-/// A request that is cancelled after this long may have been blocked by its token. etcd waits until
-/// it has applied the raft index in a simple token, and a restored cluster may not reach that index
-/// for a long time.
-const TOKEN_SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
-/// Limits logins for a suspect token: an unresponsive member has the same symptom, and each login
-/// costs the cluster a bcrypt hash.
-const SUSPECT_LOGIN_EVERY: Duration = Duration::from_secs(10);
 /// How long after a change of users etcd 3.5 may read an outdated record of the requesting user: a
 /// few backend batches of 100 ms, with a margin. See `StaleUserTracker`.
 const STALE_RECORD_FOR: Duration = Duration::from_secs(2);
@@ -59,6 +48,7 @@ pub struct AuthSession {
     credentials: Option<Credentials>,
     second_password: Option<Secret>,
     tls: Option<Tls>,
+    network: Option<Arc<dyn Network>>,
     token: Token,
     users_changed_at: watch::Sender<Option<Instant>>,
 }
@@ -87,6 +77,7 @@ impl AuthSession {
             credentials,
             second_password: None,
             tls: None,
+            network: None,
             token: Token::default(),
             users_changed_at: watch::Sender::default(),
         }
@@ -101,6 +92,13 @@ impl AuthSession {
         let has_both = session.has_unused_password();
         session.token.lock_state().is_login_advised = has_both;
         session
+    }
+
+    /// Sends all requests through `network` instead of TCP.
+    #[must_use]
+    pub fn with_network(self, network: Arc<dyn Network>) -> Self {
+        let network = Some(network);
+        Self { network, ..self }
     }
 
     /// Sets a fallback password, which is tried if the cluster rejects the first one.
@@ -128,6 +126,7 @@ impl AuthSession {
         session.token.lock_state().is_refused = is_other && self.certificate_user().is_some();
         Self {
             users_changed_at: self.users_changed_at.clone(),
+            network: self.network.clone(),
             ..session
         }
     }
@@ -171,11 +170,15 @@ impl AuthSession {
         leader_required: bool,
         timeouts: ChannelTimeouts,
     ) -> Result<Connection, etcd_client::Error> {
+        let channel = match &self.network {
+            Some(network) => network.connect(endpoint),
+            None => GrpcService::new(EndpointChannel::new(endpoint, self.tls.clone(), timeouts)?),
+        };
         let channel = WithToken {
-            channel: EndpointChannel::new(endpoint, self.tls.clone(), timeouts)?,
+            channel,
             token: self.token.clone(),
         };
-        let boxed = BoxCloneSyncService::new(channel.clone());
+        let boxed = GrpcService::new(channel.clone());
         let options = ConnectOptions::new().with_require_leader(leader_required);
         let client = Client::from_channel(etcd_client::Channel::Custom(boxed), Some(options));
         Ok(Connection {
@@ -316,8 +319,6 @@ fn is_auth_off(status: &Status) -> bool {
         && status.message().contains("authentication is not enabled")
 }
 
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
-
 /// The error messages that call for a new token.
 ///
 /// # Source
@@ -366,128 +367,6 @@ impl Connection {
 impl std::fmt::Debug for Connection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Connection").finish_non_exhaustive()
-    }
-}
-
-#[derive(Clone, Default)]
-struct Token(Arc<Mutex<TokenState>>);
-
-#[derive(Default)]
-struct TokenState {
-    text: Option<HeaderValue>,
-    is_renewed_by_use: bool,
-    fresh_at: Option<Instant>,
-    is_refused: bool,
-    is_login_advised: bool,
-    is_password_rejected: bool,
-    login_lock: Arc<tokio::sync::Mutex<()>>,
-    /// When the token was obtained, or last suspected of blocking a request.
-    trusted_since: Option<Instant>,
-}
-
-impl TokenState {
-    fn of(token: &str) -> Result<Self, Status> {
-        let mut text = HeaderValue::from_str(token)
-            .map_err(|_| Status::internal("the auth token is not a valid header value"))?;
-        text.set_sensitive(true);
-        Ok(Self {
-            text: Some(text),
-            // A JWT has two dots. A simple token is a word, a dot and a number, and each use renews
-            // it.
-            is_renewed_by_use: token.matches('.').count() < 2,
-            fresh_at: Some(Instant::now()),
-            trusted_since: Some(Instant::now()),
-            ..Self::default()
-        })
-    }
-}
-
-impl Token {
-    fn lock_state(&self) -> MutexGuard<'_, TokenState> {
-        // Poisoning is harmless: lock holders only assign fields.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the header for a request that is sent now, and records that this renews a simple
-    /// token.
-    fn header(&self) -> Option<HeaderValue> {
-        let mut held = self.lock_state();
-        if held.is_renewed_by_use && held.text.is_some() {
-            held.fresh_at = Some(Instant::now());
-        }
-        held.text.clone()
-    }
-}
-
-impl std::fmt::Debug for Token {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("[token]")
-    }
-}
-
-/// A channel that adds the token to every request except a login.
-#[derive(Clone)]
-struct WithToken {
-    channel: EndpointChannel,
-    token: Token,
-}
-
-impl Service<Request<Body>> for WithToken {
-    type Response = Response<Body>;
-    type Error = StdError;
-    type Future = <EndpointChannel as Service<Request<Body>>>::Future;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Service::poll_ready(&mut self.channel, cx)
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let is_login = request.uri().path() == AUTHENTICATE;
-        let Some(token) = (!is_login).then(|| self.token.header()).flatten() else {
-            return self.channel.call(request);
-        };
-        request.headers_mut().insert("token", token);
-        let mut pending = InFlightRequest {
-            token: self.token.clone(),
-            sent: Some(Instant::now()),
-        };
-        let response = self.channel.call(request);
-        Box::pin(async move {
-            let response = response.await;
-            pending.settle();
-            response
-        })
-    }
-}
-
-/// Tracks a request that carries a token. If the request is cancelled after a long wait, the token
-/// may have blocked it, so a new login is advised.
-struct InFlightRequest {
-    token: Token,
-    sent: Option<Instant>,
-}
-
-impl InFlightRequest {
-    fn settle(&mut self) {
-        self.sent = None;
-    }
-}
-
-impl Drop for InFlightRequest {
-    fn drop(&mut self) {
-        if self
-            .sent
-            .is_none_or(|sent| sent.elapsed() < TOKEN_SUSPECT_AFTER)
-        {
-            return;
-        }
-        let mut held = self.token.lock_state();
-        if held
-            .trusted_since
-            .is_some_and(|since| since.elapsed() > SUSPECT_LOGIN_EVERY)
-        {
-            (held.is_login_advised, held.trusted_since) = (true, Some(Instant::now()));
-        }
     }
 }
 

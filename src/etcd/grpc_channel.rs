@@ -14,8 +14,18 @@ use tonic::codegen::http::{Request, Response};
 use tonic::codegen::{Service, StdError};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
+use tower::util::BoxCloneSyncService;
 
 use crate::tls::{ConnectionError, Refusal, Stream, Target, Tls};
+
+/// Carries gRPC requests to one endpoint.
+pub type GrpcService = BoxCloneSyncService<Request<Body>, Response<Body>, StdError>;
+
+/// A replacement for TCP connections. Through it, the simulation runs the real commands and
+/// instances against clusters in memory.
+pub trait Network: std::fmt::Debug + Send + Sync {
+    fn connect(&self, endpoint: &str) -> GrpcService;
+}
 
 #[derive(Clone, Copy, Debug)]
 pub struct ChannelTimeouts {

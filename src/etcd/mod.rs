@@ -3,6 +3,7 @@
 //! Also small helpers for backoff, base64, secrets and the commands that messages suggest.
 
 pub mod auth_session;
+mod auth_token;
 pub mod backoff;
 pub mod base64;
 pub mod command_hints;

@@ -44,9 +44,10 @@
 //! [`Version`]: super::version::Version
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::message_kind::MessageKind;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};

@@ -8,7 +8,9 @@
 //! # Source
 //! raft v3.7.0 `raft.go` stepLeader, MsgSnapStatus and MsgHeartbeatResp.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BackoffPeriod {

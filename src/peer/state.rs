@@ -56,7 +56,7 @@ pub(super) struct TransportState {
     pub(super) refresh: Notify,
     /// One permit per byte of the request bodies being read.
     pub(super) body_memory: Semaphore,
-    visitors: Mutex<BTreeMap<MemberId, std::time::Instant>>,
+    visitors: Mutex<BTreeMap<MemberId, Instant>>,
     /// The cluster ids and peer URLs in the headers of requests received before joining.
     callers: Mutex<BTreeSet<(ClusterId, String)>>,
     links: Mutex<BTreeMap<MemberId, Arc<MemberLink>>>,
@@ -98,7 +98,7 @@ impl TransportState {
         Some((self.identity()?, (*self.versions.borrow())?.server))
     }
 
-    pub(super) fn visitors(&self) -> MutexGuard<'_, BTreeMap<MemberId, std::time::Instant>> {
+    pub(super) fn visitors(&self) -> MutexGuard<'_, BTreeMap<MemberId, Instant>> {
         lock(&self.visitors)
     }
 
@@ -108,7 +108,7 @@ impl TransportState {
         if visitors.len() >= SENDER_IDS_MAX {
             visitors.clear();
         }
-        visitors.insert(from, std::time::Instant::now());
+        visitors.insert(from, Instant::now());
     }
 
     pub(super) fn callers(&self) -> MutexGuard<'_, BTreeSet<(ClusterId, String)>> {
@@ -296,7 +296,7 @@ impl TransportState {
             return Err(Refused::Muted);
         }
         let link = self.link(to).ok_or(Refused::UnknownMember { to })?;
-        if link.pauses().current(std::time::Instant::now()).is_some() {
+        if link.pauses().current(Instant::now()).is_some() {
             return Err(Refused::Paused { to });
         }
         self.send_by(&link, message)
@@ -304,8 +304,7 @@ impl TransportState {
 
     fn send_by(&self, link: &MemberLink, message: &Message) -> Result<(), Refused> {
         let to = link.id;
-        self.filter()
-            .check(std::time::Instant::now(), to, message)?;
+        self.filter().check(Instant::now(), to, message)?;
         link.send(message).ok_or(Refused::QueueFull { to })
     }
 }

@@ -297,7 +297,7 @@ impl Transport {
 
     /// The time of the last request per sender id. The ids are not verified.
     #[must_use]
-    pub fn last_request_times(&self) -> BTreeMap<MemberId, std::time::Instant> {
+    pub fn last_request_times(&self) -> BTreeMap<MemberId, Instant> {
         self.shared.visitors().clone()
     }
 

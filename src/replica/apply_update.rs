@@ -1,7 +1,7 @@
 //! Writes updates one at a time, for a source that computes them by comparing the primary with the
 //! ledger (such as ZooKeeper) instead of reading a log.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use super::install::state_from_keys;
 use super::{BatchStats, CommitError, Replica, WriteError};

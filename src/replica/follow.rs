@@ -239,7 +239,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = hurried(input.hurry.as_deref()), if has_deferred => self.pipeline.request_flush(),
             () = at(due.flush) => self.pipeline.request_flush(),
             () = at(self.auth.recheck_at()) => {}
-            () = at(self.auditor.due().map(Instant::from_std)) => {}
+            () = at(self.auditor.due()) => {}
             () = self.stray_repair.ready() => {}
             () = at(self.ttl_checks.due()), if checks_ttls => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),

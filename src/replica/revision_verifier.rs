@@ -9,7 +9,9 @@
 //! between, both bounds are equal.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::client::StatusReading;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};

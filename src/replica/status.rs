@@ -2,9 +2,10 @@
 //! that is published on them.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Metrics;
 use super::audit::AuditResult;

@@ -8,17 +8,25 @@
 //!
 //! These traits carry control only. Data reaches the standby through the [`Replica`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::context::Context;
+use super::context::{Context, Environment};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal, Halt};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::standby::EtcdStandby;
+
+#[async_trait]
+pub trait OpenSource: Send + Sync {
+    /// Opens a source for one attempt to acquire the lock and replicate. `is_first` is true for the
+    /// first attempt of this process.
+    async fn open(&self, env: &Environment, is_first: bool) -> Result<Arc<dyn Source>, Fatal>;
+}
 
 /// A source, from before the lock is acquired until after it is released. Only the raft source
 /// overrides the provided methods, because its peer port opens and closes with the lock.

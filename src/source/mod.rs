@@ -2,7 +2,7 @@
 //!
 //! [`raft`], [`watch`] and [`zookeeper`] implement [`Source`], and the daemon runs all three in
 //! one life cycle. A new source needs a directory here, its options in `config`, an arm in
-//! [`open`], and a row in the tables of `config/source.rs`, `ledger/checkpoint/source.rs` and
+//! [`Configured`], and a row in the tables of `config/source.rs`, `ledger/checkpoint/source.rs` and
 //! `status/source_kinds.rs`. [`files`] replays snapshots and logs once and without the lock, so it
 //! does not implement the trait.
 
@@ -17,19 +17,29 @@ pub mod zookeeper;
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
+
 pub use context::{Context, Environment};
-pub use interface::{Identity, NewHistory, Outcome, Primary, Session, Source, Stop};
+pub use interface::{Identity, NewHistory, OpenSource, Outcome, Primary, Session, Source, Stop};
 pub(crate) use watch::control::announced_traits;
 
 use crate::config::SourceConfig;
 use crate::exit::Fatal;
 
-/// Opens the configured source for one attempt to acquire the lock and replicate. `is_first` is
-/// true for the first attempt of this process.
-pub async fn open(env: &Environment, is_first: bool) -> Result<Arc<dyn Source>, Fatal> {
-    Ok(match &env.config.source {
-        SourceConfig::Raft(peers) => Arc::new(raft::RaftSource::bind(env, peers, is_first).await?),
-        SourceConfig::Watch(primary, it) => Arc::new(watch::WatchSource::new(env, primary, *it)),
-        SourceConfig::ZooKeeper(it) => Arc::new(zookeeper::ZooKeeperSource::new(it)),
-    })
+/// Opens the source that `--source` selects.
+pub struct Configured;
+
+#[async_trait]
+impl OpenSource for Configured {
+    async fn open(&self, env: &Environment, is_first: bool) -> Result<Arc<dyn Source>, Fatal> {
+        Ok(match &env.config.source {
+            SourceConfig::Raft(peers) => {
+                Arc::new(raft::RaftSource::bind(env, peers, is_first).await?)
+            }
+            SourceConfig::Watch(primary, it) => {
+                Arc::new(watch::WatchSource::new(env, primary, *it))
+            }
+            SourceConfig::ZooKeeper(it) => Arc::new(zookeeper::ZooKeeperSource::new(it)),
+        })
+    }
 }

@@ -2,9 +2,10 @@
 //! built from their latest values.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::events::Events;
 use super::learner::LearnerStatus;

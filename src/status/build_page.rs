@@ -1,9 +1,10 @@
 //! Builds the status page from the board's current values, converting times to ages. Its only IO is
 //! reading the system clock.
 
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use itertools::Itertools as _;
+use tokio::time::Instant;
 
 use super::board::{Board, Joined, Phase};
 use super::certificates::CertificatesPage;

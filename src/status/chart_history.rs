@@ -2,9 +2,10 @@
 //! (`/history`). Pure; times are arguments.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::Serialize;
+use tokio::time::Instant;
 
 use super::json_schema::Page;
 use super::phase_name::PhaseName;

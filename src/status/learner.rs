@@ -1,6 +1,6 @@
 //! The learner's state as published for status, metrics and the raft source.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 

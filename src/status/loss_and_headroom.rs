@@ -87,7 +87,9 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use tokio::time::Instant;
 
     use super::*;
     use crate::etcd::ids::RaftIndex;

@@ -365,7 +365,7 @@ fn lag_message(missing: u64) -> Message {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use tokio::time::Instant;
 
     use super::*;
     use crate::client::{StatusReading, StatusSample};

@@ -1,9 +1,8 @@
 //! The section of the status page on snapshot transfer and installation. The caller passes in the
 //! time.
 
-use std::time::Instant;
-
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::snapshot_stage::SnapshotStage;
 use crate::peer::Transport;

@@ -2,9 +2,9 @@
 //! Pure.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::source_kinds::{DEFAULT_SOURCE, StatusTraits};
 use crate::etcd::ids::ClusterId;

@@ -1,6 +1,8 @@
 //! Derives readiness, sync state, lag and loss for a source that has no learner. Pure.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::json_schema::{LossPage, Page};
 use super::phase_name::PhaseName;

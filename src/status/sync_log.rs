@@ -1,7 +1,9 @@
 //! Logs when the standby becomes in sync, and when it falls out of sync. The status server's
 //! sampling task calls it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::json_schema::Page;
 use super::phase_name::PhaseName;

@@ -2,7 +2,9 @@
 //! loss on the status page. Times are arguments. Pure.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The samples of the last minute.
 #[derive(Debug, Default)]

@@ -10,7 +10,9 @@
 //! Changes are detected by content, so it does not matter how the files were replaced.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
 
 use super::certificate_error::{CertificateFault, shown};
 use super::pem_files::{FilesError, LocalIdentity, Material, PemFiles};

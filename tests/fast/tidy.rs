@@ -189,6 +189,20 @@ fn the_kind_of_source_is_named_in_few_places() {
     assert_eq!(found, expected);
 }
 
+/// The simulation pauses tokio's clock, which does not affect that of the standard library.
+#[test]
+fn time_is_measured_by_one_clock() {
+    let mut violations = Vec::new();
+    for source in &sources("src") {
+        for (number, line) in source.program() {
+            if line.contains("std::time::") && line.contains("Instant") {
+                violations.push(source.at(number));
+            }
+        }
+    }
+    assert_none(&violations, "uses of std::time::Instant");
+}
+
 #[test]
 fn pure_modules_are_pure() {
     let sources = sources("src");
@@ -199,6 +213,8 @@ fn pure_modules_are_pure() {
     let mut violations = Vec::new();
     for source in sources.iter().filter(|source| source.is_pure()) {
         for (number, line) in source.program() {
+            // A pure function may take a time as an argument.
+            let line = line.replace("tokio::time::Instant", "");
             for word in IMPURE.iter().filter(|word| line.contains(**word)) {
                 violations.push(format!("{}: {word}", source.at(number)));
             }

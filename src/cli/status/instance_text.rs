@@ -387,9 +387,9 @@ fn time(seconds: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
 
     use serde_json::{Value, json};
+    use tokio::time::Instant;
 
     use super::*;
     use crate::cli::wording::Cases;

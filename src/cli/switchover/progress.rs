@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use crate::command::switchover::step_timings::{FinishedStep, StepKind};
 use crate::text::{Escape as _, Message, with_hint_lines};

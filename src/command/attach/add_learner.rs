@@ -1,7 +1,7 @@
 //! The second phase of `attach`: adds the learner to the primary, and verifies that the members
 //! connect to it.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use super::primary::RESPONSE_TIMEOUT;
 use super::{AttachOptions, Preflight};

@@ -2,12 +2,13 @@
 //! login, alarms and log retention through its client URLs.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use etcd_client::AlarmType;
 use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use itertools::Itertools as _;
+use tokio::time::Instant;
 
 use super::check_rules;
 use super::checklist::{Check, Checklist};

@@ -20,9 +20,10 @@ mod repair;
 mod shared_scope;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 pub use self::difference::{Differences, Kind};
 use self::reader::{PAGE_SIZE, PageError, Reader, bytes_of};

@@ -1,10 +1,11 @@
 //! Reads a cluster page by page for `check`, with retries and a rate limit. If a member fails, the
 //! read continues on another member.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, Txn, TxnOp, TxnOpResponse};
+use tokio::time::Instant;
 
 use super::difference::PrimaryKey;
 use crate::client::{Cluster, Failure, RetryTimer, Role};

@@ -4,9 +4,10 @@
 //! Only the stream's writer may repair. The correct value of a key changes with each batch, and
 //! only the writer knows the standby's state at the moment its own transaction is applied.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::CheckOptions;

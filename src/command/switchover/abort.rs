@@ -16,7 +16,7 @@ use crate::text::{ToMessage as _, message};
 ///
 /// # Errors
 /// [`Fatal`]; running the same command again resumes the abort.
-pub async fn abort_promotion(
+pub(super) async fn abort_promotion(
     clusters: &Clusters,
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<(), Fatal> {

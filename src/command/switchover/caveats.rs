@@ -25,7 +25,7 @@ pub struct Caveat {
 }
 
 /// `is_planned` is true for a switchover, which reads the users of a watched primary itself.
-pub async fn caveats(
+pub(super) async fn caveats(
     clusters: &Clusters,
     assessment: &Assessment,
     is_planned: bool,

@@ -9,10 +9,11 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use super::clusters::Clusters;
 use super::preflight::assess;

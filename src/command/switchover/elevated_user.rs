@@ -46,7 +46,7 @@ impl ElevatedUser {
 }
 
 /// Finds the elevated user before a promotion, using the ledger of the running stream.
-pub async fn elevated_user(
+pub(super) async fn elevated_user(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<ElevatedUser>, Fatal> {

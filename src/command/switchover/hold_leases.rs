@@ -1,8 +1,9 @@
 //! Renews leases in the standby for clients that have not moved yet: during a promotion, and
 //! afterwards for `switch --hold`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::clusters::Clusters;

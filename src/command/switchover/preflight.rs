@@ -15,7 +15,7 @@ use crate::standby::{EtcdStandby, Leases as _, Standby as _};
 use crate::text::{Command, message};
 
 /// Inspects the standby and the primary, and fails if the standby must not be promoted.
-pub async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
+pub(super) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     if let Some(on_open) = &clusters.handover.on_open {
         hook::check(on_open).await?;
     }

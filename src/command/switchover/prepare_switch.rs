@@ -2,9 +2,10 @@
 //! standby follows closely, and does all the slow work while clients can still write.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_client::AlarmType;
+use tokio::time::Instant;
 
 use super::assessment::{Assessment, diverged_history_message};
 use super::client_impact::ClientImpact;
@@ -41,10 +42,9 @@ const PADDING_HARD_MAX: i64 = 50_000;
 const GAP_MIN: i64 = 500;
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
 const EXACT_WITHIN: Duration = Duration::from_secs(45);
-/// Allowance for client writes to the primary between the preparation and the freeze.
-const MARGIN: i64 = 20_000;
-/// The preparation is repeated if the primary wrote more entries than this (half of `MARGIN`) in
-/// the meantime. A busy primary may always do so, hence the limit `PREPARED_MAX`.
+/// The preparation is repeated if the primary wrote more entries than this (half of
+/// `Margins::later_revisions`) in the meantime. A busy primary may always do so, hence the
+/// limit `PREPARED_MAX`.
 const FRESH_ENTRIES: u64 = 10_000;
 const PREPARED_MAX: usize = 3;
 /// The most entries that are written to raise the raft index, at about 10,000 entries per second.
@@ -54,7 +54,7 @@ const RAISED_MAX: i64 = 2_000_000;
 
 /// How the standby catches up with the primary before a switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CatchUpMode {
+pub(super) enum CatchUpMode {
     /// By normal replication, without forcing revisions to be merged.
     Exact,
     /// By merging revisions, because the primary creates them faster than the standby can replay
@@ -63,7 +63,7 @@ pub enum CatchUpMode {
 }
 
 /// Verifies that the primary can be frozen and that the standby follows it.
-pub async fn ready_to_switch(
+pub(super) async fn ready_to_switch(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<CatchUpMode, Fatal> {
@@ -235,7 +235,7 @@ async fn catch_up(
 }
 
 /// How a switchover would affect clients now, and which users could not log in.
-pub async fn switchover_impact(
+pub(super) async fn switchover_impact(
     clusters: &Clusters,
     assessment: &Assessment,
     mode: CatchUpMode,
@@ -331,8 +331,8 @@ async fn raise_revision(
         let what = format!("left the standby's revision at {now}, far below {revision}");
         return Ok(Some(("revision-not-raised-early", what)));
     }
-    let raised = standby.raise_revision(&padding, None, revision + MARGIN);
-    let raised = raised.await?;
+    let to = revision + i64::from(clusters.margins.later_revisions);
+    let raised = standby.raise_revision(&padding, None, to).await?;
     let what = format!("raised the standby's revision to {raised}");
     Ok(Some(("revision-raised-early", what)))
 }

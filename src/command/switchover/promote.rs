@@ -1,8 +1,6 @@
 //! Implements `etcd-syncer promote`, the failover: recovers what is left of a lost primary, fences
 //! the stream and opens the standby for clients. `switch` reuses the steps that follow the fence.
 
-use std::str::FromStr;
-
 use etcd_client::AlarmType;
 use futures_util::future::{self, OptionFuture};
 
@@ -31,14 +29,9 @@ use crate::replica::{self, PADDING_MAX, Promoting, ReplicaStatus};
 use crate::source::watch;
 use crate::standby::{Auth as _, EtcdStandby, Leases, Standby};
 
-/// A margin for entries that the primary may have beyond the last known index, or may add before it
-/// is frozen.
-const INDEX_MARGIN: u64 = 5_000;
 /// The most entries that are written to raise the raft index while clients wait: about five
 /// seconds.
 const INDEX_RAISED_MAX: u64 = 50_000;
-/// A margin for revisions that clients may have seen beyond the last known revision.
-const UNSEEN_REVISIONS: i64 = 5_000;
 
 pub(super) const FENCED: &str = "fenced the standby against further replication";
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
@@ -50,7 +43,7 @@ const AUTH_KEPT: &str =
 ///
 /// # Errors
 /// [`Fatal`]; running the same command again resumes the promotion.
-pub async fn promote(
+pub(super) async fn promote(
     clusters: &Clusters,
     assessment: &Assessment,
     mut show: impl FnMut(&FinishedStep),
@@ -207,21 +200,11 @@ async fn recover_and_take_stream(
     Ok((replica, recovered))
 }
 
-/// Each unit of a margin costs one transaction, so tests may replace the margins. A release build
-/// ignores the variable.
-fn margin<T: FromStr>(default: T) -> T {
-    let variable = std::env::var("ETCD_SYNCER_TEST_MARGIN").ok();
-    let replacement = variable.filter(|_| cfg!(debug_assertions));
-    replacement
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(default)
-}
-
 /// Raises the standby's raft index beyond the primary's, if that takes at most `most` entries. An
 /// etcd simple token contains the raft index of its login, and a member blocks requests with that
 /// token until it has reached that index.
 pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64) -> Outcome {
-    let to = RaftIndex(index.0 + margin(INDEX_MARGIN));
+    let to = RaftIndex(index.0 + u64::from(clusters.margins.entries));
     let raising = async {
         let (mut standby, _) = clusters.standby().await?;
         standby.raise_index(to, most).await
@@ -271,7 +254,7 @@ pub(super) async fn take_stream(
 
 /// The worst-case impact of a failover on clients. The actual impact is not known yet, because a
 /// backlog may still be merged.
-pub async fn failover_impact(
+pub(super) async fn failover_impact(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<ClientImpact, Fatal> {
@@ -309,7 +292,7 @@ fn outgoing_primary(
     open_standby::OutgoingPrimary {
         seen_revision: match is_frozen {
             true => revision,
-            false => seen + margin(UNSEEN_REVISIONS),
+            false => seen + i64::from(clusters.margins.unseen_revisions),
         },
         can_resume: is_frozen && assessment.primary.has_quorum() && !clusters.recovery.accepts_loss,
     }

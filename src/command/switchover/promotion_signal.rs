@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::clusters::Clusters;
@@ -14,39 +15,41 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// A short timeout is enough for lowering the signal, because it also expires by itself.
 const LOWER_WITHIN: Duration = Duration::from_secs(1);
 
+/// Each stream's options, with the task that renews its signal.
 #[derive(Debug)]
-pub struct PromotionSignal {
-    clusters: Clusters,
-    renewing: AbortOnDropHandle<()>,
-}
+pub struct PromotionSignal(Vec<(Clusters, AbortOnDropHandle<()>)>);
 
 impl PromotionSignal {
-    /// Raises the signal, and renews it in the background.
-    pub async fn begin(clusters: &Clusters) -> Self {
-        let (mut standby, options) = (None, clusters.clone());
-        renew(&options, &mut standby).await;
-        let renewing = tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(RENEW_EVERY).await;
-                renew(&options, &mut standby).await;
-            }
+    /// Raises the signal for each stream, and renews it in the background.
+    pub(super) async fn begin(streams: &[Clusters]) -> Self {
+        let beginning = streams.iter().map(async |clusters| {
+            let (mut standby, options) = (None, clusters.clone());
+            renew(&options, &mut standby).await;
+            let renewing = tokio::spawn(async move {
+                loop {
+                    tokio::time::sleep(RENEW_EVERY).await;
+                    renew(&options, &mut standby).await;
+                }
+            });
+            (clusters.clone(), AbortOnDropHandle::new(renewing))
         });
-        Self {
-            clusters: clusters.clone(),
-            renewing: AbortOnDropHandle::new(renewing),
-        }
+        Self(join_all(beginning).await)
     }
 
     pub async fn end(self) {
-        drop(self.renewing);
-        let lowering = async {
-            let (mut standby, _) = self.clusters.standby().await?;
-            let stream = &self.clusters.stream;
-            Signal::Promoting.lower(&mut standby, stream).await
-        };
-        if tokio::time::timeout(LOWER_WITHIN, Box::pin(lowering)).await != Ok(Ok(())) {
-            tracing::debug!("left the command's signal to expire");
-        }
+        let ending = self.0.into_iter().map(async |(clusters, renewing)| {
+            drop(renewing);
+            let lowering = async {
+                let (mut standby, _) = clusters.standby().await?;
+                Signal::Promoting
+                    .lower(&mut standby, &clusters.stream)
+                    .await
+            };
+            if tokio::time::timeout(LOWER_WITHIN, Box::pin(lowering)).await != Ok(Ok(())) {
+                tracing::debug!("left the command's signal to expire");
+            }
+        });
+        join_all(ending).await;
     }
 }
 

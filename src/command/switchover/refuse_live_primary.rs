@@ -1,7 +1,9 @@
 //! Prevents split brain: `promote` calls this to refuse a failover while there is evidence that the
 //! primary accepts writes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::clusters::Clusters;
 use crate::command::primary_status::PrimaryStatus;

@@ -7,7 +7,9 @@
 //! after the opening   the command lists those made during the promotion
 //! ```
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;

@@ -1,7 +1,7 @@
 //! Records the finished steps of a command with their durations, for progress output and the
 //! report.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 /// Decides whether a step is printed without `--verbose`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

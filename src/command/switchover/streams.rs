@@ -22,7 +22,7 @@ use crate::text::{Escape as _, message};
 const NAMES_MAX: usize = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub(super) enum Wanted {
     /// The stream of `--stream`.
     One,
     /// Every stream from etcd.
@@ -42,7 +42,7 @@ pub struct Streams {
 }
 
 impl Streams {
-    pub async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
+    pub(super) async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
         let (standby, cluster) = base.standby().await?;
         let stored = Box::pin(stored_streams(standby.cluster())).await;
         let (selected, stored) = match stored {

@@ -10,7 +10,9 @@
 //! failed run can therefore clear its alarms safely: a primary that another run has also frozen
 //! stays frozen.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
@@ -56,7 +58,7 @@ enum RemainingFreeze {
 /// [`Fatal`]. After an error before the standby is fenced, the primary is unfrozen. After a later
 /// error, running the same command again resumes the switchover, or [`super::abort_promotion`]
 /// aborts it.
-pub async fn switch(
+pub(super) async fn switch(
     clusters: &Clusters,
     assessment: &Assessment,
     mode: CatchUpMode,

@@ -1,7 +1,9 @@
 //! Waits until a running instance has written everything that it received from a lost primary.
 //! `promote` calls this before it takes over the stream.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::command::primary_status::PrimaryStatus;
 use crate::command::wait_for_stream::checkpoint;

@@ -1,7 +1,9 @@
 //! Decides when an instance may exit after a promotion, given the state of the old primary and its
 //! leases. Pure.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::pipeline::freeze::GuardPolicy;
 

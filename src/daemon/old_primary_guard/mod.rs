@@ -17,10 +17,10 @@ mod renew_leases;
 mod renewal_detection;
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::exit_condition::GuardDuties;
 use super::instance::Instance;

@@ -2,10 +2,11 @@
 //! guard policy allows that. IO.
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Context;
 use super::exit_condition::OldPrimaryFinding;

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::Context;
 use super::exit_condition::OldPrimaryFinding;

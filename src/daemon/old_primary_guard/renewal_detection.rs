@@ -5,7 +5,9 @@
 //! renewed if its earliest possible expiry is later than the latest possible expiry seen before.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::etcd::ids::{LeaseId, Term};
 

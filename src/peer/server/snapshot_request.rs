@@ -144,13 +144,13 @@ async fn wait_for_backoff(
         if shared.acks_for_learner() {
             return Ok(());
         }
-        let pause = link.pauses().current(Instant::now().into_std());
+        let pause = link.pauses().current(Instant::now());
         let (until, is_cut) = match (muted_since, pause) {
             (Some(since), _) => (since + hold, true),
             (None, None) => return Ok(()),
             (None, Some(pause)) => {
                 let inactive = pause.since + hold;
-                (inactive.min(pause.until).into(), inactive < pause.until)
+                (inactive.min(pause.until), inactive < pause.until)
             }
         };
         let waited = async {
@@ -258,13 +258,13 @@ async fn receive(
         free_bytes_min: config.spool_free_bytes_min,
     };
     let mut writer = SpoolWriter::begin(spool, transfer.name());
-    let mut meter = RateMeter::new(Instant::now().into_std());
+    let mut meter = RateMeter::new(Instant::now());
     let (mut bytes, mut piece_bytes) = (0, block.len());
     let (mut period_start, mut bytes_before) = (Instant::now(), 0);
     loop {
         shared.stats.bytes(Channel::Snapshot).add(piece_bytes);
         bytes += piece_bytes as u64;
-        let rate = meter.note(Instant::now().into_std(), piece_bytes as u64);
+        let rate = meter.note(Instant::now(), piece_bytes as u64);
         transfer.advance(bytes, rate);
         if bytes > limit_bytes {
             return Err(TransferError::TooLarge { limit_bytes });

@@ -1,7 +1,9 @@
 //! The phases, cancellation reasons and rate of a snapshot transfer, as shown by status. Pure; the
 //! time is an argument. Pure.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::progress::{Cancelled, SnapshotOffer};
 use super::spool::SpoolFile;
 use super::transfer::Transfer;
@@ -43,7 +45,7 @@ impl ReceivedSnapshot {
     }
 
     #[must_use]
-    pub fn began(&self) -> std::time::Instant {
+    pub fn began(&self) -> Instant {
         self.transfer.progress().began
     }
 

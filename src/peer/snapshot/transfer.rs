@@ -7,9 +7,9 @@
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::progress::{Cancelled, SnapshotOffer, TransferPhase, TransferProgress};
 use super::spool::SpoolName;

@@ -1,7 +1,9 @@
 //! `Aligner` tracks the standby's revision against the primary's, decides when a backlog is merged,
 //! and writes the padding that a merge leaves owed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::merge_policy::{BacklogSample, Decision, MergePolicy, ReplayLimit};
 use super::padding::Padding;
@@ -222,22 +224,14 @@ impl Aligner {
     }
 
     /// Records the rate of exact replay, from `entries` that were written since `started`.
-    pub(in crate::replica) fn note_exact_write(
-        &mut self,
-        entries: usize,
-        started: tokio::time::Instant,
-    ) {
-        let (now, took) = (tokio::time::Instant::now().into_std(), started.elapsed());
+    pub(in crate::replica) fn note_exact_write(&mut self, entries: usize, started: Instant) {
+        let (now, took) = (Instant::now(), started.elapsed());
         self.merge_policy.note_exact(now, entries, took);
     }
 
     /// Like [`Self::note_exact_write`], for merged revisions.
-    pub(in crate::replica) fn note_merged_write(
-        &mut self,
-        entries: usize,
-        started: tokio::time::Instant,
-    ) {
-        let (now, took) = (tokio::time::Instant::now().into_std(), started.elapsed());
+    pub(in crate::replica) fn note_merged_write(&mut self, entries: usize, started: Instant) {
+        let (now, took) = (Instant::now(), started.elapsed());
         self.merge_policy.note_merged(now, entries, took);
     }
 

@@ -6,7 +6,9 @@
 //! Shortly after a merge the threshold is lower, because a promotion also compacts the exact
 //! revisions between two merges, so they do not justify their lag.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::replay_rate::ReplayRate;
 

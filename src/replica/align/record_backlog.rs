@@ -28,7 +28,7 @@ impl<S: Standby + Leases> Replica<S> {
     pub(in crate::replica) async fn decide_merge(&mut self, received: usize) -> Decision {
         let recorded = usize::try_from(self.checkpoint.backlog).unwrap_or(usize::MAX);
         let backlog = BacklogSample {
-            now: Instant::now().into_std(),
+            now: Instant::now(),
             received,
             known: received.max(recorded),
             is_owing: self.aligner.needs_padding(&self.checkpoint),

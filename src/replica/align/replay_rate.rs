@@ -2,7 +2,9 @@
 //! writes. Pure.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// An estimate needs this many writes, or [`SAMPLES_MIN`] that together took [`SPAN_ENOUGH`].
 const SAMPLES_ENOUGH: usize = 32;

@@ -1,9 +1,10 @@
 //! `Auditor` schedules the passes of the audit, compares their pages with the ledger, and counts
 //! the results.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::Checkpoint;

@@ -10,9 +10,8 @@
 
 mod auditor;
 
-use std::time::Instant;
-
 use bytes::Bytes;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::key_diff::Difference;

@@ -1,8 +1,9 @@
 //! Loads a stream's ledger from the standby, or creates a new one if there is none or it is
 //! damaged.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::error::Claim;

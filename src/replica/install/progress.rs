@@ -1,6 +1,8 @@
 //! The progress of a snapshot installation, for the status page. Pure; the time is an argument.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::diff::InstallCounts;
 use crate::etcd::ids::RaftIndex;

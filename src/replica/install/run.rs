@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::diff::InstallCounts;
 use super::error::InstallError;
@@ -218,7 +219,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Writes the collected revisions, and stops the replay if the rest would take too long.
     async fn replay_chain(&mut self, pending: &mut Pending) -> Result<(), InstallError> {
-        let (count, started) = (pending.chain.batches.len(), tokio::time::Instant::now());
+        let (count, started) = (pending.chain.batches.len(), Instant::now());
         if count == 0 {
             return Ok(());
         }

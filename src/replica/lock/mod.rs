@@ -16,9 +16,9 @@
 mod port_probe;
 mod state;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::{sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::inspect::{ContactError, StandbyRetry, contact_error, read_active_checkpoint};
@@ -158,7 +158,7 @@ impl<S: Standby + Leases> Lock<S> {
     /// Cancel safe.
     pub async fn keep_alive(&mut self) -> Lost {
         loop {
-            sleep_until(self.held.renew_at().into()).await;
+            sleep_until(self.held.renew_at()).await;
             if let Err(lost) = self.renew().await {
                 return lost;
             }
@@ -173,7 +173,7 @@ impl<S: Standby + Leases> Lock<S> {
             self.held.check(sent)?;
             let lease = [self.lease];
             let renewing = self.standby.renew(&lease);
-            match timeout_at(self.held.response_deadline(sent).into(), renewing).await {
+            match timeout_at(self.held.response_deadline(sent), renewing).await {
                 Ok(Ok(ttls)) => {
                     let ttl = ttls.first().copied().flatten();
                     let ttl = ttl.map(|ttl| Duration::from_secs(ttl.unsigned_abs()));
@@ -228,7 +228,7 @@ impl Lock<EtcdStandby> {
                 },
             }
         };
-        let taken = timeout_at((sent + ttl).into(), Box::pin(taking)).await;
+        let taken = timeout_at(sent + ttl, Box::pin(taking)).await;
         match taken.unwrap_or_else(|late| Err(Failure::Unknown(late.to_string()))) {
             Ok(true) => {
                 self.held = HeldLock::new(sent, ttl);

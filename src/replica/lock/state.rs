@@ -1,6 +1,8 @@
 //! The rules for when the lock counts as held, and when a waiting instance may take it. Pure.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 

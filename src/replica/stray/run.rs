@@ -1,9 +1,8 @@
 //! Runs the steps that `StrayRepair` schedules between the batches of a running stream, and commits
 //! their repairs.
 
-use std::time::Instant;
-
 use bytes::Bytes;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::history::History;

@@ -1,10 +1,11 @@
 //! `StrayRepair` schedules the saving and repair of the monitor's findings, and defers compactions
 //! that would destroy the history needed for it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::history::History;
 use super::monitor::{Finding, Monitor};
@@ -137,7 +138,7 @@ impl StrayRepair {
             monitor.findings.recv().await
         };
         let sleeping = async {
-            tokio::time::sleep_until(due?.into()).await;
+            tokio::time::sleep_until(due?).await;
             Some(())
         };
         tokio::select! {

@@ -19,9 +19,9 @@ mod plan;
 mod report;
 
 use std::path::PathBuf;
-use std::time::Instant;
 
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};

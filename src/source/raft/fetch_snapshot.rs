@@ -15,11 +15,12 @@
 use std::fs::File;
 use std::io::{self, Seek as _};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
 use tempfile::NamedTempFile;
+use tokio::time::Instant;
 
 use crate::client::{Cluster, Role};
 use crate::config::ClusterConfig;

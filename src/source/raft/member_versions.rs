@@ -2,12 +2,12 @@
 //! them to the pipeline, which applies each entry under the rules of those versions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use itertools::Itertools as _;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};

@@ -3,7 +3,9 @@
 //! IO.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::discover_urls;
 use super::shared_state::ActiveLearner;

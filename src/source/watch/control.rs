@@ -2,7 +2,9 @@
 //! commands put into the primary's raft log. IO.
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::session::WatchSession;
 use crate::ledger::checkpoint::{RecordedSource, SourceTraits};

@@ -5,7 +5,9 @@
 //! They are not lost with the process: the next watch starts at the checkpoint.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::Progress;
 use crate::etcd::ids::Revision;

@@ -2,11 +2,11 @@
 //! the mirror's keys. Runs alongside the watch. IO.
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::GetOptions;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     Follower, Interruption, Mirror, NOT_ROOT, Poll, Progress, UserPoller, WatchedPrimary, leases,
@@ -91,7 +91,7 @@ impl Follower<'_> {
                 }
                 sleep(AUDIT_PAUSE).await;
             }
-            tokio::time::sleep_until(next.into()).await;
+            tokio::time::sleep_until(next).await;
         }
     }
 

@@ -3,11 +3,12 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, ResponseHeader};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::{Interruption, Progress};
 use crate::client::{Cluster, Failure, Role, Watch, parse_alarm};

@@ -2,7 +2,8 @@
 //! revision, the buffered revisions, poll results and counters. Times are arguments. Pure.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::text::Message;

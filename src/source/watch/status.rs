@@ -1,7 +1,9 @@
 //! Publishes the watch source's progress, lag and warnings for the status page.
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::session::WatchSession;
 use crate::etcd::ids::Revision;

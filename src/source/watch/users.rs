@@ -5,7 +5,9 @@
 //! unavailable, and the interval between snapshots grows with their size.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::WatchedPrimary;
 use super::full_copy::save;

@@ -5,9 +5,10 @@
 //! path is reported only if it still differs on every reread within a few seconds.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::read_queue::ReadQueue;
 use crate::client::{Cluster, Failure};

@@ -1,6 +1,6 @@
 //! The status that the ZooKeeper source publishes for the status page. Pure.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use crate::etcd::plural::pluralize;
 use crate::ledger::checkpoint::zookeeper::Census;

@@ -9,13 +9,14 @@
 //! # Source
 //! etcd `server/lease/leasehttp/http.go`; `server/etcdserver/api/rafthttp/http.go`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use hyper::{Method, StatusCode};
+use tokio::time::Instant;
 
 use super::validation::Limits;
 use crate::client::{Cluster, Failure};

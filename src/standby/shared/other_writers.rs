@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{WatchFilterType, WatchOptions, WatchStream};
 use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Copies, Detail, Owner, Ownership};
 use crate::client::{Cluster, Failure};

@@ -134,7 +134,7 @@ impl Simulation {
             while self.calm_ticks == 0 || !self.voters.is_settled() {
                 sleep(TICK).await;
                 self.drive_primary();
-                let now = Instant::now().into_std();
+                let now = Instant::now();
                 learner.handle_durable(now, *written.borrow())?;
                 for message in self.voters.tick() {
                     learner.handle_message(now, message)?;

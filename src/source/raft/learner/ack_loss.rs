@@ -10,7 +10,9 @@
 //! # Source
 //! raft v3.7.0 `raft.go` sendHeartbeat.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::etcd::pb::raftpb::Message;
 

@@ -2,7 +2,9 @@
 //! not yet in the standby. Times are arguments. Pure.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::etcd::ids::RaftIndex;
 

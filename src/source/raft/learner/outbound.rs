@@ -6,7 +6,9 @@
 //! Only an open snapshot request makes a leader retain its log; see `OpenSnapshotRequest` for that
 //! limit.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::snapshot_deadline::{self, OpenSnapshotRequest};
 use super::task::{Learner, LearnerState};

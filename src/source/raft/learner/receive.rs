@@ -14,7 +14,8 @@
 //! the rejection is deferred until there is nothing left to acknowledge.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::error::LearnerError;
 use super::node::{RaftNode, SnapshotOutcome};

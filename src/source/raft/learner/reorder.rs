@@ -28,7 +28,9 @@
 //! etcd 3.7.1 `server/etcdserver/raft.go` processMessages.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::etcd::pb::raftpb::{Entry, Message};
 

@@ -20,7 +20,9 @@
 //! etcd 3.7.1 `etcdutl/snapshot/v3_snapshot.go` saveDB,
 //! `server/etcdserver/api/membership/cluster.go` IsIDRemoved; raft v3.7.0 `raft.go` CheckQuorum.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb::Message;

@@ -13,7 +13,9 @@
 //! # Source
 //! raft v3.6.0 `raft.go` sendHeartbeat, reset; `tracker/progress.go` MaybeDecrTo.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::Message;

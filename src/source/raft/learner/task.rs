@@ -2,9 +2,9 @@
 //! to the leader, and delivers committed entries and snapshots to the replica. IO.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::ack_loss::AckLossDetector;
@@ -472,7 +472,7 @@ impl LearnerState {
 
 async fn at(time: Option<Instant>) {
     match time {
-        Some(time) => tokio::time::sleep_until(time.into()).await,
+        Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,
     }
 }
