@@ -39,7 +39,10 @@ async fn an_entry_above_64_mib_reaches_the_standby() -> Result<()> {
     // This client does not have the harness's timeout.
     let mut kv = Client::connect(pair.primary.client_endpoints(), None).await?;
     let value = vec![b'm'; 65 << 20];
-    kv.put("large", value.clone(), None).await?;
+    // On a slow machine, etcd gives up responding after 7 s, and applies the entry nevertheless.
+    if let Err(error) = kv.put("large", value.clone(), None).await {
+        ensure!(error.to_string().contains("request timed out"), error);
+    }
     let reader = Client::connect(pair.standby.client_endpoints(), None).await?;
     let mut reader = reader.kv_client().max_decoding_message_size(usize::MAX);
     eventually("the standby has the value", PATIENCE, async || {
