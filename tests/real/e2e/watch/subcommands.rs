@@ -36,7 +36,10 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         let leases = read_leases(&client).await?;
         let done = report("switch", &standby, &["--yes", &urls]).await?;
         ensure!(done["clients"] == "same", "{done}");
-        assert_eq!(syncer.wait_exit(PATIENCE).await?, Some(18));
+        // Before etcd 3.6, an instance guards a frozen primary until its members stop.
+        if version >= Version::V3_6 {
+            assert_eq!(syncer.wait_exit(PATIENCE).await?, Some(18));
+        }
         let mut new = standby.client().await?;
         let moved = read_leases(&new).await?;
         ensure!(
