@@ -143,6 +143,14 @@ impl Failure {
         self.reason().contains("permission denied")
     }
 
+    /// True if the cluster responded, but does not serve this caller. etcd 3.6.11 rejects a status
+    /// request with "user name not found" if the client certificate names no user.
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        let is_unknown = self.reason().contains("user name not found");
+        self.requires_login() || self.is_permission_denied() || is_unknown
+    }
+
     /// Adds the endpoint to the message, for failures that may be specific to one endpoint.
     #[must_use]
     pub fn with_endpoint(self, endpoint: &str) -> Self {
@@ -253,6 +261,20 @@ fn no_leader(text: String) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_user_is_no_sign_of_an_unreachable_member() {
+        let denied = |code, text| Failure::from_status(code, text).is_access_denied();
+        assert!(denied(
+            Code::FailedPrecondition,
+            "etcdserver: user name not found"
+        ));
+        assert!(denied(
+            Code::PermissionDenied,
+            "etcdserver: permission denied"
+        ));
+        assert!(!denied(Code::Unavailable, "etcdserver: no leader"));
+    }
 
     #[test]
     fn broken_connection_reports_its_root_cause() {

@@ -88,7 +88,7 @@ pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) 
 
 /// The member ids of freezes with both alarms. etcd up to 3.5 accepts writes once either is
 /// cleared.
-fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
+pub(super) fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
     let mut members = half_frozen_by(alarms);
     members.retain(|member| FREEZE.iter().all(|kind| alarms.contains(&(*member, *kind))));
     members

@@ -6,6 +6,7 @@
 pub mod attach;
 pub mod check;
 pub mod freeze_alarms;
+pub(crate) mod old_primary;
 pub mod primary_status;
 pub mod seed;
 pub mod switchover;

@@ -86,6 +86,16 @@ impl PrimaryStatus {
         }
     }
 
+    /// Replaces the responses of the members of `cluster` with an error.
+    pub(crate) fn disregard(&mut self, cluster: ClusterId, why: &str) {
+        for (_, response) in &mut self.members {
+            let status = response.as_ref().ok().and_then(|it| it.status.as_ref());
+            if status.is_some_and(|status| status.cluster == cluster) {
+                *response = Err(why.to_owned());
+            }
+        }
+    }
+
     fn responses(&self) -> impl Iterator<Item = &MemberResponse> {
         let members = self.members.iter();
         members.filter_map(|(_, response)| response.as_ref().ok())
@@ -224,10 +234,7 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
         member.attempt(client.status()).await
     };
     let mut response = request().await;
-    if response
-        .as_ref()
-        .is_err_and(|failure| failure.requires_login() || failure.is_permission_denied())
-    {
+    if response.as_ref().is_err_and(Failure::is_access_denied) {
         // A password login needs a quorum.
         if !member.session().has_user() || member.log_in(&connection).await.is_err() {
             return Ok(None);
@@ -235,7 +242,7 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
         response = request().await;
     }
     let response = match response {
-        Err(failure) if failure.requires_login() || failure.is_permission_denied() => {
+        Err(failure) if failure.is_access_denied() => {
             return Ok(None);
         }
         response => response.map_err(unreachable)?,
@@ -269,7 +276,7 @@ async fn has_quorum(member: &Cluster) -> bool {
     match member.attempt(read).await {
         Ok(_) => true,
         // etcd confirms the quorum before it checks permissions, so an auth error proves a quorum.
-        Err(failure) => failure.requires_login() || failure.is_permission_denied(),
+        Err(failure) => failure.is_access_denied(),
     }
 }
 

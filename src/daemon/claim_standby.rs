@@ -20,7 +20,8 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 const RESUME_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl ActiveInstance {
-    /// If a process without the lock writes during the claim, fences it and tries once more.
+    /// If a process without the lock writes during the claim, as release 61993ad and a replay do,
+    /// fences it and tries once more.
     pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         match Box::pin(self.try_claim(session)).await {
             Err(Stop::Fatal(fatal)) if fatal.exit == Exit::Fenced => {
@@ -29,7 +30,7 @@ impl ActiveInstance {
                     "taking over the stream from an instance that does not hold the lock"
                 );
                 let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
-                let superseding = resync::fence_lockless_writer(&mut standby, stream, &self.holder);
+                let superseding = resync::fence_writer(&mut standby, stream, Some(&self.holder));
                 // If that fails too, the first error is the more informative one.
                 superseding.await.map_err(|_| fatal)?;
                 Box::pin(self.try_claim(session)).await

@@ -27,6 +27,7 @@ pub mod checkpoint;
 mod decode_limits;
 mod envelope;
 mod group;
+mod history_sample;
 mod initial;
 mod key_columns;
 mod load;
@@ -40,6 +41,7 @@ use crate::pipeline::resolve::Change;
 
 pub use envelope::RecordError;
 pub use group::Group;
+pub use history_sample::HistorySample;
 pub use initial::initial_ledger;
 pub use load::{LedgerDamage, Loaded, Loader, deletes_of};
 pub use manifest::{Ledger, LedgerSizes, LedgerWrites};

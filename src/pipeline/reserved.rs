@@ -93,6 +93,12 @@ pub fn verified_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/verified").into()
 }
 
+/// Stores the `HistorySample` of the primary that a promotion replaced. Deleted with the ledger.
+#[must_use]
+pub fn sample_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/ledger/sample").into()
+}
+
 /// The base chunks of all generations.
 #[must_use]
 pub fn ledger_bases(stream: &str) -> KeyRange {

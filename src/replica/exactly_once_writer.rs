@@ -21,15 +21,15 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
 use crate::standby::{
-    Failure, Guard, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction, TxnOutcome,
-    request,
+    Failure, Guard, KeyRevisions, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction,
+    TxnOutcome, request,
 };
 use crate::text::{Escape as _, Message, ToMessage};
 
@@ -319,7 +319,7 @@ impl<S: Standby> StreamWriter<S> {
         &mut self,
         range: &KeyRange,
         limit: usize,
-    ) -> Result<Vec<(Bytes, [Revision; 2])>, WriteError> {
+    ) -> Result<Vec<(Bytes, KeyRevisions)>, WriteError> {
         loop {
             match self.standby.read_revisions(range, limit).await {
                 Ok(found) => return Ok(found),

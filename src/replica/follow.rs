@@ -48,8 +48,9 @@ pub struct Input<T = CommittedEntry> {
 /// How long shutdown waits for the batch in flight.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often an idle replica verifies that no other process has written the checkpoint.
-const FENCE_PERIOD: Duration = Duration::from_secs(3);
+/// How often an idle replica verifies that no other process has written the checkpoint. After a
+/// promotion, the guard must begin before the shortest lease expires.
+const FENCE_PERIOD: Duration = Duration::from_millis(500);
 
 /// How long a deferred entry waits for the next revision without [`Input::hurry`].
 const DEFER_MAX: Duration = Duration::from_secs(1);
@@ -169,9 +170,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 if time.is_none() {
                     self.publish_covered().await;
                 }
-                // Limit the wait: a stream counts as started only once the standby has an entry.
+                // A stream counts as started only once the standby has an entry.
                 let is_first = self.checkpoint.index == RaftIndex(0);
-                if let Some(time) = time.or(is_first.then_some(DEFER_MAX)) {
+                let longest = (is_first || input.hurry.is_none()).then_some(DEFER_MAX);
+                if let Some(time) = time.into_iter().chain(longest).min() {
                     due.flush.get_or_insert_with(|| Instant::now() + time);
                 }
                 self.wait(input, due, stop).await
@@ -468,7 +470,7 @@ async fn shutdown_timeout(stop: &CancellationToken) {
 async fn hurried(hurry: Option<&Notify>) {
     match hurry {
         Some(hurry) => hurry.notified().await,
-        None => tokio::time::sleep(DEFER_MAX).await,
+        None => std::future::pending().await,
     }
 }
 

@@ -31,6 +31,9 @@ pub enum Signal {
     Promoting,
     /// From the single instance that is freezing the old primary.
     Freezing,
+    /// From `promote` or `switch` after the opening. An instance lowers it once it renews the
+    /// leases of clients that stay on the old primary.
+    Guard,
 }
 
 impl Signal {
@@ -45,6 +48,7 @@ impl Signal {
             Self::LeaderContact => format!("{stream}\0leader-contact"),
             Self::Promoting => format!("{stream}\0promoting"),
             Self::Freezing => format!("{stream}\0freezing"),
+            Self::Guard => format!("{stream}\0guard"),
         })
     }
 
@@ -71,7 +75,8 @@ impl Signal {
             | Self::Watching
             | Self::Poll
             | Self::Promoting
-            | Self::Freezing => TTL,
+            | Self::Freezing
+            | Self::Guard => TTL,
         };
         match standby.grant(&[(self.lease(stream), ttl)]).await.pop() {
             Some(Err(Failure::AlreadyDone(_))) => Ok(false),

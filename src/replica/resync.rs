@@ -86,14 +86,14 @@ pub async fn mark_diverged<S: Standby>(
     change(standby, stream, Some(holder), Checkpoint::mark_diverged).await
 }
 
-/// Fences a process that writes the stream without the lock, as release 61993ad and a replay do.
-/// While such a process keeps advancing the checkpoint, there is no time to load the ledger.
-pub async fn fence_lockless_writer<S: Standby>(
+/// Fences the process that writes the stream. While it keeps advancing the checkpoint, there is no
+/// time to load the ledger. `holder` is set if the caller holds the lock.
+pub async fn fence_writer<S: Standby>(
     standby: &mut S,
     stream: &str,
-    holder: &Holder,
+    holder: Option<&Holder>,
 ) -> Result<Checkpoint, ResyncError> {
-    change(standby, stream, Some(holder), |_| {}).await
+    change(standby, stream, holder, |_| {}).await
 }
 
 async fn change<S: Standby>(

@@ -100,6 +100,13 @@ pub struct KeyValue {
     pub created: Revision,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyRevisions {
+    pub created: Revision,
+    pub modified: Revision,
+    pub version: i64,
+}
+
 /// The part of etcd's client API that replication needs. Each call is one attempt with a deadline;
 /// the caller handles failures.
 pub trait Standby: Send {
@@ -148,13 +155,13 @@ pub trait Standby: Send {
         limit: usize,
     ) -> impl Future<Output = Result<Vec<KeyValue>, Failure>> + Send;
 
-    /// Reads up to `limit` keys of a range with their create and mod revisions, in ascending order,
+    /// Reads up to `limit` keys of a range with their revisions and versions, in ascending order,
     /// linearizably.
     fn read_revisions(
         &mut self,
         range: &KeyRange,
         limit: usize,
-    ) -> impl Future<Output = Result<Vec<(Bytes, [Revision; 2])>, Failure>> + Send;
+    ) -> impl Future<Output = Result<Vec<(Bytes, KeyRevisions)>, Failure>> + Send;
 
     /// Reads the cluster id and revision. The read is linearizable, so success also shows that the
     /// cluster has a quorum.

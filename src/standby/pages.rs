@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Failure, KeyValue, Standby};
-use crate::etcd::ids::Revision;
+use super::{Failure, KeyRevisions, KeyValue, Standby};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 
@@ -66,11 +65,11 @@ impl Pages {
     }
 }
 
-/// Calls `each` with the create and mod revision of every key in `ranges`, in order.
+/// Calls `each` with the revisions of every key in `ranges`, in order.
 pub async fn read_all_revisions<S: Standby>(
     standby: &mut S,
     ranges: &[KeyRange],
-    mut each: impl FnMut(Bytes, [Revision; 2]),
+    mut each: impl FnMut(Bytes, KeyRevisions),
 ) -> Result<(), Failure> {
     for range in ranges {
         let mut pager = Pager::new(range.clone(), REVISIONS);

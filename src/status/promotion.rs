@@ -111,12 +111,15 @@ impl PromotionPage {
             ));
         }
         warnings.extend(self.leases.iter().map(|lease| {
-            let keys = match (lease.has_expired, lease.keys.is_empty()) {
-                (true, _) => "EXPIRED in the new primary, so its locks can have two owners",
-                (false, true) => "no keys",
-                (false, false) => &lease.keys.join(", "),
+            let keys = match lease.keys.is_empty() {
+                true => "no keys".to_owned(),
+                false => lease.keys.join(", "),
             };
-            format!("lease {}: {keys}", lease.id)
+            let state = match lease.has_expired {
+                true => "EXPIRED in the new primary, so its locks can have two owners: ",
+                false => "",
+            };
+            format!("lease {}: {state}{keys}", lease.id)
         }));
         let errors = [&self.error, &self.lease_error].into_iter().flatten();
         warnings.extend(errors.map(|why| format!("the guard is interrupted: {why}")));

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{LeaseId, MemberId, Revision};
+use etcd_syncer::etcd::ids::{LeaseId, MemberId};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
 use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::ledger::LedgerSizes;
@@ -18,8 +18,8 @@ use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::{DigestKey, Password, Permission, Position, PrimaryState};
 use etcd_syncer::replica::RevisionMode;
 use etcd_syncer::standby::{
-    Auth, ClusterHeader, Failure, GrantedLease, KeyValue, Leases, Standby, StoredValue,
-    Transaction, TxnOutcome,
+    Auth, ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby,
+    StoredValue, Transaction, TxnOutcome,
 };
 
 use crate::fast::auth_model::StoredPassword;
@@ -113,7 +113,7 @@ impl Standby for Both {
         &mut self,
         range: &KeyRange,
         limit: usize,
-    ) -> Result<Vec<(Bytes, [Revision; 2])>, Failure> {
+    ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         self.keys.read_revisions(range, limit).await
     }
 

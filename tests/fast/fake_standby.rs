@@ -15,7 +15,8 @@ use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::standby::{
-    ClusterHeader, Failure, Guard, KeyValue, Standby, StoredValue, Transaction, TxnOutcome,
+    ClusterHeader, Failure, Guard, KeyRevisions, KeyValue, Standby, StoredValue, Transaction,
+    TxnOutcome,
 };
 
 /// A fault injected at one call. On a read, each has the closest effect that makes sense.
@@ -578,11 +579,19 @@ impl Standby for FakeStandby {
         &mut self,
         range: &KeyRange,
         limit: usize,
-    ) -> Result<Vec<(Bytes, [Revision; 2])>, Failure> {
+    ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         self.ask(None, |state| {
             let keys = state.keys.range::<[u8], _>(range.bounds());
-            let found =
-                keys.map(|(key, kept)| (key.clone(), [kept.created, kept.modified].map(Revision)));
+            let found = keys.map(|(key, kept)| {
+                (
+                    key.clone(),
+                    KeyRevisions {
+                        created: Revision(kept.created),
+                        modified: Revision(kept.modified),
+                        version: kept.version,
+                    },
+                )
+            });
             found.take(limit).collect()
         })
         .await

@@ -276,8 +276,8 @@ fn files_are_short() {
     );
 }
 
-/// The first line and the length of each function. rustfmt puts the closing brace at the indentation
-/// of the signature.
+/// The first line and the length of each function. rustfmt puts the closing brace at the
+/// indentation of the signature.
 fn functions(lines: &[(usize, &str)]) -> Vec<(usize, usize)> {
     let mut found = Vec::new();
     for (at, (first, line)) in lines.iter().enumerate() {

@@ -2,9 +2,9 @@
 //! latency. Two baselines run concurrently under the same load: no learner, and a real etcd
 //! learner.
 //!
-//! Any member costs the leader 5 to 7 MB for queues and buffers. etcd-syncer must not cost more than
-//! a real learner, and its cost must not grow. The test measures the live heap, because Go's garbage
-//! collector lets the heap grow to twice that size.
+//! Any member costs the leader 5 to 7 MB for queues and buffers. etcd-syncer must not cost more
+//! than a real learner, and its cost must not grow. The test measures the live heap, because Go's
+//! garbage collector lets the heap grow to twice that size.
 
 use std::time::{Duration, Instant};
 

@@ -15,7 +15,7 @@ use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Escape as _, message, printable};
 
-/// The number of keys shown for each kind of change. `--json` lists all.
+/// The number of keys shown for each kind of change, except in a dry run. `--json` lists all.
 const SHOWN: usize = 10;
 
 pub(super) fn main(args: &Common, directory: PathBuf) -> Result<Exit, Fatal> {
@@ -46,8 +46,12 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
         let inspecting = Box::pin(options.inspect(args.dry_run, &mut steps));
         runtime.block_on(log_if_slow("comparing both clusters", inspecting))?
     };
-    describe(&found, &mut io::stderr()).map_err(output::output_error)?;
+    let shown = if args.dry_run { usize::MAX } else { SHOWN };
+    describe(&found, shown, &mut io::stderr()).map_err(output::output_error)?;
     if args.dry_run {
+        if args.json {
+            output::print_json(&serde_json::json!({ "lost_writes": found.lost_writes }))?;
+        }
         writeln!(io::stderr(), "Dry run: nothing was changed.").map_err(output::output_error)?;
         return Ok(Exit::Ok);
     }
@@ -64,7 +68,7 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
+fn describe(found: &OldPrimary, shown: usize, out: &mut impl Write) -> io::Result<()> {
     let (old, new) = (found.old, found.new);
     let (old_revision, new_revision) = (found.old_revision, found.new_revision);
     row(
@@ -102,8 +106,8 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
         (users, "user or role change"),
     ] {
         if !names.is_empty() {
-            let some: Vec<&str> = names.iter().take(SHOWN).map(String::as_str).collect();
-            let more = if names.len() > SHOWN { ", .." } else { "" };
+            let some: Vec<&str> = names.iter().take(shown).map(String::as_str).collect();
+            let more = if names.len() > shown { ", .." } else { "" };
             let (count, some) = (pluralize(names.len(), what), printable(&some.join(", ")));
             row(out, "", format!("{count}: {some}{more}"))?;
         }
@@ -178,7 +182,10 @@ mod tests {
             expired: 2,
             users: strings(&["alice"]),
         };
+        let found = OldPrimary::example(lost.clone(), None);
+        let dry_run = printed(|out| describe(&found, usize::MAX, out));
         let mut cases = Cases::default();
+        cases.add("a dry run lists every key", &dry_run);
         for (heading, lost, saved) in [
             ("no unreplicated writes", LostWrites::default(), None),
             (
@@ -188,7 +195,7 @@ mod tests {
             ),
         ] {
             let found = OldPrimary::example(lost, saved);
-            cases.add(heading, &printed(|out| describe(&found, out)));
+            cases.add(heading, &printed(|out| describe(&found, SHOWN, out)));
         }
         cases.assert("failback_summary");
     }

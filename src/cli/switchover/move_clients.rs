@@ -1,5 +1,5 @@
-//! The dialogue of a failover or a switchover: the summary, the prompt, the progress and the result,
-//! for one stream or for all.
+//! The dialogue of a failover or a switchover: the summary, the prompt, the progress and the
+//! result, for one stream or for all.
 
 use std::cell::RefCell;
 use std::io::{self, Write};

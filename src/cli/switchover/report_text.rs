@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use crate::command::switchover::{ClientImpact, PromotionReport, list_of_streams};
+use crate::command::switchover::{ClientImpact, DataLoss, PromotionReport, list_of_streams};
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::plural::pluralize;
 use crate::text::{
@@ -106,12 +106,25 @@ fn contents(report: &PromotionReport) -> String {
 }
 
 fn print_loss(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
-    let loss = match report.missing_at_least {
-        _ if report.is_planned && report.leases.missing > 0 => "only expired keys.".to_owned(),
-        _ if report.is_planned => "none.".to_owned(),
-        Some(0) => "none that a surviving member knows of.".to_owned(),
-        Some(missing) => format!("unknown, at least {}.", pluralize(missing, "entry")),
-        None => "unknown. The primary may have had writes that were never replicated.".to_owned(),
+    let loss = match report.data_loss() {
+        DataLoss::None => "none.".to_owned(),
+        DataLoss::OnlyAsWarned => "only the keys in the warnings below.".to_owned(),
+        DataLoss::KeysNotChecked => {
+            "every write was replicated. An earlier command opened the standby, so expired and \
+             shadowed keys were not checked."
+                .to_owned()
+        }
+        DataLoss::NoneThatASurvivorKnows if report.lost_keys.is_empty() => {
+            "none that a surviving member knows of.".to_owned()
+        }
+        DataLoss::NoneThatASurvivorKnows => {
+            "the keys in the warnings below, and no others that a surviving member knows of."
+                .to_owned()
+        }
+        DataLoss::AtLeast(missing) => format!("unknown, at least {}.", pluralize(missing, "entry")),
+        DataLoss::Unknown => {
+            "unknown. The primary may have had writes that were never replicated.".to_owned()
+        }
     };
     write!(out, "Data loss: {loss}")?;
     if let Some(seconds) = report.seconds_without_writes {
@@ -134,6 +147,7 @@ fn print_warnings(
             "this cluster is missing {keys} whose lease expired"
         ))?;
     }
+    report.lost_keys.iter().try_for_each(|keys| warn(keys))?;
     if let Some(user) = &report.elevated_user {
         warn(&user.warning())?;
     }

@@ -11,6 +11,7 @@ use crate::command::switchover::{
 };
 use crate::etcd::command_hints::Connections;
 use crate::etcd::plural::pluralize;
+use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::replica::unix_now;
 use crate::text::{Escape as _, printable, with_hint_lines};
 
@@ -121,7 +122,15 @@ impl Summary<'_> {
             ..
         } = self.assessment;
         if checkpoint.frozen.is_some() || (self.is_switchover && promotion.is_none()) {
-            return "none".to_owned();
+            let is_granted = |it: &Promotion| it.step > PromotionStep::Fenced;
+            return match promotion {
+                _ if self.forecast.caveats.iter().any(|it| it.is_loss) => {
+                    "the keys in the warnings below"
+                }
+                Some((it, _)) if is_granted(it) => "only keys whose leases have expired since",
+                Some(_) | None => "none",
+            }
+            .to_owned();
         }
         if promotion.is_some() {
             return match self.assessment.backlog() {
@@ -132,6 +141,7 @@ impl Summary<'_> {
         let mut members = primary.members.iter();
         let refuses_login = |member: &MemberResponse| member.status.is_none();
         match self.assessment.missing() {
+            Some(0) if primary.accepts_writes() => "every later write to the primary".to_owned(),
             Some(0) if !checkpoint.source.traits().has_raft_index => {
                 "no revision that a surviving member knows of".to_owned()
             }

@@ -223,7 +223,7 @@ fn summary_of_a_switchover() {
         });
         it.locked_out.insert("alice".to_owned());
         let (subject, text) = ("keys", "a caveat; hint: its remedy".to_owned());
-        it.caveats.push(Caveat { subject, text });
+        it.caveats.push(Caveat::new(subject, text));
     });
     let heading = "--on-open with a control character, a caveat, a password is not replicated";
     cases.add(heading, &warned.text());

@@ -1,16 +1,22 @@
 //! Implements `promote --abort` and `switch --abort`: restores the standby's checkpoint and
 //! unfreezes the primary. This is possible only until the standby accepts writes.
 
+use std::time::Duration;
+
 use super::clusters::{Clusters, disarm_hint};
+use super::deadline::limit;
 use super::step_timings::{FinishedStep, Steps};
+use super::take_over;
 use super::thaw_lock::acquire_thaw_lock;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze;
-use crate::replica::Promoting;
-use crate::standby::{EtcdStandby, Guard};
-use crate::text::{ToMessage as _, message};
+use crate::standby::Guard;
+use crate::text::{Command, ToMessage as _, message};
+
+/// Detaching the keys takes as long as attaching them.
+const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
 
 /// Aborts a switchover or a failover, unless the standby is already open for clients.
 ///
@@ -47,6 +53,17 @@ pub(super) async fn abort_promotion(
     }
 }
 
+/// Extends an error from the primary.
+fn still_frozen(error: Fatal) -> Fatal {
+    let message = message![
+        "the standby is not promoted, but THE PRIMARY MAY STILL BE FROZEN: ",
+        error,
+        "; hint: run this command again; hint: if the primary is lost, fail over with ",
+        Command::syncer("promote")
+    ];
+    Fatal::new(error.exit, message)
+}
+
 /// Like `undo_in_standby`, for all streams of the command. Changes none if one is already open.
 async fn undo_all(
     clusters: &Clusters,
@@ -77,7 +94,7 @@ async fn undo_in_standby(
         (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
         (StreamRecord::Promoted(record), guard) => {
             let was_frozen = record.checkpoint.frozen.is_some();
-            Box::pin(roll_back(clusters, standby, (record, guard), steps)).await?;
+            Box::pin(restore_checkpoint(clusters, (record, guard), steps)).await?;
             was_frozen
         }
         (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
@@ -108,7 +125,8 @@ async fn thaw_unless_fenced(
 async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let expected = clusters.checkpoint(&mut standby).await?.0.primary;
-    let status = clusters.connect_primary().await?.status().await?;
+    let status = async { clusters.connect_primary().await?.status().await };
+    let status = status.await.map_err(still_frozen)?;
     let found = ClusterId(status.header().map_or(0, |header| header.cluster_id()));
     if found == expected {
         return Ok(());
@@ -120,14 +138,18 @@ async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
     Err(Fatal::new(Exit::ClusterMismatch, message))
 }
 
-async fn roll_back(
+/// Undoes a promotion that has not opened the standby, so that replication can resume.
+pub(super) async fn restore_checkpoint(
     clusters: &Clusters,
-    standby: EtcdStandby,
     record: (Promotion, Guard),
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let promoting = Box::pin(Promoting::resume(standby, &clusters.stream, record)).await?;
-    let needs_snapshot = promoting.abort(clusters.user()).await?;
+    let restoring = Box::pin(async {
+        let promoting = take_over::resume(clusters, record).await?;
+        promoting.abort(clusters.user()).await
+    });
+    let doing = "restoring the checkpoint";
+    let needs_snapshot = limit(restoring, doing, RESTORE_DEADLINE, Some(clusters)).await?;
     steps.progress(
         "checkpoint-restored",
         "restored the checkpoint: replication resumes if etcd-syncer is running",
@@ -145,11 +167,14 @@ async fn roll_back(
 /// Clears the alarms of all switchovers to this standby, including freezes of which only one of the
 /// two alarms remains.
 async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) -> Result<(), Fatal> {
-    let primary = clusters.connect_primary().await?;
-    let members = primary.half_frozen_by().await?.into_iter();
     let is_ours = |member: &MemberId| freeze::is_for(*member, standby, clusters.freeze_owner());
-    let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
-    primary.thaw(&ours).await?;
+    let thawing = async {
+        let primary = clusters.connect_primary().await?;
+        let members = primary.half_frozen_by().await?.into_iter();
+        let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
+        primary.thaw(&ours).await.map(|()| (ours, others))
+    };
+    let (ours, others) = thawing.await.map_err(still_frozen)?;
     if !others.is_empty() {
         return Err(Clusters::frozen_for_another());
     }

@@ -5,7 +5,7 @@ use etcd_client::AlarmType;
 
 use super::clusters::{Clusters, replay_unfinished};
 use crate::command::primary_status::PrimaryStatus;
-use crate::etcd::ids::ClusterId;
+use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::standby::{Guard, Leases};
@@ -80,21 +80,20 @@ pub(super) const HALF_INSTALLED_WARNING: &str =
 /// Fails if the standby is out of space. Nothing can be written then, and a running instance may
 /// still have buffered entries that did not fit.
 pub(super) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
-    let alarms = standby.alarms().await?;
-    let Some((member, _)) = alarms
-        .iter()
-        .find(|(_, alarm)| *alarm == AlarmType::Nospace)
-    else {
-        return Ok(());
-    };
+    let wait = "; hint: if etcd-syncer is running, wait until it has written its buffered entries \
+                (`etcd-syncer status`), then run this command again";
+    let error = out_of_space(&standby.alarms().await?);
+    error.map_or(Ok(()), |error| Err(error.followed_by(wait.to_owned())))
+}
+
+pub(super) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
+    let (member, _) = alarms.iter().find(|it| it.1 == AlarmType::Nospace)?;
     let message = message![
         "member {member} of the standby is out of space; hint: compact and defragment it or raise \
          --quota-backend-bytes, then clear the alarm with ",
-        Command::etcdctl(Side::Standby, "alarm disarm"),
-        "; hint: if etcd-syncer is running, wait until it has written its buffered entries \
-         (`etcd-syncer status`), then run this command again"
+        Command::etcdctl(Side::Standby, "alarm disarm")
     ];
-    Err(Fatal::new(Exit::StandbyRefuses, message))
+    Some(Fatal::new(Exit::StandbyRefuses, message))
 }
 
 pub(super) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {

@@ -19,9 +19,30 @@ const RESTORED: &str = "the primary has a different history, as after a restore:
 
 #[derive(Debug, serde::Serialize)]
 pub struct Caveat {
-    /// `primary`, `keys` or `users`.
+    /// `primary`, `keys`, `scope`, `streams` or `users`.
     pub subject: &'static str,
     pub text: String,
+    /// True if keys of the primary will not be in the promoted standby.
+    pub is_loss: bool,
+}
+
+impl Caveat {
+    #[must_use]
+    pub fn new(subject: &'static str, text: String) -> Self {
+        Self {
+            subject,
+            text,
+            is_loss: false,
+        }
+    }
+
+    #[must_use]
+    pub fn loss(subject: &'static str, text: String) -> Self {
+        Self {
+            is_loss: true,
+            ..Self::new(subject, text)
+        }
+    }
 }
 
 /// `is_planned` is true for a switchover, which reads the users of a watched primary itself.
@@ -31,8 +52,15 @@ pub(super) async fn caveats(
     is_planned: bool,
 ) -> Result<Vec<Caveat>, Fatal> {
     let scope = assessment.checkpoint.checked_scope()?;
+    let mut lost = Vec::new();
+    let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
+    if scope.is_shared() && !is_open {
+        let (standby, _) = clusters.standby().await?;
+        let keys = Box::pin(shadowed(&standby, &clusters.stream, &scope)).await?;
+        lost.extend(keys.map(|text| Caveat::loss("keys", text)));
+    }
     if assessment.promotion.is_some() {
-        return Ok(Vec::new());
+        return Ok(lost);
     }
     let mut statuses = assessment.primary.statuses();
     let is_restored = statuses.any(|status| status.is_of_other_history(&assessment.checkpoint));
@@ -48,10 +76,6 @@ pub(super) async fn caveats(
     if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
         let (mut standby, _) = clusters.standby().await?;
         let users = if scope.is_shared() {
-            caveats.push((
-                "keys",
-                Box::pin(shadowed(&standby, &clusters.stream, &scope)).await?,
-            ));
             Some(shared_users_caveat(standby.is_auth_enabled().await?))
         } else if is_planned {
             Box::pin(removed_users_caveat(clusters, &mut standby)).await?
@@ -61,8 +85,8 @@ pub(super) async fn caveats(
         caveats.push(("users", users));
     }
     let caveats = caveats.into_iter();
-    let caveats = caveats.filter_map(|(subject, text)| text.map(|text| Caveat { subject, text }));
-    Ok(caveats.collect())
+    let caveats = caveats.filter_map(|(subject, text)| Some(Caveat::new(subject, text?)));
+    Ok(lost.into_iter().chain(caveats).collect())
 }
 
 /// Warns about keys of a shared scope that another client wrote in the standby. A promotion keeps

@@ -31,9 +31,9 @@ const WATCHES: &str = "watches are cancelled with \"required revision has been c
 const MERGED: &str = "some revisions were merged and are compacted: a watch or read from an older \
                       revision, possibly every watch, fails with \"required revision has been \
                       compacted\", and the application must re-list";
-const REWRITTEN: &str = "keys last written in a merged revision get a new mod revision, and \
-                         possibly a new create revision and version: a comparison with the old \
-                         values fails once";
+const REWRITTEN: &str = "keys that were written in a merged revision can have another mod \
+                         revision, create revision or version: a comparison with the old values \
+                         fails once";
 const SOME_LOCKS: &str = "some locks and elections of etcd's concurrency package may be lost: \
                           restart the clients that hold them";
 const TWO_OWNERS: &str = "leases, locks and elections are kept, but a lock that changed owner \

@@ -1,8 +1,9 @@
 //! `Clusters`, the input of `promote`, `switch` and `drill`: the primary, the standby and the
 //! options, with helpers to log in, read the stream's record and take over the stream.
 
-use super::group::{Group, Stage};
-use crate::client::{Cluster, Role, log_if_slow};
+use super::group::Group;
+use crate::client::{Cluster, Role};
+use crate::command::freeze_alarms::frozen_by;
 use crate::command::primary_status::sort_endpoints;
 use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
@@ -15,6 +16,7 @@ use crate::pipeline::resolve::Rules;
 use crate::replica::{self, Claimable, ReplicaStatus, promoted_user, unreadable_checkpoint_hint};
 use crate::standby::{EtcdStandby, Failure, Guard};
 use crate::text::{Command, Message, Side, message};
+use etcd_client::AlarmType;
 use futures_util::future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -78,6 +80,13 @@ pub struct RecoveryOptions {
     pub data_dirs: Vec<PathBuf>,
     /// Promote without the entries that only the reachable members of the primary have.
     pub accepts_loss: bool,
+}
+
+pub(super) struct EarlierFreezes {
+    /// The member ids that have both alarms.
+    pub(super) whole: Vec<MemberId>,
+    /// Also true if a command was interrupted between its two alarms. Clients may be waiting then.
+    pub(super) has_any: bool,
 }
 
 /// No stream has this name.
@@ -199,12 +208,6 @@ impl Clusters {
         primary.connect(Role::PRIMARY).await
     }
 
-    /// Waits until all streams of the command have reached this stage.
-    pub(super) async fn reach(&self, stage: Stage) -> Result<(), Fatal> {
-        let reaching = self.group.reach(&self.stream, stage);
-        log_if_slow("waiting for the other streams", reaching).await
-    }
-
     /// The name under which the primary is frozen and unfrozen. A freeze for all streams belongs to
     /// none of them, so that a command for one stream cannot end it.
     pub(super) fn freeze_owner(&self) -> &str {
@@ -247,7 +250,7 @@ impl Clusters {
         Ok(records)
     }
 
-    /// The member ids of the alarms that freeze the primary for this standby.
+    /// The freezes of the primary for this standby.
     ///
     /// # Errors
     /// If the primary is frozen for another standby.
@@ -255,13 +258,19 @@ impl Clusters {
         &self,
         primary: &Cluster,
         standby: ClusterId,
-    ) -> Result<Vec<MemberId>, Fatal> {
-        let members = primary.frozen_by().await?;
+    ) -> Result<EarlierFreezes, Fatal> {
+        let alarms = primary.alarms().await?;
         let is_ours = |member: &MemberId| self.owns_freeze(*member, standby);
-        match members.iter().all(is_ours) {
-            true => Ok(members),
-            false => Err(Self::frozen_for_another()),
+        let whole = frozen_by(&alarms);
+        if !whole.iter().all(is_ours) {
+            return Err(Self::frozen_for_another());
         }
+        let is_first_of_ours = |(member, kind): &_| is_ours(member) && *kind == AlarmType::Nospace;
+        let is_begun = !alarms.is_empty() && alarms.iter().all(is_first_of_ours);
+        Ok(EarlierFreezes {
+            has_any: is_begun || !whole.is_empty(),
+            whole,
+        })
     }
 
     /// The error for a primary that is frozen for another standby. Continuing could let clients

@@ -17,9 +17,11 @@ use tokio::time::Instant;
 
 use super::clusters::Clusters;
 use super::preflight::assess;
-use super::promote::promote;
+use super::prepare_switch::CatchUpMode;
 use super::report::PromotionReport;
-use super::step_timings::{FinishedStep, StepKind};
+use super::run_move::run_move;
+use super::step::MoveKind;
+use super::step_timings::{FinishedStep, StepKind, Steps};
 use crate::client::Role;
 use crate::config::ClusterConfig;
 use crate::exit::{Exit, Fatal};
@@ -92,9 +94,14 @@ pub async fn drill(
         seconds: began.elapsed().as_secs_f64(),
         kind: StepKind::Progress,
     });
-    Box::pin(promote(&rehearsal, &assessment, |step| {
-        show(&of_copy(step))
-    }))
+    let mut show = |step: &FinishedStep| show(&of_copy(step));
+    let how = (MoveKind::Failover, CatchUpMode::Exact);
+    Box::pin(run_move(
+        &rehearsal,
+        &assessment,
+        how,
+        Steps::new(&mut show),
+    ))
     .await
 }
 

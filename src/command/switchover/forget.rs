@@ -68,7 +68,8 @@ pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
         return Ok(());
     }
     // Resuming a finished promotion only reads.
-    let promoted = Box::pin(Promoting::resume(standby, &clusters.stream, open)).await?;
+    let resuming = Promoting::resume(standby, &clusters.stream, open, fastrand::u64(1..));
+    let promoted = Box::pin(resuming).await?;
     let mut admins = promoted.state().auth().users().iter();
     let locked_out = promoted.not_carried();
     let can_log_in = |(name, user): (&String, &User)| {

@@ -2,49 +2,24 @@
 //!
 //! The streams share one standby, so one stream's steps affect the others: a promotion replaces the
 //! user, compacts the history, and signals load balancers. Each stream therefore runs its own
-//! promotion, and waits for the others at every [`Stage`]. A command for one stream has a group of
-//! one, which never waits.
+//! promotion, and waits for the others before every [`Step`]. A command for one stream has a group
+//! of one, which never waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tempfile::NamedTempFile;
 use tokio::sync::{MutexGuard, OnceCell, watch};
 
+use super::step::Step;
 use crate::etcd::auth_session::AuthSession;
-use crate::exit::{Exit, Fatal};
-
-/// The points of a promotion that all streams reach before any continues.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
-    #[default]
-    Started,
-    /// The primary may be frozen.
-    Prepared,
-    /// The standby has everything that it will get, and may be fenced.
-    Replicated,
-    /// The history is no longer needed, and may be compacted.
-    Repaired,
-    /// No more requests are sent as the stream's user.
-    LoggedOut,
-    UserReplaced,
-    /// Keys have their leases, and clients may come.
-    Attached,
-    Open,
-    AuthEnabled,
-    Finished,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Progress {
-    stage: Stage,
-    has_stopped: bool,
-}
 
 #[derive(Debug, Default)]
 struct State {
-    streams: BTreeMap<String, Progress>,
-    first_failure: Option<String>,
+    /// The step that each stream has begun or is waiting to begin.
+    streams: BTreeMap<String, Step>,
+    /// The last step that any stream has begun.
+    furthest: Step,
 }
 
 #[derive(Debug, Default)]
@@ -56,6 +31,7 @@ pub struct Group {
     state: watch::Sender<State>,
     turn: tokio::sync::Mutex<()>,
     sessions: Mutex<BTreeMap<String, AuthSession>>,
+    writers: Mutex<BTreeSet<u64>>,
     /// Distinguishes this command's freeze from others.
     pub(super) nonce: u16,
     /// Set once the primary is frozen.
@@ -66,23 +42,12 @@ pub struct Group {
     pub(super) snapshot: OnceCell<NamedTempFile>,
 }
 
-impl State {
-    /// `Some(true)` once all streams have reached the stage, and `Some(false)` if one never will.
-    fn outcome(&self, stage: Stage) -> Option<bool> {
-        let mut behind = self.streams.values().filter(|it| it.stage < stage);
-        match behind.clone().next() {
-            None => Some(true),
-            Some(_) => behind.any(|it| it.has_stopped).then_some(false),
-        }
-    }
-}
-
 impl Group {
     pub(super) fn of(names: Vec<String>, promoted: Vec<String>) -> Arc<Self> {
-        let streams = names.iter().map(|name| (name.clone(), Progress::default()));
+        let streams = names.iter().map(|name| (name.clone(), Step::default()));
         let state = State {
             streams: streams.collect(),
-            first_failure: None,
+            furthest: Step::default(),
         };
         Arc::new(Self {
             state: watch::Sender::new(state),
@@ -125,44 +90,44 @@ impl Group {
         session.or_insert_with(|| base.as_user(user)).clone()
     }
 
-    fn update(&self, stream: &str, change: impl FnOnce(&mut Progress)) {
+    /// Waits until all streams have finished the steps before `step`.
+    pub(super) async fn begin(&self, stream: &str, step: Step) {
         self.state.send_modify(|state| {
-            state.streams.get_mut(stream).map(change);
+            state
+                .streams
+                .get_mut(stream)
+                .into_iter()
+                .for_each(|it| *it = step);
         });
-    }
-
-    /// Waits until all streams have reached the stage. Fails if one has stopped before it.
-    pub(super) async fn reach(&self, stream: &str, stage: Stage) -> Result<(), Fatal> {
-        self.update(stream, |it| it.stage = it.stage.max(stage));
         let mut state = self.state.subscribe();
-        let state = state.wait_for(|state| state.outcome(stage).is_some()).await;
-        match state.is_ok_and(|state| state.outcome(stage) == Some(true)) {
-            true => Ok(()),
-            false => Err(Fatal::new(Exit::Failed, "another stream has failed")),
-        }
-    }
-
-    /// Records that a stream has failed. Returns true if no other stream failed before it.
-    pub(super) fn fail(&self, stream: &str) -> bool {
-        self.state.send_modify(|state| {
-            state.first_failure.get_or_insert_with(|| stream.to_owned());
-        });
-        self.update(stream, |it| it.has_stopped = true);
-        self.state.borrow().first_failure.as_deref() == Some(stream)
-    }
-
-    pub(super) fn finish(&self, stream: &str) {
-        self.update(stream, |it| {
-            (it.stage, it.has_stopped) = (Stage::Finished, true)
-        });
-    }
-
-    /// Waits until every stream has finished or failed.
-    pub(super) async fn until_stopped(&self) {
-        let mut state = self.state.subscribe();
-        let stopped = |state: &State| state.streams.values().all(|it| it.has_stopped);
+        let is_reached = |state: &State| state.streams.values().all(|it| *it >= step);
         // `self` keeps the sender alive.
-        drop(state.wait_for(stopped).await);
+        drop(state.wait_for(is_reached).await);
+        self.state.send_if_modified(|state| {
+            state.furthest = state.furthest.max(step);
+            false
+        });
+    }
+
+    pub(super) fn furthest(&self) -> Step {
+        self.state.borrow().furthest
+    }
+
+    /// Records a writer id under which the command is about to write a promotion record.
+    pub(super) fn note_writer(&self, writer: u64) {
+        self.writers().insert(writer);
+    }
+
+    pub(super) fn is_own_writer(&self, writer: u64) -> bool {
+        self.writers().contains(&writer)
+    }
+
+    pub(super) fn has_own_writer(&self) -> bool {
+        !self.writers().is_empty()
+    }
+
+    fn writers(&self) -> std::sync::MutexGuard<'_, BTreeSet<u64>> {
+        self.writers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -172,36 +137,20 @@ mod tests {
 
     use super::*;
 
-    fn pair() -> Arc<Group> {
-        Group::of(vec!["a".to_owned(), "b".to_owned()], Vec::new())
-    }
-
-    fn passes(group: &Group, stream: &str, stage: Stage) -> Option<bool> {
-        let reached = group.reach(stream, stage).now_or_never();
-        reached.map(|result| result.is_ok())
+    fn begins(group: &Group, stream: &str, step: Step) -> bool {
+        group.begin(stream, step).now_or_never().is_some()
     }
 
     #[test]
-    fn a_stage_is_passed_once_every_stream_is_at_or_beyond_it() {
-        let group = pair();
-        assert_eq!(passes(&group, "a", Stage::Prepared), None);
-        assert_eq!(passes(&group, "b", Stage::Repaired), None);
-        assert_eq!(passes(&group, "a", Stage::Prepared), Some(true));
-        group.finish("b");
-        assert_eq!(passes(&group, "a", Stage::Open), Some(true));
+    fn a_step_begins_once_every_stream_is_at_or_beyond_it() {
+        let group = Group::of(vec!["a".to_owned(), "b".to_owned()], Vec::new());
+        assert!(!begins(&group, "a", Step::Freeze));
+        assert!(!begins(&group, "b", Step::Open));
+        assert_eq!(group.furthest(), Step::Prepare);
+        assert!(begins(&group, "a", Step::Freeze));
+        assert_eq!(group.furthest(), Step::Freeze);
         let alone = Group::of(Vec::new(), Vec::new());
-        assert_eq!(passes(&alone, "a", Stage::Open), Some(true));
-        assert!(alone.fail("a") && alone.until_stopped().now_or_never().is_some());
-    }
-
-    #[test]
-    fn a_failure_stops_the_others_at_the_first_stage_that_it_missed() {
-        let group = pair();
-        assert_eq!(passes(&group, "b", Stage::Attached), None);
-        assert!(group.fail("b") && group.until_stopped().now_or_never().is_none());
-        assert_eq!(passes(&group, "a", Stage::Attached), Some(true));
-        assert_eq!(passes(&group, "a", Stage::Open), Some(false));
-        assert!(!group.fail("a") && group.fail("b"));
-        assert!(group.until_stopped().now_or_never().is_some());
+        assert!(begins(&alone, "a", Step::Open));
+        assert_eq!(alone.furthest(), Step::Open);
     }
 }

@@ -1,17 +1,25 @@
-//! Renews leases in the standby for clients that have not moved yet: during a promotion, and
-//! afterwards for `switch --hold`.
+//! Renews leases in the standby for clients that have not moved yet: during a promotion, until an
+//! instance guards them, and for `switch --hold`.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::assessment::Assessment;
 use super::clusters::Clusters;
+use super::open_standby::list_of_keys;
+use super::step_timings::Outcome;
+use crate::client::Failure;
 use crate::exit::{Exit, Fatal};
-use crate::replica::{LeaseKeeper, LedgerParts, state_at};
+use crate::replica::{LeaseKeeper, LedgerParts, Promoting, Signal, state_at};
+use crate::standby::EtcdStandby;
 
 /// The delay between two attempts to reach the standby.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// An instance notices a promotion within half a second, and may then have to log in.
+const GUARDED_WITHIN: Duration = Duration::from_secs(3);
+const POLL_EVERY: Duration = Duration::from_millis(25);
 
 /// Renews leases in the background until the handle is dropped.
 pub(super) fn renew_in_background(
@@ -32,6 +40,41 @@ async fn renew(clusters: &Clusters, keeper: &LeaseKeeper) {
         tracing::debug!(%failure, "cannot renew the leases, retrying");
         tokio::time::sleep(RETRY_EVERY).await;
     }
+}
+
+/// Waits until an instance renews the leases of clients that stay on the old primary. The caller
+/// renews all leases meanwhile. Returns a warning that names the locks if no instance does.
+pub(super) async fn hand_over_leases(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    promoting: &mut Promoting<EtcdStandby>,
+) -> Option<Outcome> {
+    // No client can renew a lease on a primary without a quorum.
+    let is_running =
+        assessment.primary.has_quorum() || promoting.record().checkpoint.frozen.is_some();
+    let keys = promoting.renewed_keys();
+    if !is_running || keys.is_empty() {
+        return None;
+    }
+    let (standby, stream) = (promoting.standby(), &clusters.stream);
+    let waiting = async {
+        Signal::Guard.raise(standby, stream).await?;
+        while Signal::Guard.is_raised(standby, stream).await? {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        Ok::<_, Failure>(())
+    };
+    if tokio::time::timeout(GUARDED_WITHIN, waiting).await == Ok(Ok(())) {
+        return None;
+    }
+    let what = format!(
+        "no etcd-syncer instance has confirmed that it guards the old primary, so a client that \
+         stays there can keep a lock that has expired in the new primary: {}; hint: move the \
+         clients at once, and see `etcd-syncer status`: the guard needs a running instance with \
+         --primary-endpoints",
+        list_of_keys(keys.iter())
+    );
+    Some(("leases-not-guarded", what))
 }
 
 /// Renews the primary's leases in the promoted cluster for `time`, which also delays the expiry of

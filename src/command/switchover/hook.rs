@@ -11,8 +11,12 @@ use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
+use super::assessment::Assessment;
+use super::clusters::Clusters;
+use crate::client::log_if_slow;
 use crate::config::Hook;
 use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
 
 const SHELL: &str = "/bin/sh";
 /// The report keeps only this much from the end of the output.
@@ -56,7 +60,7 @@ pub(super) async fn check(hook: &Hook) -> Result<(), Fatal> {
 }
 
 /// Runs the command with these variables, and kills its process group at the time limit.
-pub(super) async fn run(hook: &Hook, variables: &[(&str, String)]) -> HookReport {
+async fn run(hook: &Hook, variables: &[(&str, String)]) -> HookReport {
     let (started, mut output) = (Instant::now(), Vec::new());
     let ended = execute(hook, variables, &mut output).await;
     let error = match &ended {
@@ -117,6 +121,35 @@ async fn read_end(mut reader: pipe::Receiver, output: &mut Vec<u8>) -> io::Resul
         output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
     }
     Ok(())
+}
+
+/// Runs `--on-open`, if it is set.
+pub(super) async fn move_clients(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    checkpoint: &Checkpoint,
+) -> Option<HookReport> {
+    let on_open = clusters.handover.on_open.as_ref();
+    let on_open = on_open.filter(|_| clusters.group.is_first(&clusters.stream))?;
+    let streams = clusters.members().into_iter().map(|it| it.stream);
+    let kind = match checkpoint.frozen {
+        Some(_) => "switchover",
+        None => "failover",
+    };
+    let primary = clusters.primary.iter().flat_map(|it| &it.endpoints);
+    let variables = [
+        ("ON_OPEN_KIND", kind.to_owned()),
+        ("ON_OPEN_STREAM", itertools::join(streams, ",")),
+        (
+            "ON_OPEN_STANDBY_ENDPOINTS",
+            clusters.standby.endpoints.join(","),
+        ),
+        ("ON_OPEN_PRIMARY_ENDPOINTS", itertools::join(primary, ",")),
+        ("ON_OPEN_STANDBY_CLUSTER_ID", assessment.cluster.to_string()),
+        ("ON_OPEN_PRIMARY_CLUSTER_ID", checkpoint.primary.to_string()),
+        ("ON_OPEN_REVISION", checkpoint.revision.to_string()),
+    ];
+    Some(log_if_slow("running --on-open", run(on_open, &variables)).await)
 }
 
 #[cfg(test)]

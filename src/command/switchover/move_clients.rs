@@ -3,27 +3,29 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::try_join_all;
+
 use super::abort::abort_promotion;
 use super::assessment::Assessment;
+use super::beyond_primary::failover_impact;
 use super::caveats::{Caveat, caveats};
 use super::clusters::Clusters;
 use super::elevated_user::elevated_user;
+use super::left_behind;
 use super::preflight::assess;
 use super::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
-use super::promote::{failover_impact, promote};
 use super::promotion_signal::PromotionSignal;
 use super::report::{Forecast, PromotionReport};
-use super::step_timings::FinishedStep;
-use super::streams::{Streams, Wanted};
-use super::switch::switch;
+use super::roll_back::roll_back;
+use super::run_move::run_move;
+use super::step::MoveKind;
+use super::step_timings::{FinishedStep, Steps};
+use super::streams::{Streams, Wanted, naming};
 use crate::client::log_if_slow;
 use crate::exit::Fatal;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MoveKind {
-    Failover,
-    Switchover,
-}
+/// The subject of the caveat about keys that no stream replicates.
+const LEFT_BEHIND: &str = "scope";
 
 /// A move that has passed its preflight checks, and has changed nothing yet.
 pub struct Move {
@@ -67,15 +69,35 @@ impl Move {
         &self,
         show: impl Fn(&str, &FinishedStep),
     ) -> Result<Vec<PromotionReport>, Fatal> {
-        let promoting = self.streams.promote(&self.checks, async |clusters, check| {
-            let show = |step: &_| show(&clusters.stream, step);
-            let (assessment, mode) = (&check.assessment, check.mode);
-            match self.kind {
-                MoveKind::Failover => Box::pin(promote(clusters, assessment, show)).await,
-                MoveKind::Switchover => Box::pin(switch(clusters, assessment, mode, show)).await,
-            }
+        let streams = || self.streams.selected.iter().zip(&self.checks);
+        let runs = streams().map(async |(clusters, check)| {
+            let mut show = |step: &FinishedStep| show(&clusters.stream, step);
+            let (how, steps) = ((self.kind, check.mode), Steps::new(&mut show));
+            let moved = Box::pin(run_move(clusters, &check.assessment, how, steps)).await;
+            moved.map_err(|error| naming(clusters, error))
         });
-        promoting.await
+        // The first error cancels the other streams, which is no different from a crash for them.
+        let moved = try_join_all(runs).await;
+        let (clusters, check) = self.streams.with_primary(&self.checks);
+        let mut reports = match moved {
+            Ok(reports) => reports,
+            Err(error) => {
+                let all: Vec<_> = self.checks.iter().map(|it| &it.assessment).collect();
+                let mut show = |step: &FinishedStep| show(&clusters.stream, step);
+                let failing = roll_back(clusters, &all, self.kind, error, Steps::new(&mut show));
+                return Err(Box::pin(failing).await);
+            }
+        };
+        // Clients may have written since the preflight checks, whose result stands if the old
+        // primary no longer responds.
+        let left = left_behind::warning(clusters, &check.assessment).await;
+        for (report, check) in reports.iter_mut().zip(&self.checks) {
+            let losses = check.forecast.caveats.iter().filter(|it| it.is_loss);
+            let losses = losses.filter(|it| left.is_err() || it.subject != LEFT_BEHIND);
+            let losses = losses.map(|it| &it.text).chain(left.iter().flatten());
+            report.lost_keys = losses.cloned().collect();
+        }
+        Ok(reports)
     }
 
     /// Rolls back an unfinished move.
@@ -125,10 +147,8 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
         let forecasting = forecast(clusters, &assessment, is_switchover.then_some(mode));
         let forecasting = log_if_slow("checking the effect on clients", Box::pin(forecasting));
         let (mut forecast, locked_out) = forecasting.await?;
-        let subject = "streams";
-        forecast
-            .caveats
-            .extend(streams.warning().map(|text| Caveat { subject, text }));
+        let others = streams.warning().map(|text| Caveat::new("streams", text));
+        forecast.caveats.extend(others);
         Ok(Preflight {
             assessment,
             mode,
@@ -136,7 +156,16 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             locked_out,
         })
     });
-    let checks = checking.await?;
+    let mut checks = checking.await?;
+    let (clusters, check) = streams.with_primary(&checks);
+    let left = left_behind::warning(clusters, &check.assessment).await;
+    let unknown = |why| format!("the primary may have keys that no stream replicates: {why}");
+    if let Some(text) = left.unwrap_or_else(|why| Some(unknown(why))) {
+        for check in &mut checks {
+            let caveat = Caveat::loss(LEFT_BEHIND, text.clone());
+            check.forecast.caveats.push(caveat);
+        }
+    }
     let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
     if let Some(Preflight { assessment, .. }) = unfinished.filter(|_| is_switchover) {
         let checking = streams.require_none_left_behind(assessment);
@@ -154,10 +183,7 @@ async fn forecast(
 ) -> Result<(Forecast, BTreeSet<String>), Fatal> {
     let mut caveats = Box::pin(caveats(clusters, assessment, mode.is_some())).await?;
     let elevated = Box::pin(elevated_user(clusters, assessment)).await?;
-    caveats.extend(elevated.map(|user| Caveat {
-        subject: "users",
-        text: user.warning(),
-    }));
+    caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
     let (clients, locked_out) = match mode {
         _ if assessment.promotion.is_some() => (None, None),
         Some(mode) => Some(switchover_impact(clusters, assessment, mode).await?).unzip(),

@@ -1,6 +1,9 @@
-//! Opens a fenced standby for writes: replaces etcd-syncer's user, raises the revision, grants the
-//! leases and attaches their keys. `promote` and `switch` both end with these steps. Each step is
+//! Opens a fenced standby for writes: raises the revision, grants the leases and attaches their
+//! keys. `promote` and `switch` both end with these steps. Each step is
 //! idempotent, so a repeated command resumes an interrupted one.
+
+use bytes::Bytes;
+use itertools::Itertools as _;
 
 use super::client_impact::ClientImpact;
 use super::refuse_stray_writes;
@@ -8,17 +11,19 @@ use super::step_timings::Steps;
 use crate::client::log_if_slow;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::{Promotion, PromotionStep};
-use crate::replica::{Attached, Promoting};
-use crate::standby::{Auth, Leases, Standby};
-use crate::text::{Command, Escape as _, message};
+use crate::ledger::checkpoint::Promotion;
+use crate::replica::{Attached, Promoting, WatermarkReading};
+use crate::standby::{Leases, Standby};
+use crate::text::{Escape as _, Message};
+
+const NAMED_KEYS: usize = 10;
 
 #[derive(Debug)]
 pub struct Opened {
-    /// etcd-syncer's user in the promoted cluster, if auth is enabled.
-    pub user: Option<String>,
     pub leases: Attached,
     pub clients: ClientImpact,
+    /// False if keys may be missing that only the command that opened the standby could report.
+    pub are_keys_checked: bool,
 }
 
 /// The primary that clients are leaving.
@@ -31,81 +36,125 @@ pub struct OutgoingPrimary {
     pub can_resume: bool,
 }
 
-/// Opens a standby for the clients of `primary`. `primary_check` is awaited right before the
-/// opening, and fails if the primary accepts writes. `user` is the stream's user, if it logs in
-/// with a password.
-///
-/// # Errors
-/// If the standby rejects a request, another command takes over the promotion, or keys are missing
-/// that the primary still has.
-pub async fn open<S: Standby + Auth + Leases>(
+/// An opened standby that is yet to be inspected.
+#[derive(Debug)]
+pub struct Opening {
+    /// False if an earlier command opened the standby.
+    is_own: bool,
+    /// Stray writes up to this point happened before the opening.
+    until: Option<WatermarkReading>,
+}
+
+/// Raises the revision, grants the leases and attaches their keys.
+pub async fn attach<S: Standby + Leases>(
     promoting: &mut Promoting<S>,
-    user: Option<&str>,
     primary: OutgoingPrimary,
-    primary_check: impl Future<Output = Result<(), Fatal>>,
     steps: &mut Steps<'_>,
-) -> Result<Opened, Fatal> {
-    let was_replaced = !promoting.record().user.is_empty();
-    let user = match user {
-        Some(user) => promoting.change_user(user).await?,
-        None => None,
-    };
-    if let Some(user) = user.as_ref().filter(|_| !was_replaced) {
-        steps.detail("user-replaced", replaced(user));
-    }
-    let mut leases = Attached::default();
-    let (seen, mut before_opening) = (primary.seen_revision, None);
-    let checkpoint = &promoting.record().checkpoint;
-    // `is_whole`: the standby has every revision that clients have seen.
+) -> Result<(), Fatal> {
+    let (seen, checkpoint) = (primary.seen_revision, &promoting.record().checkpoint);
     let (is_aligned, is_whole) = (checkpoint.is_aligned(), checkpoint.revision.0 == seen);
-    if promoting.record().step != PromotionStep::Open {
-        // The slow steps come before the grants, because a lease's TTL runs from its grant.
-        if is_aligned {
-            pad_and_rewrite_merged(promoting, seen, steps).await?;
-        }
-        if !(is_aligned && is_whole) {
-            raise_revision(promoting, seen, steps).await?;
-        }
-        let count = log_if_slow("granting leases", promoting.grant_leases()).await?;
-        let count = pluralize(count, "lease");
-        steps.detail("leases-granted", format!("granted {count}"));
-        leases = log_if_slow("attaching keys to their leases", promoting.attach_keys()).await?;
-        let Attached { keys, missing, .. } = leases;
-        let keys = pluralize(keys, "key");
-        let what = format!("attached {keys} to leases, {missing} missing");
-        steps.detail("keys-attached", what);
-        if missing > 0 && primary.can_resume {
-            return Err(expired_keys_error(missing));
-        }
-        // Compact only now: etcd compacts in the background, which would slow down attaching.
-        if let Some(revision) = log_if_slow("compacting", promoting.compact_merged()).await? {
-            let what = format!("compacted at revision {revision}, past the merged revisions");
-            steps.detail("merged-revisions-compacted", what);
-        }
-        let gone = log_if_slow("renewing leases", promoting.renew_leases()).await?;
-        match gone {
-            0 => steps.detail("leases-renewed", "renewed the leases"),
-            _ => steps.warning(
-                "leases-expired-before-renewal",
-                format!("renewed the leases, but {gone} had already expired"),
-            ),
-        }
-        log_if_slow("checking that the primary accepts no writes", primary_check).await?;
-        before_opening = promoting.stray_reading().await?;
+    // The slow steps come before the grants, because a lease's TTL runs from its grant.
+    if is_aligned {
+        pad_and_rewrite_merged(promoting, seen, steps).await?;
+    }
+    if !(is_aligned && is_whole) {
+        raise_revision(promoting, seen, steps).await?;
+    }
+    let count = log_if_slow("granting leases", promoting.grant_leases()).await?;
+    let count = pluralize(count, "lease");
+    steps.detail("leases-granted", format!("granted {count}"));
+    log_if_slow("attaching keys to their leases", promoting.attach_keys()).await?;
+    let Attached { keys, missing, .. } = promoting.attached();
+    let keys = pluralize(keys, "key");
+    let what = format!("attached {keys} to leases, {missing} missing");
+    steps.detail("keys-attached", what);
+    // Compact only now: etcd compacts in the background, which would slow down attaching.
+    if let Some(revision) = log_if_slow("compacting", promoting.compact_merged()).await? {
+        let what = format!("compacted at revision {revision}, past the merged revisions");
+        steps.detail("merged-revisions-compacted", what);
+    }
+    Ok(())
+}
+
+/// Renews the leases. Fails, with `choices` as the hints, if keys have expired that the primary
+/// still has: a frozen primary deletes no keys.
+pub async fn check_leases<S: Standby + Leases>(
+    promoting: &mut Promoting<S>,
+    primary: OutgoingPrimary,
+    choices: &Message,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    promoting.renew_leases().await?;
+    steps.detail("leases-renewed", "renewed the leases");
+    let expired = promoting.expired_keys();
+    if expired.is_empty() || !primary.can_resume {
+        return Ok(());
+    }
+    let message = format!(
+        "the leases of {} expired in the standby, but the frozen primary still has those keys",
+        list_of_keys(expired.iter())
+    );
+    let error = Fatal::new(Exit::Failed, message).with_id("leases-expired");
+    Err(error.followed_by(choices.clone()))
+}
+
+/// Opens the standby for clients, unless it is already open.
+pub async fn open<S: Standby>(
+    promoting: &mut Promoting<S>,
+    steps: &mut Steps<'_>,
+) -> Result<Opening, Fatal> {
+    let (is_own, mut until) = (!promoting.record().is_open(), None);
+    if is_own {
+        until = promoting.stray_reading().await?;
         promoting.open().await?;
     }
     steps.progress("standby-opened", "opened the standby for writes");
-    if let Some(until) = before_opening
-        && let Some((id, late)) = refuse_stray_writes::late_step(promoting, &until).await
-    {
-        steps.warning(id, late);
+    Ok(Opening { is_own, until })
+}
+
+impl Opening {
+    /// Reports what happened to the keys while the opening was on its way.
+    pub async fn inspect<S: Standby + Leases>(
+        self,
+        promoting: &mut Promoting<S>,
+        primary: OutgoingPrimary,
+        steps: &mut Steps<'_>,
+    ) -> Result<Opened, Fatal> {
+        let mut leases = Attached::default();
+        if self.is_own {
+            promoting.renew_leases().await?;
+            leases = promoting.attached();
+        }
+        if leases.missing > 0 {
+            let keys = list_of_keys(promoting.expired_keys().iter());
+            let what = format!("LOCKS CAN HAVE TWO HOLDERS: the leases of {keys} have expired");
+            steps.warning("leases-expired", what);
+        }
+        if let Some(until) = self.until
+            && let Some((id, late)) = refuse_stray_writes::late_step(promoting, &until).await
+        {
+            steps.warning(id, late);
+        }
+        let record = promoting.record();
+        let is_whole = record.checkpoint.revision.0 == primary.seen_revision;
+        let may_lose_keys =
+            promoting.state().leases().len() > 0 || record.checkpoint.scope.mode.is_shared();
+        Ok(Opened {
+            leases,
+            clients: client_impact(record, is_whole),
+            are_keys_checked: self.is_own || !may_lose_keys,
+        })
     }
-    let clients = client_impact(promoting.record(), is_whole);
-    Ok(Opened {
-        user,
-        leases,
-        clients,
-    })
+}
+
+/// Counts keys, and names the first of them.
+pub(super) fn list_of_keys<'a>(keys: impl ExactSizeIterator<Item = &'a Bytes>) -> String {
+    let (count, more) = (
+        keys.len(),
+        if keys.len() > NAMED_KEYS { ", .." } else { "" },
+    );
+    let names = keys.take(NAMED_KEYS).map(|key| key.escaped()).join(", ");
+    format!("{} ({names}{more})", pluralize(count, "key"))
 }
 
 /// Raises the standby's revision beyond `seen` and compacts there, which cancels clients' watches.
@@ -127,11 +176,6 @@ async fn raise_revision<S: Standby>(
         ),
     }
     Ok(())
-}
-
-fn replaced(user: &str) -> String {
-    let user = user.in_quotes();
-    format!("replaced etcd-syncer's user with {user}")
 }
 
 /// Pads an aligned standby to the primary's revision, and rewrites the keys that were last written
@@ -164,18 +208,4 @@ fn client_impact(record: &Promotion, is_whole: bool) -> ClientImpact {
         (_, 0) if is_aligned => ClientImpact::Beyond,
         _ => ClientImpact::Ahead,
     }
-}
-
-/// The error for keys that expired in the standby while a promotion was interrupted. A frozen
-/// primary deletes no keys when leases expire, so it still has them.
-fn expired_keys_error(missing: usize) -> Fatal {
-    let missing = pluralize(missing, "key");
-    let message = message![
-        "the leases of {missing} expired in the standby, but the frozen primary still has those \
-         keys; hint: return to the primary with ",
-        Command::syncer("switch --abort"),
-        ", or continue without the keys with ",
-        Command::syncer("promote --accept-loss")
-    ];
-    Fatal::new(Exit::Failed, message)
 }

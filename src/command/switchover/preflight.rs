@@ -6,9 +6,10 @@ use super::clusters::Clusters;
 use super::recover_entries::{can_complete, check_survivor};
 use super::refuse_live_primary::check_primary_is_lost;
 use super::{hook, wait_for_instance};
+use crate::command::old_primary;
 use crate::command::primary_status::PrimaryStatus;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::StreamRecord;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::replica::read_guard_policy;
 use crate::standby::{EtcdStandby, Leases as _, Standby as _};
@@ -28,8 +29,18 @@ pub(super) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
                 (record.checkpoint.clone(), Some((record, guard)))
             }
         };
-    let primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
+    let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
+    if is_open {
+        primary.disregard(cluster, "now leads to the new primary");
+        Box::pin(disregard_rebuilt(
+            clusters,
+            &checkpoint,
+            &mut primary,
+            &mut standby,
+        ))
+        .await?;
+    }
     // The primary may have been unfrozen since, which the checkpoint does not show.
     let frozen = checkpoint.frozen;
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
@@ -64,6 +75,25 @@ pub(super) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
         check_may_compact(&mut standby).await?;
     }
     Ok(assessment)
+}
+
+/// Keeps a cluster that was emptied since the promotion from being taken for the old primary.
+async fn disregard_rebuilt(
+    clusters: &Clusters,
+    last: &Checkpoint,
+    primary: &mut PrimaryStatus,
+    standby: &mut EtcdStandby,
+) -> Result<(), Fatal> {
+    if !primary.accepts_writes() || primary.furthest().is_none() {
+        return Ok(());
+    }
+    let sample = old_primary::read_sample(standby, &clusters.stream).await?;
+    let old = clusters.connect_primary().await?;
+    let found = old.is_old_primary(&sample, last).await;
+    if !found.map_err(|failure| old.fatal("read", &failure))? {
+        primary.disregard(last.primary, "has none of the old primary's data");
+    }
+    Ok(())
 }
 
 /// Fails for a promoted cluster that a later switchover has frozen, as happens when an old command

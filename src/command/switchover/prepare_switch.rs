@@ -8,9 +8,9 @@ use etcd_client::AlarmType;
 use tokio::time::Instant;
 
 use super::assessment::{Assessment, diverged_history_message};
+use super::beyond_primary::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
-use super::promote::raise_index;
 use super::step_timings::{Outcome, Steps};
 use super::{refuse_stray_writes, wait_for_instance};
 use crate::client::{Cluster, log_if_slow};
@@ -47,8 +47,6 @@ const EXACT_WITHIN: Duration = Duration::from_secs(45);
 /// limit `PREPARED_MAX`.
 const FRESH_ENTRIES: u64 = 10_000;
 const PREPARED_MAX: usize = 3;
-/// The most entries that are written to raise the raft index, at about 10,000 entries per second.
-pub(super) const INDEX_RAISED_MAX: u64 = 500_000;
 /// Raising the revision by more than this would take longer than ten minutes.
 const RAISED_MAX: i64 = 2_000_000;
 
@@ -67,6 +65,14 @@ pub(super) async fn ready_to_switch(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<CatchUpMode, Fatal> {
+    // The later checks and the report rely on what the members have reported.
+    let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
+    if !is_open && !assessment.primary.has_quorum() {
+        // A lasting failure has a more precise message.
+        require_root(clusters).await?;
+        let message = "the primary did not report its status in time; hint: run this command again";
+        return Err(Fatal::new(Exit::Failed, message));
+    }
     if let Some((promotion, _)) = &assessment.promotion {
         let is_stale = promotion.is_open() && assessment.primary.accepts_writes();
         if is_stale && clusters.group.is_all_streams() {
@@ -80,25 +86,15 @@ pub(super) async fn ready_to_switch(
     if assessment.checkpoint.is_marked_diverged() {
         return Err(Fatal::new(Exit::Failed, diverged_history_message()));
     }
-    let primary = clusters.connect_primary().await?;
-    primary.require_root().await.map_err(|error| {
-        let message = message![
-            error,
-            "; hint: --primary-user must have role root to freeze the primary"
-        ];
-        Fatal::new(error.exit, message)
-    })?;
+    let primary = require_root(clusters).await?;
     // The checkpoint was read first, so the primary can be behind it only after a restore.
     let about = primary.read_header().await;
     let about = about.map_err(|failure| primary.fatal("read", &failure))?;
     if about.revision < assessment.checkpoint.revision.0 {
         return Err(Fatal::new(Exit::Failed, diverged_history_message()));
     }
-    if !clusters
-        .frozen_for(&primary, assessment.cluster)
-        .await?
-        .is_empty()
-    {
+    let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
+    if earlier.has_any {
         return Ok(CatchUpMode::Exact);
     }
     let (mut standby, _) = clusters.standby().await?;
@@ -111,6 +107,18 @@ pub(super) async fn ready_to_switch(
     let mode = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
     Box::pin(refuse_stray_writes::wait_for_repair(clusters)).await?;
     Ok(mode)
+}
+
+async fn require_root(clusters: &Clusters) -> Result<Cluster, Fatal> {
+    let primary = clusters.connect_primary().await?;
+    primary.require_root().await.map_err(|error| {
+        let message = message![
+            error,
+            "; hint: --primary-user must have role root to freeze the primary"
+        ];
+        Fatal::new(error.exit, message)
+    })?;
+    Ok(primary)
 }
 
 /// Waits until the standby's lag is short, because the primary stays frozen for that long. If
@@ -301,7 +309,7 @@ async fn prepare_at(
         "raising-started",
         "started raising the revision and raft index; clients can still write",
     );
-    let raising = raise_index(clusters, index, INDEX_RAISED_MAX);
+    let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX);
     let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
     let ((id, raised), revision) = log_if_slow(
         "raising the revision and raft index",
@@ -324,7 +332,8 @@ async fn raise_revision(
     if clusters.checkpoint(standby).await?.0.is_aligned() {
         return Ok(None);
     }
-    let (revision, _) = primary.revision_and_key_count().await?;
+    let header = primary.read_header().await;
+    let revision = header.map_err(|it| primary.fatal("read", &it))?.revision;
     let padding = reserved::padding_key(&clusters.stream);
     let now = standby.about().await?.revision;
     if revision - now > RAISED_MAX {

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 use super::assessment::Assessment;
 use super::clusters::Clusters;
 use super::step_timings::{Outcome, Steps};
-use crate::client::{MemberClients, log_if_slow};
+use crate::client::MemberClients;
 use crate::exit::{Exit, Fatal};
 use crate::replica::{
     Promoting, Watermark, WatermarkReading, temporary_stray_file, unverified_keys,
 };
 use crate::standby::shared::KeySample;
 use crate::standby::{EtcdStandby, Standby};
-use crate::text::{Command, message};
+use crate::text::Message;
 
 const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -78,12 +78,14 @@ pub(super) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal>
 /// Saves and repairs the stray writes in a fenced standby, and lists the keys in `steps`.
 ///
 /// # Errors
-/// If some remain unrepaired while clients can still return to the frozen primary.
+/// If some remain unrepaired while clients can still return to the frozen primary. That error ends
+/// with `choices`.
 pub(super) async fn repair(
     clusters: &Clusters,
     assessment: &Assessment,
     promoting: &mut Promoting<EtcdStandby>,
     since: Option<Watermark>,
+    choices: &Message,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     // Skip a lost primary, where each request would wait for its timeout.
@@ -91,8 +93,7 @@ pub(super) async fn repair(
     let primary = primary.filter(|_| assessment.primary.has_quorum());
     let primary = primary.map(|it| MemberClients::new(it.endpoints.clone(), &it.session));
     let path = temporary_stray_file();
-    let repairing = Box::pin(promoting.repair_strays(since, primary.as_ref(), &path));
-    let report = log_if_slow("checking for stray writes", repairing).await?;
+    let report = Box::pin(promoting.repair_strays(since, primary.as_ref(), &path)).await?;
     let (repaired, left) = (report.repaired.iter(), report.left.iter());
     let (repaired, left, file) = (KeySample::of(repaired), KeySample::of(left), path.display());
     if repaired.count > 0 {
@@ -111,30 +112,11 @@ pub(super) async fn repair(
     let message = format!("STRAY WRITES ARE NOT REPAIRED in {left}: {why}");
     let is_frozen = promoting.record().checkpoint.frozen.is_some();
     if is_frozen && primary.is_some() && !clusters.recovery.accepts_loss {
-        return Err(Fatal::new(Exit::Failed, message).with_id("stray-writes-not-repaired"));
+        let error = Fatal::new(Exit::Failed, message).with_id("stray-writes-not-repaired");
+        return Err(error.followed_by(choices.clone()));
     }
     steps.warning("stray-writes-not-repaired", message);
     Ok(())
-}
-
-/// Like `repair`, for a caller that cannot abort the promotion itself: the error lists the
-/// operator's choices.
-pub(super) async fn repair_or_explain(
-    clusters: &Clusters,
-    assessment: &Assessment,
-    promoting: &mut Promoting<EtcdStandby>,
-    steps: &mut Steps<'_>,
-) -> Result<(), Fatal> {
-    let repaired = repair(clusters, assessment, promoting, None, steps).await;
-    repaired.map_err(|error| match error.exit == Exit::Failed {
-        true => error.followed_by(message![
-            "; hint: return to the primary with ",
-            Command::syncer("switch --abort"),
-            ", or open the standby as it is with ",
-            Command::syncer("promote --accept-loss")
-        ]),
-        false => error,
-    })
 }
 
 /// The step that reports stray writes made between the repair and `until`, which was read right

@@ -28,6 +28,11 @@ pub struct PromotionReport {
     /// The missing entries according to the checkpoint alone; None if it records no backlog.
     pub missing_about: Option<u64>,
     pub leases: Attached,
+    /// The warnings about keys of the primary that were not replicated.
+    pub lost_keys: Vec<String>,
+    /// False if an earlier command opened the standby, and only it could tell whether keys expired
+    /// or were shadowed.
+    pub are_keys_checked: bool,
     /// Users that need a new password.
     pub users_without_password: Vec<String>,
     pub alarms: Vec<String>,
@@ -56,6 +61,34 @@ pub struct PromotionReport {
     /// From the freeze of the primary until clients can write again; None if it was not frozen.
     pub seconds_without_writes: Option<f64>,
     pub steps: Vec<FinishedStep>,
+}
+
+/// What the new primary lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataLoss {
+    None,
+    /// Every write was replicated, except for the keys in the report's warnings.
+    OnlyAsWarned,
+    /// Every write was replicated, but this command did not check the keys.
+    KeysNotChecked,
+    NoneThatASurvivorKnows,
+    AtLeast(u64),
+    Unknown,
+}
+
+impl PromotionReport {
+    #[must_use]
+    pub fn data_loss(&self) -> DataLoss {
+        let is_warned = self.leases.missing > 0 || !self.lost_keys.is_empty();
+        match self.missing_at_least {
+            _ if self.is_planned && !self.are_keys_checked => DataLoss::KeysNotChecked,
+            _ if self.is_planned && is_warned => DataLoss::OnlyAsWarned,
+            _ if self.is_planned => DataLoss::None,
+            Some(0) => DataLoss::NoneThatASurvivorKnows,
+            Some(missing) => DataLoss::AtLeast(missing),
+            None => DataLoss::Unknown,
+        }
+    }
 }
 
 /// The result of `--dry-run`.

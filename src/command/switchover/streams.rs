@@ -74,6 +74,13 @@ impl Streams {
         })
     }
 
+    /// A stream of the cluster at `--primary-endpoints` if there is one, with its item of `items`.
+    pub(super) fn with_primary<'a, T>(&'a self, items: &'a [T]) -> (&'a Clusters, &'a T) {
+        let found = self.selected.iter().position(|it| it.primary.is_some());
+        let at = found.unwrap_or_default();
+        (&self.selected[at], &items[at])
+    }
+
     fn is_all_streams(&self) -> bool {
         self.selected.iter().any(|it| it.group.is_all_streams())
     }
@@ -99,31 +106,6 @@ impl Streams {
         results
             .map(|(clusters, result)| result.map_err(|error| naming(clusters, error)))
             .collect()
-    }
-
-    /// Promotes all streams in step. `inputs` has an item for each stream. Fails with the error
-    /// that stopped the others.
-    pub async fn promote<'a, I, T>(
-        &'a self,
-        inputs: &'a [I],
-        promote: impl AsyncFn(&'a Clusters, &'a I) -> Result<T, Fatal>,
-    ) -> Result<Vec<T>, Fatal> {
-        let runs = self.selected.iter().zip(inputs);
-        let runs = runs.map(async |(clusters, input)| {
-            let (group, result) = (&clusters.group, promote(clusters, input).await);
-            match result {
-                Ok(done) => {
-                    group.finish(&clusters.stream);
-                    Some(Ok(done))
-                }
-                Err(error) => {
-                    let is_first = group.fail(&clusters.stream);
-                    is_first.then(|| Err(naming(clusters, error)))
-                }
-            }
-        });
-        let results = join_all(runs.map(Box::pin)).await;
-        results.into_iter().flatten().collect()
     }
 
     /// Fails if switching one stream would delete the login of other streams of the frozen primary.
@@ -205,12 +187,18 @@ pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
     }
 }
 
-fn naming(clusters: &Clusters, error: Fatal) -> Fatal {
+/// Names the stream in an error, and in the commands for one stream that the error suggests.
+pub(super) fn naming(clusters: &Clusters, error: Fatal) -> Fatal {
     if !clusters.group.is_all_streams() {
         return error;
     }
     let stream = clusters.stream.in_quotes();
-    Fatal::new(error.exit, message!["stream {stream}: ", error])
+    let connections = clusters.connections();
+    let message = error.message.map_commands(|it| match it.is_promotion() {
+        true => it,
+        false => connections.connect(it),
+    });
+    Fatal::new(error.exit, message!["stream {stream}: ", message])
 }
 
 /// The options for each stream of `--all-streams`.
@@ -256,4 +244,33 @@ async fn group(
         ..base.clone()
     });
     Ok(members.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+    use crate::config::StandbyArgs;
+    use crate::text::Command;
+
+    #[test]
+    fn a_hint_for_one_of_all_streams_names_that_stream() {
+        let words = ["switch", "--standby-endpoints=http://s:2379"];
+        let matches = StandbyArgs::augment_args(clap::Command::new("")).get_matches_from(words);
+        let standby = StandbyArgs::from_arg_matches(&matches).unwrap();
+        let given = Clusters::of_standby(standby.check().unwrap(), "green".to_owned());
+        let blue = Clusters {
+            stream: "blue".to_owned(),
+            group: Group::of(vec!["blue".to_owned(), "green".to_owned()], Vec::new()),
+            ..given.clone()
+        };
+        let hints = message![Command::syncer("resync"), Command::syncer("switch --abort")];
+        let mut connections = given.connections();
+        connections.is_for_all_streams = true;
+        let error = naming(&blue, Fatal::new(Exit::Failed, hints)).completed(&connections);
+        let commands: Vec<_> = error.message.commands().map(ToString::to_string).collect();
+        assert!(commands[0].ends_with("--stream=blue"), "{commands:?}");
+        assert!(commands[1].ends_with("--all-streams"), "{commands:?}");
+    }
 }

@@ -12,11 +12,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::clusters::Clusters;
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
 use crate::standby::thaw_lease_id;
 use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
 use crate::text::{Command, message};
@@ -83,32 +85,38 @@ pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     }
 }
 
-/// Fails if the primary accepts writes, which may have changed since the preflight checks. The
-/// query starts immediately in the background, because members may hang for several seconds.
-/// Without `is_checked`, the check always passes.
-pub(super) fn require_no_writes(
-    clusters: &Clusters,
-    is_checked: bool,
-) -> impl Future<Output = Result<(), Fatal>> {
-    let primary = clusters.primary.clone().filter(|_| is_checked);
-    let querying = tokio::spawn(async move { PrimaryStatus::query(primary.as_ref()).await });
-    async {
-        match querying.await {
-            Ok(primary) if !primary.accepts_writes() => Ok(()),
-            Ok(_) => Err(primary_writable_error()),
-            Err(error) => Err(Fatal::new(Exit::Failed, error.to_string())),
+/// A query of the primary that runs in the background, because members may hang for several
+/// seconds.
+pub(super) struct PrimaryQuery(AbortOnDropHandle<PrimaryStatus>);
+
+impl PrimaryQuery {
+    pub(super) fn start(clusters: &Clusters) -> Self {
+        let primary = clusters.primary.clone();
+        let querying = tokio::spawn(async move { PrimaryStatus::query(primary.as_ref()).await });
+        Self(AbortOnDropHandle::new(querying))
+    }
+
+    /// Fails if the primary accepts writes, or if the freeze that `last` records has ended.
+    pub(super) async fn require_no_writes(self, last: &Checkpoint) -> Result<(), Fatal> {
+        let primary = self.0.await.map_err(|_| Fatal::panicked())?;
+        let has_ended =
+            |by| !primary.is_frozen_by(by) || primary.revision() > Some(last.revision.0);
+        let was_unfrozen = primary.furthest().is_some() && last.frozen.is_some_and(has_ended);
+        match primary.accepts_writes() || was_unfrozen {
+            true => Err(primary_writable_error()),
+            false => Ok(()),
         }
     }
 }
 
 fn primary_writable_error() -> Fatal {
     let message = message![
-        "the primary accepts writes again, so the standby was fenced but not opened: clients would \
-         write to both clusters (split brain); hint: roll back with ",
+        "the standby was fenced but not opened, because the primary has begun to accept writes: \
+         clients would write to both clusters (split brain); hint: roll back with ",
         Command::syncer("promote --abort"),
         ", or stop the primary's members and run this command again"
     ];
-    Fatal::new(Exit::Failed, message)
+    Fatal::new(Exit::Failed, message).with_id("primary-unfrozen")
 }
 
 impl ThawLock {

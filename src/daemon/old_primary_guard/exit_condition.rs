@@ -35,6 +35,8 @@ pub(super) struct GuardDuties {
     has_endpoints: bool,
     /// Clients renew leases on the old primary, or it is too early to tell.
     pub(super) has_leases: bool,
+    /// `promote` or `switch` is running.
+    pub(super) has_command: bool,
 }
 
 impl GuardDuties {
@@ -46,6 +48,7 @@ impl GuardDuties {
             was_frozen,
             has_endpoints,
             has_leases: true,
+            has_command: true,
         }
     }
 
@@ -64,6 +67,10 @@ impl GuardDuties {
         ) {
             self.finding = finding;
         }
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        self.policy.is_none() || self.finding == OldPrimaryFinding::Reused
     }
 
     pub(super) fn are_done(&self, now: Instant) -> bool {

@@ -29,7 +29,7 @@ use crate::command::switchover::Clusters;
 use crate::config::{AfterPromotion, ClusterConfig};
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::replica::{Signal, read_guard_policy, read_record};
 use crate::standby::{EtcdStandby, Guard, Leases as _, lock_lease_id};
@@ -53,6 +53,14 @@ pub(super) enum Next {
     End(Result<Exit, Fatal>),
 }
 
+enum GuardEnd {
+    /// The promoted cluster is a standby again.
+    IsStandbyAgain,
+    /// The old primary has, or may have, another use by now. It may even be the live primary.
+    Released,
+    StillReplaced,
+}
+
 /// The stream's records, as read from the standby in one poll.
 struct Records {
     record: Option<(StreamRecord, Guard)>,
@@ -72,7 +80,8 @@ struct NewPrimary {
 struct Context<'a> {
     new_primary: ClusterConfig,
     new_id: ClusterId,
-    old_id: ClusterId,
+    /// The old primary's last replicated state.
+    last: &'a Checkpoint,
     stream: &'a str,
     page: &'a watch::Sender<PromotionPage>,
     duties: watch::Sender<GuardDuties>,
@@ -175,13 +184,18 @@ impl Instance {
         };
         self.env.board.phase.send_replace(Phase::Promoted);
         tracing::info!("the standby was promoted and accepts writes");
-        if Box::pin(self.guard(&mut new, &promotion, records)).await {
-            tracing::info!("the cluster is a standby again: resuming replication");
-            return Next::Replicate;
-        }
+        let hint = match Box::pin(self.guard(&mut new, &promotion, records)).await {
+            GuardEnd::IsStandbyAgain => {
+                tracing::info!("the cluster is a standby again: resuming replication");
+                return Next::Replicate;
+            }
+            GuardEnd::Released => "",
+            GuardEnd::StillReplaced => {
+                "; hint: stop the old primary's members, and do not clear its alarms"
+            }
+        };
         tracing::info!(
-            "exiting: the standby was promoted, and the guard of the old primary has ended; hint: \
-             stop the old primary's members, and do not clear its alarms"
+            "exiting: the standby was promoted, and the guard of the old primary has ended{hint}"
         );
         Next::End(if exit == Exit::Fenced {
             Ok(exit)
@@ -228,25 +242,30 @@ impl Instance {
         }
     }
 
-    /// Guards the old primary until the instance may exit (false), or the promoted cluster is a
-    /// standby again (true).
-    async fn guard(&self, new: &mut NewPrimary, promotion: &Promotion, records: Records) -> bool {
+    /// Guards the old primary until the instance may exit, or the promoted cluster is a standby
+    /// again.
+    async fn guard(
+        &self,
+        new: &mut NewPrimary,
+        promotion: &Promotion,
+        records: Records,
+    ) -> GuardEnd {
         let Some((new_primary, _, new_id)) = &new.session else {
-            return false;
+            return GuardEnd::Released;
         };
         let is_planned = promotion.checkpoint.frozen.is_some();
         let has_endpoints = self.env.config.primary.is_some();
         let context = Context {
             new_primary: new_primary.clone(),
             new_id: *new_id,
-            old_id: promotion.checkpoint.primary,
+            last: &promotion.checkpoint,
             stream: &self.env.config.replica.stream,
             page: &self.env.board.promotion,
             duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };
         self.env.board.standby.send_replace(Some(context.new_id));
         tokio::select! {
-            is_standby = Box::pin(self.supervise(new, &context, records)) => is_standby,
+            end = Box::pin(self.supervise(new, &context, records)) => end,
             never = Box::pin(self.run_duties(&context)) => match never {},
         }
     }
@@ -276,7 +295,12 @@ impl Instance {
         }
     }
 
-    async fn supervise(&self, new: &mut NewPrimary, context: &Context<'_>, first: Records) -> bool {
+    async fn supervise(
+        &self,
+        new: &mut NewPrimary,
+        context: &Context<'_>,
+        first: Records,
+    ) -> GuardEnd {
         let mut records = first;
         let mut unchanged: Option<(Guard, Instant)> = None;
         let mut command_seen: Option<Instant> = None;
@@ -284,24 +308,29 @@ impl Instance {
             command_seen = records.has_command.then(Instant::now).or(command_seen);
             let has_command = command_seen.is_some_and(|at| at.elapsed() < COMMAND_ENDED_AFTER);
             let policy = records.policy;
-            context.duties.send_modify(|duties| duties.policy = policy);
+            context
+                .duties
+                .send_modify(|duties| (duties.policy, duties.has_command) = (policy, has_command));
             let freezes = policy == Some(GuardPolicy::Freeze) && self.env.config.primary.is_some();
             context.page.send_modify(|page| page.keeps_frozen = freezes);
             let is_over = !has_command && context.duties.borrow().are_done(Instant::now());
             if is_over && self.env.config.after_promotion == AfterPromotion::Exit {
-                return false;
+                return match context.duties.borrow().is_released() {
+                    true => GuardEnd::Released,
+                    false => GuardEnd::StillReplaced,
+                };
             }
             if let Some((StreamRecord::Following(_), guard)) = &records.record {
                 unchanged = unchanged.filter(|(before, _)| before == guard);
                 let (_, since) = unchanged.get_or_insert_with(|| (*guard, Instant::now()));
                 if records.is_locked || since.elapsed() > REJOINED_AFTER {
-                    return true;
+                    return GuardEnd::IsStandbyAgain;
                 }
             }
             sleep(POLL_WHILE_PROMOTED).await;
             match self.read_records_with_retry(new).await {
                 Some(next) => records = next,
-                None => return false,
+                None => return GuardEnd::Released,
             }
         }
     }

@@ -12,9 +12,11 @@ use super::Context;
 use super::exit_condition::OldPrimaryFinding;
 use crate::client::{Cluster, Role, parse_alarm};
 use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use crate::command::old_primary;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
+use crate::ledger::HistorySample;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
@@ -24,14 +26,15 @@ use crate::status::OldPrimaryState;
 
 /// Writes that the old primary acknowledges within this time are lost.
 const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
-/// For an old primary that is only monitored, or that could not be frozen.
+/// For an old primary that is only monitored or could not be frozen, and for a cluster in its
+/// place.
 const POLL_TO_ALERT: Duration = Duration::from_secs(1);
 
 /// The old primary's members, each with its own connection.
 pub(super) struct OldPrimaryMembers {
     all: Vec<Cluster>,
-    /// Index of the member that responded to the last probe and has a leader.
-    reachable: watch::Sender<Option<usize>>,
+    /// Index of the member that responded to the last probe and has a leader, and its revision.
+    reachable: watch::Sender<Option<(usize, i64)>>,
 }
 
 /// The response of a member that has a leader.
@@ -53,7 +56,11 @@ impl OldPrimaryMembers {
     }
 
     pub(super) fn reachable(&self) -> Option<&Cluster> {
-        self.all.get((*self.reachable.borrow())?)
+        self.all.get((*self.reachable.borrow())?.0)
+    }
+
+    pub(super) fn revision(&self) -> Option<i64> {
+        Some((*self.reachable.borrow())?.1)
     }
 
     /// Returns the first response from a member that has a leader, or the last error.
@@ -61,7 +68,7 @@ impl OldPrimaryMembers {
         let probes = self.all.iter().enumerate();
         let probes = probes.map(|(number, member)| Box::pin(probe(number, member, old)));
         let found = future::select_ok(probes).await.map(|(probe, _)| probe);
-        let member = found.as_ref().ok().map(|probe| probe.member);
+        let member = found.as_ref().ok().map(|it| (it.member, it.revision));
         self.reachable.send_replace(member);
         found
     }
@@ -92,11 +99,19 @@ async fn probe(number: usize, member: &Cluster, old: ClusterId) -> Result<Probe,
 
 pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
     let mut new = EtcdStandby::new(context.new_cluster());
+    let sample = loop {
+        match old_primary::read_sample(&mut new, context.stream).await {
+            Ok(sample) => break sample,
+            Err(failure) => tracing::warn!(%failure, "cannot guard the old primary, retrying"),
+        }
+        new.cluster().switch_endpoint();
+        tokio::time::sleep(POLL_TO_ALERT).await;
+    };
     loop {
-        let (finding, mut detail) = examine(context, members).await;
+        let (finding, mut detail) = Box::pin(examine(context, members, &sample)).await;
         report(context, finding, detail.clone());
         let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
-        let mut pause = if freezes {
+        let mut pause = if freezes && finding != OldPrimaryFinding::Reused {
             POLL_TO_FREEZE
         } else {
             POLL_TO_ALERT
@@ -123,12 +138,13 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
 async fn examine(
     context: &Context<'_>,
     members: &OldPrimaryMembers,
+    sample: &HistorySample,
 ) -> (OldPrimaryFinding, Option<String>) {
     let unreachable = |why| {
         let since = Instant::now();
         (OldPrimaryFinding::Unreachable { since }, Some(why))
     };
-    let probe = match members.probe(context.old_id).await {
+    let probe = match members.probe(context.last.primary).await {
         Ok(probe) => probe,
         Err(why) => return unreachable(why),
     };
@@ -138,9 +154,10 @@ async fn examine(
     if probe.is_frozen {
         return (OldPrimaryFinding::Frozen { can_thaw }, None);
     }
-    // A wiped cluster that is started with its old flags gets its old cluster id.
-    if probe.revision <= 1 || is_standby(context, old).await {
-        return (OldPrimaryFinding::Reused, None);
+    match old.is_old_primary(sample, context.last).await {
+        Ok(true) if !is_standby(context, old).await => {}
+        Ok(_) => return (OldPrimaryFinding::Reused, None),
+        Err(failure) => return unreachable(failure.reason().to_owned()),
     }
     // The status may come from a lagging member, so confirm with the alarm list. That request goes
     // through the raft log, so it is not repeated on every poll.
@@ -205,7 +222,7 @@ async fn freeze_again(
     let policy = read_guard_policy(new, context.stream).await?;
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
     // The signal is named after the old primary, which several streams may guard.
-    let name = context.old_id.to_string();
+    let name = context.last.primary.to_string();
     if policy != Some(GuardPolicy::Freeze) || !Signal::Freezing.claim(new, &name).await? {
         return Ok(());
     }

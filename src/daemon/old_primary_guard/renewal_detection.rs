@@ -24,6 +24,10 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 const AWAITED_TTL_MAX: i64 = 120;
 /// How long a lease with a longer TTL is observed: some clients renew at a fixed interval.
 const LONG_TTL_OBSERVED: Duration = Duration::from_secs(15);
+/// A new leader resets every lease, which hides any renewal before the next observation. A lease
+/// gets the benefit of that doubt this many times in a row, counting the first observation.
+/// Otherwise an old primary that keeps restarting would keep the locks of dead clients alive.
+const DOUBTS_MAX: u8 = 2;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A response to `LeaseTimeToLive`.
@@ -39,7 +43,8 @@ pub(super) struct Observation {
 
 #[derive(Debug)]
 pub(super) struct RenewalDetector {
-    all: Vec<LeaseId>,
+    /// For each lease, how often its expiry time was forgotten since a renewal was last seen.
+    all: BTreeMap<LeaseId, u8>,
     /// The next observation of each lease that may be alive on the old primary.
     schedule: BTreeSet<(Instant, LeaseId)>,
     watched: BTreeMap<LeaseId, ObservedLease>,
@@ -62,7 +67,7 @@ struct ObservedLease {
 impl RenewalDetector {
     pub(super) fn new(all: Vec<LeaseId>) -> Self {
         Self {
-            all,
+            all: all.into_iter().map(|lease| (lease, 0)).collect(),
             schedule: BTreeSet::new(),
             watched: BTreeMap::new(),
             left_behind: BTreeSet::new(),
@@ -81,14 +86,27 @@ impl RenewalDetector {
     /// Forgets all expiry times. A new leader resets every lease to its full TTL, even an expired
     /// lease.
     fn restart(&mut self, now: Instant) {
+        self.schedule.clear();
+        for lease in Vec::from_iter(self.all.keys().copied()) {
+            self.add(lease, now);
+        }
+        self.is_suspended = false;
+    }
+
+    pub(super) fn has(&self, lease: LeaseId) -> bool {
+        self.all.contains_key(&lease)
+    }
+
+    /// Schedules the first observation of a lease.
+    pub(super) fn add(&mut self, lease: LeaseId, now: Instant) {
         let unobserved = ObservedLease {
             due: now,
             expires_by: None,
             abandoned_at: None,
         };
-        self.watched = self.all.iter().map(|id| (*id, unobserved)).collect();
-        self.schedule = self.all.iter().map(|id| (now, *id)).collect();
-        self.is_suspended = false;
+        self.all.entry(lease).or_default();
+        self.watched.insert(lease, unobserved);
+        self.schedule.insert((now, lease));
     }
 
     /// The leases to observe now, the most overdue first.
@@ -122,18 +140,23 @@ impl RenewalDetector {
         let latest = seen.received + remaining + SECOND;
         // A remaining TTL of 0 is also reported for up to a second after the expiry.
         let is_later = |by: Instant| seen.remaining > 0 && seen.sent + remaining > by;
+        let doubts = self.all.entry(lease).or_default();
+        let mut is_owed = seen.granted <= SHORT_TTL && seen.remaining > 0;
         let expires_by = match before.expires_by {
             Some(by) if !is_later(by) && seen.remaining <= seen.granted => by.min(latest),
             earlier => {
-                self.owed.insert(lease);
+                is_owed = true;
                 // A remaining TTL above the granted TTL is caused by a new leader, not by a client.
-                if earlier.is_some() && seen.remaining <= seen.granted {
+                if earlier.is_none() {
+                    *doubts = doubts.saturating_add(1);
+                } else if seen.remaining <= seen.granted {
+                    *doubts = 0;
                     self.left_behind.insert(lease);
                 }
                 latest
             }
         };
-        if seen.granted <= SHORT_TTL && seen.remaining > 0 {
+        if is_owed && *doubts <= DOUBTS_MAX {
             self.owed.insert(lease);
         }
         let interval = (seconds(seen.granted) / OBSERVATIONS).clamp(INTERVAL_MIN, INTERVAL_MAX);
@@ -293,6 +316,20 @@ mod tests {
         }
         assert!(it.new_expiry + 1_000 >= it.old_expiry);
         assert!(!it.renewals.needs_guard(it.at(it.now)), "it is abandoned");
+    }
+
+    #[test]
+    fn repeated_leader_changes_do_not_keep_a_dead_lease_alive() {
+        for ttl in [4, 12] {
+            let mut it = Simulation::new(ttl, 0);
+            while it.now < 60_000 {
+                if it.now % 3_000 == 0 {
+                    (it.term, it.old_expiry) = (Term(it.term.0 + 1), it.now + ttl * 1_000 + 1_000);
+                }
+                it.step();
+            }
+            assert!(it.new_expiry <= 6_000 + ttl * 1_000, "{ttl}");
+        }
     }
 
     #[test]

@@ -33,7 +33,8 @@ pub enum ContactError {
     Refused(Failure),
     #[error(
         "primary and standby are the same cluster {0}; hint: set --standby-endpoints to a \
-         different cluster"
+         different cluster; hint: separate clusters from one template share their id, so create \
+         the standby with its own --initial-cluster-token"
     )]
     SameCluster(ClusterId),
     #[error(

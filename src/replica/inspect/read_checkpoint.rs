@@ -22,7 +22,7 @@ pub async fn read_record(
         return Ok(None);
     };
     let found = standby.read_revisions(&KeyRange::single(&key), 1).await?;
-    let created = found.first().map_or(0, |(_, [created, _])| created.0);
+    let created = found.first().map_or(0, |(_, it)| it.created.0);
     let promotion = Promotion::decode_separate(&stored.value, created);
     let guard = Guard::SeparatePromotion(stored.mod_revision);
     Ok(Some((promotion.map(StreamRecord::Promoted), guard)))

@@ -1,7 +1,7 @@
 //! The lease steps of a promotion: grants the primary's leases, attaches their keys, and renews
 //! them before the standby is opened for clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -29,17 +29,49 @@ impl<S: Standby> Promoting<S> {
         self.kept = kept;
     }
 
-    /// The keys that have a lease on the primary, under their standby names.
+    /// A lease's keys on the primary, under their standby names.
+    fn keys_of(&self, lease: LeaseId) -> impl Iterator<Item = Bytes> {
+        let keys = self.state.lease(lease).into_iter().flat_map(Lease::keys);
+        keys.filter_map(|key| self.scope.to_standby(&Bytes::copy_from_slice(key)))
+    }
+
     fn keys_of_leases(&self) -> Vec<(Bytes, LeaseId)> {
         let mut keys: Vec<(Bytes, LeaseId)> = Vec::new();
-        for (id, lease) in self.state.leases() {
-            let names = Lease::keys(lease).map(Bytes::copy_from_slice);
-            let names = names.filter_map(|key| self.scope.to_standby(&key));
-            keys.extend(names.map(|key| (key, id)));
+        for (id, _) in self.state.leases() {
+            keys.extend(self.keys_of(id).map(|key| (key, id)));
         }
         // etcd finds adjacent keys in its index faster.
         keys.sort_unstable();
         keys
+    }
+
+    /// The leased keys that are known to have expired in the standby.
+    #[must_use]
+    pub fn expired_keys(&self) -> BTreeSet<Bytes> {
+        let lapsed = self.kept.expired().into_iter();
+        let keys = lapsed.flat_map(|lease| self.keys_of(lease));
+        keys.chain(self.missing.iter().cloned()).collect()
+    }
+
+    /// The keys whose leases this process renews, those with the shortest TTL first.
+    #[must_use]
+    pub fn renewed_keys(&self) -> Vec<Bytes> {
+        let leases = self.kept.leases().into_iter();
+        leases.flat_map(|lease| self.keys_of(lease)).collect()
+    }
+
+    #[must_use]
+    pub fn attached(&self) -> Attached {
+        let leases = self.state.leases().flat_map(|(_, lease)| lease.keys());
+        let (count, missing) = (
+            leases.filter(|key| self.scope.contains(key)).count(),
+            self.expired_keys().len(),
+        );
+        Attached {
+            leases: self.state.leases().len(),
+            keys: count - missing,
+            missing,
+        }
     }
 
     /// Sets the leases of keys, keeping their values. Returns the number of missing keys.
@@ -132,13 +164,12 @@ impl<S: Standby + Leases> Promoting<S> {
     }
 
     /// Attaches keys to their leases, keeping their values. An expired lease is granted again.
-    pub async fn attach_keys(&mut self) -> Result<Attached, WriteError> {
+    pub async fn attach_keys(&mut self) -> Result<(), WriteError> {
         Box::pin(self.reclaim_keys()).await?;
         let keys = self.keys_of_leases();
-        let count = keys.len();
         let step = self.record.step;
         let mut wait = RetryTimer::new(RETRY_FOR);
-        let mut attaching = LeaseAttacher::new(keys);
+        let mut attaching = LeaseAttacher::new(keys.clone());
         while let Some(puts) = attaching.next_puts() {
             let written = self.write_step(step, puts).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
@@ -147,22 +178,19 @@ impl<S: Standby + Leases> Promoting<S> {
                     .await
             {
                 self.grant_leases().await?;
+                // Keys that were already attached have expired with the lease.
+                attaching = LeaseAttacher::new(keys.clone());
                 continue;
             }
             attaching.handle_result(written)?;
         }
-        let missing = attaching.missing.len();
-        self.write_step(PromotionStep::Attached, Vec::new()).await?;
-        Ok(Attached {
-            leases: self.state.leases().len(),
-            keys: count - missing,
-            missing,
-        })
+        self.missing = attaching.missing.into_iter().collect();
+        self.write_step(PromotionStep::Attached, Vec::new()).await
     }
 
     /// Renews the leases with a third of their TTL elapsed, so that clients have enough time to
-    /// resume their keepalives. Returns the number of expired leases.
-    pub async fn renew_leases(&mut self) -> Result<usize, WriteError> {
+    /// resume their keepalives.
+    pub async fn renew_leases(&mut self) -> Result<(), WriteError> {
         let kept = self.kept.clone();
         self.retry(async |this| kept.renew(this.standby()).await)
             .await

@@ -27,7 +27,11 @@ pub struct LeaseKeeper(Arc<Mutex<RenewalSchedule>>);
 
 /// The renewal state of each lease. Pure; the time is an argument.
 #[derive(Debug, Default)]
-struct RenewalSchedule(BTreeMap<LeaseId, Renewed>);
+struct RenewalSchedule {
+    kept: BTreeMap<LeaseId, Renewed>,
+    /// The leases that ended for lack of a renewal, and were not granted again.
+    expired: BTreeSet<LeaseId>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Renewed {
@@ -46,32 +50,38 @@ impl RenewalSchedule {
     /// The leases with a third of their TTL elapsed, which is when etcd's client renews. The most
     /// overdue come first.
     fn due(&self, now: Instant) -> Vec<LeaseId> {
-        let all = self.0.iter().map(|(id, it)| (it.due_at(), it.ttl, *id));
+        let all = self.kept.iter().map(|(id, it)| (it.due_at(), it.ttl, *id));
         let due = all.filter(|(due_at, ..)| due_at.is_none_or(|due_at| due_at <= now));
         due.sorted_unstable().map(|(_, _, id)| id).collect()
     }
 
     /// Also false if the primary has since granted the same id with a different TTL.
     fn has(&self, lease: LeaseId, ttl: i64) -> bool {
-        let kept = self.0.get(&lease);
+        let kept = self.kept.get(&lease);
         kept.is_some_and(|kept| kept.ttl.as_secs() == ttl.unsigned_abs())
     }
 
     fn note(&mut self, lease: LeaseId, ttl: i64, at: Option<Instant>) {
         let ttl = Duration::from_secs(ttl.unsigned_abs());
-        self.0.insert(lease, Renewed { ttl, at });
+        self.expired.remove(&lease);
+        self.kept.insert(lease, Renewed { ttl, at });
     }
 
-    /// Records the results of the renewals sent at `at`. Returns the number of expired leases.
-    fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], at: Instant) -> usize {
+    /// Records the results of the renewals that were sent and answered at these times.
+    fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], [sent, now]: [Instant; 2]) {
         for (lease, ttl) in leases.iter().zip(ttls) {
-            match (ttl, self.0.get_mut(lease)) {
-                (Some(_), Some(renewed)) => renewed.at = Some(at),
-                (Some(_), None) => {}
-                (None, _) => drop(self.0.remove(lease)),
+            match (ttl, self.kept.get_mut(lease)) {
+                (Some(_), Some(renewed)) => renewed.at = Some(sent),
+                (None, Some(renewed)) => {
+                    // A lease that ends within its TTL was revoked by its client.
+                    if renewed.at.is_none_or(|at| at + renewed.ttl <= now) {
+                        self.expired.insert(*lease);
+                    }
+                    self.kept.remove(lease);
+                }
+                (_, None) => {}
             }
         }
-        ttls.iter().filter(|ttl| ttl.is_none()).count()
     }
 }
 
@@ -83,7 +93,18 @@ impl LeaseKeeper {
 
     #[must_use]
     pub fn count(&self) -> usize {
-        self.schedule().0.len()
+        self.schedule().kept.len()
+    }
+
+    /// The leases being kept alive, those with the shortest TTL first.
+    pub(super) fn leases(&self) -> Vec<LeaseId> {
+        let book = self.schedule();
+        let leases = book.kept.iter().sorted_by_key(|(_, renewed)| renewed.ttl);
+        leases.map(|(lease, _)| *lease).collect()
+    }
+
+    pub(super) fn expired(&self) -> BTreeSet<LeaseId> {
+        self.schedule().expired.clone()
     }
 
     /// Starts keeping existing leases alive, whose last renewal time is unknown.
@@ -126,7 +147,7 @@ impl LeaseKeeper {
         let mut there: BTreeSet<LeaseId> = standby.list_leases().await?.into_iter().collect();
         let strange: Vec<LeaseId> = {
             let mut book = self.schedule();
-            book.0.retain(|lease, _| there.contains(lease));
+            book.kept.retain(|lease, _| there.contains(lease));
             let known = wanted.iter().filter(|(id, _)| there.contains(id));
             let strange = known.filter(|(id, ttl)| !book.has(**id, **ttl));
             strange.map(|(id, _)| *id).collect()
@@ -185,15 +206,16 @@ impl LeaseKeeper {
         Ok(ended)
     }
 
-    /// Renews the leases that are due. Returns the number of expired leases.
-    pub async fn renew<S: Leases>(&self, standby: &mut S) -> Result<usize, Failure> {
+    /// Renews the leases that are due.
+    pub async fn renew<S: Leases>(&self, standby: &mut S) -> Result<(), Failure> {
         let now = Instant::now();
         let due = self.schedule().due(now);
         if due.is_empty() {
-            return Ok(0);
+            return Ok(());
         }
         let ttls = standby.renew(&due).await?;
-        Ok(self.schedule().renewed(&due, &ttls, now))
+        self.schedule().renewed(&due, &ttls, [now, Instant::now()]);
+        Ok(())
     }
 
     /// Keeps renewing the leases until a request fails.
@@ -223,8 +245,14 @@ mod tests {
         book.note(strange, 60, None);
         assert_eq!(book.due(at(2)), [strange, short]);
         assert_eq!(book.due(at(20)), [strange, short, long]);
-        let gone = book.renewed(&[strange, short], &[None, Some(6)], at(20));
-        assert_eq!((gone, book.due(at(21))), (1, vec![long]));
+        book.renewed(&[strange, short], &[None, Some(6)], [at(20); 2]);
+        assert_eq!(book.due(at(21)), [long]);
         assert_eq!(book.due(at(22)), [long, short]);
+        book.renewed(&[long, short], &[None, None], [at(22), at(26)]);
+        assert_eq!(
+            book.expired,
+            [short, strange].into(),
+            "the other was revoked"
+        );
     }
 }

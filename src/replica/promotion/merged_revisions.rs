@@ -46,11 +46,13 @@ impl<S: Standby> Promoting<S> {
         });
         let RevisionDiff {
             keys,
+            with_other_past,
             misaligned_leased_keys: strayed,
         } = finding.await?;
         let count = keys.len();
         self.record.strayed_keys = strayed;
-        self.record.rewritten_keys = self.record.rewritten_keys.max(count as u64);
+        let differing = count as u64 + with_other_past;
+        self.record.rewritten_keys = self.record.rewritten_keys.max(differing);
         let keys = keys.into_iter().map(|key| (key, LeaseId(0)));
         if watches_go_on && count <= ONE_BY_ONE_MAX {
             for key in keys {

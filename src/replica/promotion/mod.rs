@@ -35,7 +35,8 @@ use super::unix_now;
 use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
-use crate::ledger::checkpoint::{Phase, Promotion, PromotionStep};
+use crate::ledger::HistorySample;
+use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use crate::pipeline::plan::{Write, list_max, nest};
@@ -58,6 +59,8 @@ pub struct Promoting<S> {
     scope: Arc<Scope>,
     txn_ops_max: usize,
     kept: LeaseKeeper,
+    /// The leased keys that were absent when they were to be attached.
+    missing: BTreeSet<Bytes>,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
     /// Set by `--all-streams`.
@@ -73,7 +76,7 @@ pub struct Attached {
     pub leases: usize,
     /// Keys that were attached to their lease.
     pub keys: usize,
-    /// Leased keys that are in the ledger but missing from the standby.
+    /// Leased keys that are in the ledger, but have expired in the standby.
     pub missing: usize,
 }
 
@@ -114,6 +117,7 @@ impl<S: Standby> Replica<S> {
             scope: self.options.scope,
             txn_ops_max: self.txn_ops_max,
             kept: LeaseKeeper::default(),
+            missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,
             verified: None,
@@ -127,18 +131,19 @@ impl<S: Standby> Replica<S> {
 }
 
 impl<S: Standby> Promoting<S> {
-    /// Resumes an interrupted promotion under a new writer id.
+    /// Resumes an interrupted promotion under `writer`, a new random id.
     pub async fn resume(
         mut standby: S,
         stream: &str,
         (mut record, guard): (Promotion, Guard),
+        writer: u64,
     ) -> Result<Self, Fatal> {
         let scope = record.checkpoint.checked_scope()?;
         standby.set_scope(stream, &scope);
         let txn_ops_max = standby.txn_ops_max().await?;
         let (held, wanted) = (&record.checkpoint, LedgerParts::Everything);
         let loaded = load_ledger(&mut standby, stream, held, wanted).await?;
-        record.checkpoint.writer = fastrand::u64(1..);
+        record.checkpoint.writer = writer;
         let key = reserved::checkpoint_key(stream);
         let trouble = watch::Sender::default();
         let receiver = trouble.subscribe();
@@ -151,6 +156,7 @@ impl<S: Standby> Promoting<S> {
             scope: Arc::new(scope),
             txn_ops_max,
             kept: LeaseKeeper::default(),
+            missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,
             verified: None,
@@ -303,9 +309,11 @@ impl<S: Standby> Promoting<S> {
     /// Opens the standby for clients, and signals load balancers in the same transaction.
     pub async fn open(&mut self) -> Result<(), WriteError> {
         let now = Bytes::from(unix_now().to_string());
+        let sample = HistorySample::of(&self.state).encode();
         let mut writes = vec![
             Write::put(reserved::open_key(&self.stream), now),
             self.guard_policy_write(),
+            Write::put(reserved::sample_key(&self.stream), sample),
         ];
         // Shared keys now belong to the clients, so the private copies are deleted.
         if self.scope.is_shared() {
@@ -369,7 +377,7 @@ impl<S: Standby + Auth> Promoting<S> {
     pub async fn abort(mut self, ours: Option<&str>) -> Result<bool, Fatal> {
         let mut checkpoint = self.record.checkpoint.clone();
         if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
-            checkpoint.phase = Phase::BY_CONTENT;
+            checkpoint.request_resync();
         }
         if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {
             restore_stream_user(self.writer.standby(), ours).await?;
@@ -382,7 +390,7 @@ impl<S: Standby + Auth> Promoting<S> {
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
         self.writer.write(Vec::new(), checkpoint.encode()).await?;
-        Ok(checkpoint.is_by_content())
+        Ok(checkpoint.resync || checkpoint.is_by_content())
     }
 }
 

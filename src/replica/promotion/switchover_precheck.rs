@@ -67,7 +67,9 @@ pub async fn client_impact(standby: &mut EtcdStandby, stream: &str) -> Result<Cl
     };
     Ok(ClientImpact {
         misaligned_leased_keys: Some(moved.misaligned_leased_keys),
-        is_merged: recorded.checkpoint.has_uncompacted_merges() || !moved.keys.is_empty(),
+        is_merged: recorded.checkpoint.has_uncompacted_merges()
+            || !moved.keys.is_empty()
+            || moved.with_other_past > 0,
         locked_out,
     })
 }

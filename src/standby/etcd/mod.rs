@@ -11,8 +11,8 @@ use etcd_client::{Compare, CompareOp, GetOptions, Txn};
 use super::ordered::{GROUP_LEN_MAX, OrderedWriter, PeerPort};
 use super::shared::{Adoption, Copies};
 use super::{
-    ClusterHeader, Failure, GrantedLease, KeyValue, Leases, Standby, StoredValue, Transaction,
-    TxnOutcome, request,
+    ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby, StoredValue,
+    Transaction, TxnOutcome, request,
 };
 use crate::client::Cluster;
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
@@ -230,12 +230,16 @@ impl Standby for EtcdStandby {
         &mut self,
         range: &KeyRange,
         limit: usize,
-    ) -> Result<Vec<(Bytes, [Revision; 2])>, Failure> {
+    ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         let stored = self.stored_range(range);
         let options = up_to(&stored, limit).with_keys_only();
         let mut response = self.cluster.get_large(stored.start(), options).await?;
         let found = response.take_kvs().into_iter().map(|kv| {
-            let revisions = [kv.create_revision(), kv.mod_revision()].map(Revision);
+            let revisions = KeyRevisions {
+                created: Revision(kv.create_revision()),
+                modified: Revision(kv.mod_revision()),
+                version: kv.version(),
+            };
             (
                 self.public_name(range, kv.into_key_value().0.into()),
                 revisions,

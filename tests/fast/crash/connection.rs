@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{LeaseId, MemberId, Revision};
+use etcd_syncer::etcd::ids::{LeaseId, MemberId};
 use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::Permission;
 use etcd_syncer::standby::{
-    Auth, ClusterHeader, Failure, GrantedLease, KeyValue, Leases, Standby, StoredValue,
-    Transaction, TxnOutcome,
+    Auth, ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby,
+    StoredValue, Transaction, TxnOutcome,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -248,7 +248,7 @@ impl Standby for FaultyConnection {
         &mut self,
         range: &KeyRange,
         limit: usize,
-    ) -> Result<Vec<(Bytes, [Revision; 2])>, Failure> {
+    ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         self.keys.read_revisions(range, limit).await
     }
 

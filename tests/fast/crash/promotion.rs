@@ -2,11 +2,10 @@
 //! again must produce the same promoted standby.
 
 use std::collections::BTreeMap;
-use std::future::ready;
 
 use bytes::Bytes;
 use etcd_syncer::command::switchover::ClientImpact;
-use etcd_syncer::command::switchover::open_standby::{Opened, OutgoingPrimary, open};
+use etcd_syncer::command::switchover::open_standby::{self, Opened, OutgoingPrimary};
 use etcd_syncer::command::switchover::step_timings::Steps;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::exit::{Exit, Fatal};
@@ -81,14 +80,15 @@ pub(super) async fn promote_after(
     primary: OutgoingPrimary,
 ) -> Result<Opened, Fatal> {
     let mut promoting = fence(connection).await?;
-    open(
-        &mut promoting,
-        Some(SYNCER_USER),
-        primary,
-        ready(Ok(())),
-        &mut Steps::new(&mut |_| {}),
-    )
-    .await
+    let mut show = |_: &_| {};
+    let steps = &mut Steps::new(&mut show);
+    promoting.change_user(SYNCER_USER).await?;
+    if !promoting.record().is_open() {
+        open_standby::attach(&mut promoting, primary, steps).await?;
+        open_standby::check_leases(&mut promoting, primary, &Default::default(), steps).await?;
+    }
+    let opening = open_standby::open(&mut promoting, steps).await?;
+    opening.inspect(&mut promoting, primary, steps).await
 }
 
 /// Starts a promotion, or resumes an unfinished one.
@@ -104,7 +104,7 @@ async fn fence(connection: &FaultyConnection) -> Result<Promoting<FaultyConnecti
     };
     let (record, guard) = record.unwrap();
     match record.unwrap().promotion() {
-        Some(begun) => Promoting::resume(standby, STREAM, (begun, guard)).await,
+        Some(begun) => Promoting::resume(standby, STREAM, (begun, guard), fastrand::u64(1..)).await,
         None => Ok(instance::claim_keeping_alignment(standby)
             .await?
             .fence()
@@ -246,7 +246,10 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
         ..PRIMARY
     };
     let refused = promote_after(&connection, frozen).await.unwrap_err();
-    assert!(refused.message.contains("2 keys expired"), "{refused}");
+    assert!(
+        refused.message.contains("2 keys (e, f) expired"),
+        "{refused}"
+    );
     assert_ne!(end(&connection).1, PromotionStep::Open);
     let lost = promote(&connection.for_another_instance())
         .await

@@ -163,7 +163,7 @@ async fn running_instance_of_an_older_release_exits() {
         since: 1,
         others: Vec::new(),
     };
-    resync::fence_lockless_writer(&mut standby.clone(), STREAM, &us)
+    resync::fence_writer(&mut standby.clone(), STREAM, Some(&us))
         .await
         .unwrap();
     assert_eq!(checkpoint(&standby).holder, Some(us));

@@ -24,6 +24,8 @@ fn failover() -> PromotionReport {
         missing_at_least: None,
         missing_about: None,
         leases: Attached::default(),
+        lost_keys: Vec::new(),
+        are_keys_checked: true,
         users_without_password: Vec::new(),
         alarms: Vec::new(),
         user: None,
@@ -154,6 +156,12 @@ fn result_of_a_switchover() {
         });
     }
     case("2 leased keys have expired", &|it| it.leases.missing = 2);
+    case("no stream replicates some keys", &|it| {
+        it.lost_keys = strings(&["NO STREAM REPLICATES 1 key (/red/k)"]);
+    });
+    case("an earlier command opened a standby with leases", &|it| {
+        (it.are_keys_checked, it.seconds_without_writes) = (false, None);
+    });
     case("repeated after the guard was released", &|it| {
         (it.is_primary_fenced, it.seconds_without_writes) = (false, None);
     });

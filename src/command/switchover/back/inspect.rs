@@ -177,7 +177,8 @@ impl RejoinOptions {
         if old_id == new_id {
             let message = format!(
                 "--standby-endpoints and --primary-endpoints are both cluster {old_id}; hint: \
-                 {ROLES_HINT}"
+                 {ROLES_HINT}; hint: separate clusters from one template share their id, and need \
+                 different values of --initial-cluster-token"
             );
             return Err(Fatal::new(Exit::SameCluster, message));
         }

@@ -1,0 +1,58 @@
+//! Decides whether a cluster with the old primary's cluster id is the old primary. An emptied
+//! cluster gets its old id again, and clusters from one template share one.
+
+use etcd_client::GetOptions;
+
+use crate::client::{Cluster, Failure};
+use crate::ledger::HistorySample;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::DigestKey;
+use crate::standby::Standby;
+
+/// Reads the sample that the stream's promotion stored. Empty after a promotion by version 0.2 or
+/// earlier.
+pub(crate) async fn read_sample(
+    new_primary: &mut impl Standby,
+    stream: &str,
+) -> Result<HistorySample, Failure> {
+    let stored = new_primary.read(&reserved::sample_key(stream)).await?;
+    Ok(stored.map_or_else(HistorySample::default, |it| HistorySample::decode(it.value)))
+}
+
+impl Cluster {
+    /// True if the cluster has one of the sample's keys, or had one at the last revision that the
+    /// standby received. A cluster that was restored from a backup of the old primary counts too.
+    pub(crate) async fn is_old_primary(
+        &self,
+        sample: &HistorySample,
+        last: &Checkpoint,
+    ) -> Result<bool, Failure> {
+        if sample.0.is_empty() {
+            let header = self.try_status().await?.take_header();
+            return Ok(header.is_some_and(|header| header.revision() > 1));
+        }
+        let digests = DigestKey::new(&last.ledger.digest_key);
+        for revision in [0, last.revision.0] {
+            for known in &sample.0 {
+                let options = GetOptions::new().with_revision(revision);
+                let found = match self.get_large(&known.key, options).await {
+                    Ok(found) => found,
+                    // An emptied cluster has no users that could be denied.
+                    Err(failure) if failure.is_permission_denied() => return Ok(true),
+                    // The revision is compacted, or in the future.
+                    Err(Failure::AlreadyDone(_) | Failure::Refused(_)) if revision > 0 => break,
+                    Err(failure) => return Err(failure),
+                };
+                if let Some(key) = found.kvs().first()
+                    && key.create_revision() == known.create_revision
+                    && (key.mod_revision() != known.mod_revision
+                        || known.value[..] == digests.digest(key.value()).to_bytes())
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}

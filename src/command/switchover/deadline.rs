@@ -1,0 +1,108 @@
+//! Makes every step of a move end: at its deadline, or sooner if the standby falls silent or runs
+//! out of space. The code inside a step may therefore retry without a limit of its own.
+
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::assessment::out_of_space;
+use super::clusters::Clusters;
+use super::step::{Rollback, Step};
+use crate::client::{Failure, log_if_slow};
+use crate::exit::{Exit, Fatal};
+use crate::standby::Leases as _;
+
+/// Long enough for a leader election.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Most steps are shorter, and cause no probe.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+
+/// Runs `work` as `step`, once all streams of the command have finished the earlier steps.
+pub(super) fn run_step<'a, T: 'a>(
+    clusters: &'a Clusters,
+    step: Step,
+    work: impl Future<Output = Result<T, Fatal>> + 'a,
+) -> LocalBoxFuture<'a, Result<T, Fatal>> {
+    let (rule, work) = (step.rule(), Box::pin(work));
+    let hook = clusters.handover.on_open.as_ref();
+    let hook = hook.filter(|_| step == Step::HandOver);
+    let deadline = rule.deadline + hook.map_or(Duration::ZERO, |hook| hook.timeout);
+    Box::pin(async move {
+        clusters.group.begin(&clusters.stream, step).await;
+        let doing = match rule.clients_wait && clusters.group.freeze.initialized() {
+            true => format!("{} while the primary is frozen", rule.doing),
+            false => rule.doing.to_owned(),
+        };
+        // Once the standby is open, its health is a matter for the report.
+        let watched = (rule.rollback != Rollback::Impossible).then_some(clusters);
+        log_if_slow(&doing, limit(work, rule.doing, deadline, watched)).await
+    })
+}
+
+/// Runs `work` until `deadline`, and for as long as the standby of `watched` can be written.
+pub(super) async fn limit<T>(
+    work: impl Future<Output = Result<T, Fatal>>,
+    doing: &str,
+    deadline: Duration,
+    watched: Option<&Clusters>,
+) -> Result<T, Fatal> {
+    tokio::select! {
+        biased;
+        done = work => done,
+        error = until_stuck(doing, deadline, watched) => Err(error),
+    }
+}
+
+fn until_stuck<'a>(
+    doing: &'a str,
+    deadline: Duration,
+    watched: Option<&'a Clusters>,
+) -> LocalBoxFuture<'a, Fatal> {
+    Box::pin(async move {
+        let watching = async {
+            match watched {
+                Some(clusters) => until_unwritable(clusters).await,
+                None => std::future::pending().await,
+            }
+        };
+        let stuck = timeout(deadline, watching).await;
+        stuck.unwrap_or_else(|_| {
+            let message = format!(
+                "{doing} took longer than {deadline:?}; hint: check that both clusters have a \
+                 quorum"
+            );
+            Fatal::new(Exit::StandbyRefuses, message).with_id("deadline-exceeded")
+        })
+    })
+}
+
+/// Lists the standby's alarms again and again. That request passes through its raft log.
+async fn until_unwritable(clusters: &Clusters) -> Fatal {
+    let (mut heard, mut connected) = (Instant::now(), None);
+    loop {
+        let probing = async {
+            sleep(PROBE_EVERY).await;
+            // Log in again after a failure, because a promotion replaces the user.
+            let mut standby = match connected.take() {
+                Some(standby) => standby,
+                None => clusters.standby().await?.0,
+            };
+            let alarms = standby.alarms().await?;
+            connected = Some(standby);
+            Ok::<_, Failure>(out_of_space(&alarms))
+        };
+        match timeout_at(heard + SILENCE_MAX, probing).await {
+            Ok(Ok(Some(error))) => return error,
+            Ok(Err(failure)) if failure.is_retryable() => {}
+            Ok(Ok(None) | Err(_)) => heard = Instant::now(),
+            Err(_) => {
+                let message = format!(
+                    "the standby did not respond within {SILENCE_MAX:?}; hint: check that it has a \
+                     quorum"
+                );
+                return Fatal::new(Exit::StandbyRefuses, message).with_id("standby-silent");
+            }
+        }
+    }
+}
