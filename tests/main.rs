@@ -10,6 +10,9 @@
     clippy::wildcard_enum_match_arm
 )]
 
+#[allow(dead_code, reason = "the simulation of moves uses the rest")]
+#[path = "moves/fake_etcd/mod.rs"]
+mod fake_etcd;
 mod harness;
 mod real;
 

@@ -18,6 +18,20 @@ impl Cluster {
         self.restore_with(saved, &[]).await
     }
 
+    /// Stops all members, deletes their data, and starts them with the same names, URLs and token,
+    /// without waiting for them.
+    pub async fn rebuild(&mut self) -> Result<()> {
+        let (flags, initial) = (self.flags.clone(), self.initial_cluster.clone());
+        for i in 0..self.size() {
+            self.stop(i).await?;
+            std::fs::remove_dir_all(self.member(i)?.data_dir())?;
+        }
+        for i in 0..self.size() {
+            self.member_mut(i)?.spawn(&flags, &initial, "new")?;
+        }
+        Ok(())
+    }
+
     /// Like `restore`, with additional arguments for `snapshot restore`.
     pub async fn restore_with(&mut self, saved: &Path, args: &[&str]) -> Result<()> {
         for i in 0..self.size() {

@@ -9,7 +9,7 @@
 # size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
 set -euo pipefail
 
-parts=(faults timings bounds versions workloads leases losses histories kubernetes)
+parts=(faults timings bounds versions workloads leases losses histories simulation kubernetes)
 binary=$(realpath "${1:?usage: $0 BINARY [PART...]}")
 chosen=("${@:2}")
 ((${#chosen[@]} > 0)) || chosen=("${parts[@]}")
@@ -21,8 +21,8 @@ for part in "${chosen[@]}"; do
 done
 export ETCD_SYNCER_TEST_SIZE=${SIZE:-full}
 case $ETCD_SYNCER_TEST_SIZE in
-  full) operations=20000 leases=50000 losses=20 minutes=10 ;;
-  short) operations=5000 leases=10000 losses=5 minutes=1 ;;
+  full) operations=20000 leases=50000 losses=20 minutes=10 seeds=50000 ;;
+  short) operations=5000 leases=10000 losses=5 minutes=1 seeds=2000 ;;
   *) echo "SIZE is full or short" >&2; exit 64 ;;
 esac
 cd "$(dirname "$0")/../.."
@@ -62,6 +62,10 @@ run_part() {
     histories)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-$minutes} \
         run main 1 'test(histories::random)'
+      ;;
+    simulation)
+      ETCD_SYNCER_TEST_ALL_FAULTS=1 ETCD_SYNCER_TEST_SEEDS=${ETCD_SYNCER_TEST_SEEDS:-0..$seeds} \
+        run moves 2 'all()'
       ;;
     kubernetes) make soak-kubernetes BINARY="$binary" ;;
   esac

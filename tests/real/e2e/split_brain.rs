@@ -48,22 +48,6 @@ async fn abort_and_resume(pair: &mut Pair) -> Result<()> {
     pair.wait_same().await
 }
 
-/// During one operator's switchover, a second operator sees the frozen primary and promotes the
-/// standby.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switchover_overtaken_by_a_promotion_leaves_the_primary_frozen() -> Result<()> {
-    let pair = start().await?;
-    let args = pair.move_args(&[])?;
-    let args = as_strs(&args);
-    let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
-    let promoted = command("promote", &pair.standby, &args).await?;
-    ensure!(promoted.status.success(), "{promoted:?}");
-    let (is_done, printed) = switching.finish().await?;
-    ensure!(!is_done && printed.contains("another command"), "{printed}");
-    ensure!(accept_writes(&pair).await? == [false, true], "{printed}");
-    Ok(())
-}
-
 /// The primary is unfrozen after the promotion has found it frozen.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
@@ -77,7 +61,7 @@ async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
     ensure!(abort.status.success(), "{abort:?}");
     let (is_done, printed) = promoting.finish().await?;
     ensure!(
-        !is_done && printed.contains("the primary accepts writes again"),
+        !is_done && printed.contains("[primary-unfrozen]"),
         "{printed}"
     );
     ensure!(accept_writes(&pair).await? == [true, false], "{printed}");

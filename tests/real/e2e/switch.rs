@@ -154,28 +154,6 @@ async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
     Ok(())
 }
 
-/// The standby becomes unresponsive right after it has received the last entry.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standby_failure_during_a_switchover_unfreezes_the_primary() -> Result<()> {
-    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
-    let args = pair.move_args(&[])?;
-    let frozen = run_until_step("switch", &pair.standby, &as_strs(&args), "primary-frozen").await?;
-    let is_frozen = |status: &serde_json::Value| status["is_frozen"] == true;
-    pair.syncer
-        .wait_status("the freeze is replicated", PATIENCE, is_frozen)
-        .await?;
-    pair.standby.pause(0)?;
-    let (is_done, printed) = frozen.finish().await?;
-    pair.standby.resume(0)?;
-    ensure!(
-        !is_done && printed.contains("accepts writes again"),
-        "{printed}"
-    );
-    let client = pair.primary.client().await?;
-    client.kv_client().put("after", "", None).await?;
-    Ok(())
-}
-
 /// Freezes the cluster by raising alarms, as a switchover does.
 async fn raise(client: &Client, member: MemberId, kinds: &[AlarmType]) -> Result<()> {
     for kind in kinds {
@@ -221,10 +199,12 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
 
     // Another `switch` has raised only the first of its two alarms: it is in progress or was
     // interrupted.
+    raise(&client, other, &both[..1]).await?;
+    refused(&pair, &args, "DO NOT CLEAR ITS ALARMS").await?;
+    super::old_primary::clear_alarms(&client, &both).await?;
     let standby = ClusterId(pair.standby.cluster_id().await?);
     let own = freeze::member(standby, STREAM, 1);
     raise(&client, own, &both[..1]).await?;
-    refused(&pair, &args, "DO NOT CLEAR ITS ALARMS").await?;
     let thawed = command("switch", &pair.standby, &abort).await?;
     ensure!(thawed.status.success(), "{thawed:?}");
     client.kv_client().put("thawed", "", None).await?;

@@ -1,0 +1,276 @@
+//! Sends the same requests to real etcd and to the fake cluster of `tests/moves`, and compares all
+//! responses, so that the simulation can rely on the fake.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use async_trait::async_trait;
+use etcd_client::AlarmAction::{Activate, Deactivate, Get};
+use etcd_client::AlarmType::{self, Corrupt, Nospace};
+use etcd_client::{
+    AlarmAction, AlarmOptions, Channel, Client, Compare, CompareOp, GetOptions, LeaseGrantOptions,
+    LeaseTimeToLiveOptions, PutOptions, Txn, TxnOp, WatchOptions,
+};
+use etcd_syncer::client::parse_alarm;
+
+use crate::fake_etcd::FakeEtcd;
+use crate::fake_etcd::grpc::{self, Call, Reply, Route};
+use crate::harness::{Cluster, PATIENCE, Version, eventually};
+
+struct Direct;
+
+#[async_trait]
+impl Route for Direct {
+    async fn carry(&self, call: Call) -> Reply {
+        call.apply()
+    }
+
+    async fn carry_event(&self) {}
+}
+
+enum Server {
+    Real(Box<Cluster>),
+    Fake(FakeEtcd),
+}
+
+struct Subject {
+    server: Server,
+    client: Client,
+    /// What each request returned.
+    seen: Vec<String>,
+}
+
+impl Server {
+    async fn client(&self) -> Result<Client> {
+        match self {
+            Self::Real(cluster) => cluster.client().await,
+            Self::Fake(etcd) => {
+                let channel = Channel::Custom(grpc::service(etcd.clone(), Arc::new(Direct)));
+                Ok(Client::from_channel(channel, None).await?)
+            }
+        }
+    }
+}
+
+impl Subject {
+    async fn restart(&mut self, is_emptied: bool) -> Result<()> {
+        match &mut self.server {
+            Server::Real(cluster) if is_emptied => cluster.rebuild().await?,
+            Server::Real(cluster) => {
+                cluster.stop(0).await?;
+                // The health check of `restart` fails under an alarm.
+                cluster.spawn(0)?;
+            }
+            Server::Fake(etcd) if is_emptied => etcd.lock().rebuild(),
+            Server::Fake(etcd) => etcd.lock().start(),
+        }
+        self.client = eventually("the member has a leader", PATIENCE, async || {
+            let mut client = self.server.client().await?;
+            client.get("any", None).await?;
+            Ok(client)
+        })
+        .await?;
+        Ok(())
+    }
+
+    fn note(&mut self, what: &str, result: Result<impl Debug, etcd_client::Error>) {
+        self.seen.push(match result {
+            Ok(response) => format!("{what}: {response:?}"),
+            Err(etcd_client::Error::GRpcStatus(it)) => {
+                format!("{what}: {:?} {}", it.code(), it.message())
+            }
+            Err(error) => format!("{what}: {error}"),
+        });
+    }
+
+    async fn get(&mut self, options: GetOptions) {
+        let found = self.client.get("", Some(options.with_all_keys())).await;
+        let found = found.map(|it| (it.0.header.map(|it| it.revision), it.0.count, it.0.kvs));
+        self.note("get", found);
+    }
+
+    async fn txn(&mut self, what: &str, txn: Txn) {
+        let applied = self.client.txn(txn).await;
+        self.note(what, applied.map(|it| it.succeeded()));
+        self.get(GetOptions::new()).await;
+    }
+
+    async fn put(&mut self, key: &str, options: PutOptions) {
+        let put = TxnOp::put(key, "", Some(options));
+        self.txn("put", Txn::new().and_then([put])).await;
+    }
+
+    async fn grant(&mut self, id: i64, ttl: i64) {
+        let options = LeaseGrantOptions::new().with_id(id);
+        let granted = self.client.lease_grant(ttl, Some(options)).await;
+        self.note("grant", granted.map(|it| (it.id(), it.ttl())));
+    }
+
+    async fn alarm(&mut self, action: AlarmAction, member: u64, kind: AlarmType) {
+        let mut options = AlarmOptions::new();
+        options.with_member(member);
+        let listed = self.client.alarm(action, kind, Some(options)).await;
+        self.note("alarm", listed.map(|it| it.alarms().len()));
+    }
+
+    /// Tries each kind of request that an alarm can reject.
+    async fn try_writes(&mut self) {
+        self.alarm(Get, 0, AlarmType::None).await;
+        let status = self.client.status().await.map(|status| {
+            let alarms = status.errors().iter().filter_map(|it| parse_alarm(it));
+            std::collections::BTreeSet::from_iter(alarms)
+        });
+        self.note("status", status);
+        self.put("probe", PutOptions::new()).await;
+        let delete = Txn::new().and_then([TxnOp::delete("probe", None)]);
+        self.txn("delete", delete).await;
+        let read = Txn::new().and_then([TxnOp::get("probe", None)]);
+        self.txn("read", read).await;
+        self.grant(99, 600).await;
+        let revoked = self.client.lease_revoke(99).await;
+        self.note("revoke", revoked.map(drop));
+    }
+
+    async fn remaining(&mut self, lease: i64) -> Result<(i64, i64, Vec<Vec<u8>>)> {
+        let options = LeaseTimeToLiveOptions::new().with_keys();
+        let found = self.client.lease_time_to_live(lease, Some(options)).await?;
+        Ok((found.ttl(), found.granted_ttl(), found.keys().to_vec()))
+    }
+}
+
+async fn keys(it: &mut Subject) -> Result<()> {
+    for key in ["a", "b", "a"] {
+        it.put(key, PutOptions::new()).await;
+    }
+    it.put("none", PutOptions::new().with_ignore_value()).await;
+    it.put("a", PutOptions::new().with_lease(5)).await;
+    for revision in [3, 4] {
+        let guard = Compare::mod_revision("a", CompareOp::Equal, revision);
+        let nested = Txn::new().when([Compare::version("c", CompareOp::Equal, 0)]);
+        let nested = TxnOp::txn(nested.and_then([TxnOp::delete("b", None)]));
+        let writes = [TxnOp::put("c", "1", None), nested];
+        it.txn("guarded", Txn::new().when([guard]).and_then(writes))
+            .await;
+    }
+    let many = vec![Compare::version("a", CompareOp::Less, 0); 129];
+    it.txn("too many", Txn::new().when(many)).await;
+    for revision in [3, 3, 99] {
+        let compacted = it.client.compact(revision, None).await;
+        it.note("compact", compacted.map(drop));
+    }
+    for revision in [2, 3, 99] {
+        it.get(GetOptions::new().with_revision(revision)).await;
+    }
+    it.get(GetOptions::new().with_keys_only().with_limit(1))
+        .await;
+    for revision in [2, 4] {
+        let options = WatchOptions::new().with_all_keys();
+        let options = options.with_start_revision(revision);
+        let mut watch = it.client.watch("", Some(options)).await?;
+        for _ in 0..2 {
+            let next = watch.message().await;
+            let facts = |it: etcd_client::WatchResponse| (it.0.compact_revision, it.0.events);
+            it.note("watch", next.map(|next| next.map(facts)));
+        }
+    }
+    Ok(())
+}
+
+async fn alarms(it: &mut Subject) -> Result<()> {
+    for (action, member, kind) in [
+        (Activate, 7, Nospace),
+        (Activate, 7, Corrupt),
+        (Activate, 8, Nospace),
+        (Deactivate, 7, Nospace),
+        (Deactivate, 7, Nospace),
+        (Deactivate, 8, Nospace),
+    ] {
+        it.alarm(action, member, kind).await;
+        it.try_writes().await;
+    }
+    it.alarm(Deactivate, 7, Corrupt).await;
+    it.try_writes().await;
+    Ok(())
+}
+
+async fn leases(it: &mut Subject) -> Result<()> {
+    it.grant(1, 600).await;
+    it.grant(1, 600).await;
+    it.put("kept", PutOptions::new().with_lease(1)).await;
+    for lease in [1, 3] {
+        let renewed = it.client.lease_keep_alive(lease).await;
+        it.note("renew", renewed.map(drop));
+    }
+    // The lease must outlive the next three requests on a busy machine.
+    it.grant(2, 4).await;
+    it.put("lock", PutOptions::new().with_lease(2)).await;
+    it.alarm(Activate, 7, Nospace).await;
+    it.alarm(Activate, 7, Corrupt).await;
+    eventually("the lease has expired", PATIENCE, async || {
+        ensure!(it.remaining(2).await?.0 < 0);
+        Ok(())
+    })
+    .await?;
+    let renewing = it.client.lease_keep_alive(2);
+    let hangs = tokio::time::timeout(Duration::from_millis(300), renewing).await;
+    ensure!(hangs.is_err(), "a frozen cluster renewed an expired lease");
+    it.restart(false).await?;
+    let (_, granted, keys) = it.remaining(2).await?;
+    it.note("after a restart", Ok((granted, keys)));
+    ensure!(it.remaining(1).await?.0 > 595, "a restart resets leases");
+    it.try_writes().await;
+    it.alarm(Deactivate, 7, Corrupt).await;
+    it.alarm(Deactivate, 7, Nospace).await;
+    eventually("the lease is revoked", PATIENCE, async || {
+        ensure!(it.remaining(2).await? == (-1, 0, Vec::new()));
+        Ok(())
+    })
+    .await?;
+    it.get(GetOptions::new()).await;
+    let listed = it.client.leases().await;
+    it.note("leases", listed.map(|it| it.0.leases));
+    Ok(())
+}
+
+async fn observe(server: Server) -> Result<Vec<String>> {
+    let mut it = Subject {
+        client: server.client().await?,
+        server,
+        seen: Vec::new(),
+    };
+    Box::pin(keys(&mut it)).await?;
+    Box::pin(alarms(&mut it)).await?;
+    Box::pin(leases(&mut it)).await?;
+    let id = async |it: &mut Subject| {
+        let status = it.client.status().await?;
+        anyhow::Ok(status.header().map(|header| header.cluster_id()))
+    };
+    let before = id(&mut it).await?;
+    it.restart(true).await?;
+    ensure!(id(&mut it).await? == before, "emptying keeps the id");
+    it.get(GetOptions::new()).await;
+    Ok(it.seen)
+}
+
+async fn compare(version: Version, name: &'static str) -> Result<()> {
+    let real = Server::Real(Box::new(Cluster::builder(version).start().await?));
+    let fake = Server::Fake(FakeEtcd::start(0xa, name));
+    let (real, fake) = tokio::try_join!(Box::pin(observe(real)), Box::pin(observe(fake)))?;
+    for (number, (real, fake)) in real.iter().zip(&fake).enumerate() {
+        assert_eq!(real, fake, "response {number}");
+    }
+    assert_eq!(real.len(), fake.len());
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_fake_cluster_responds_like_etcd_3_5() -> Result<()> {
+    compare(Version::V3_5, "3.5.33").await
+}
+
+#[tokio::test]
+async fn the_fake_cluster_responds_like_etcd_3_6() -> Result<()> {
+    compare(Version::V3_6, "3.6.14").await
+}
