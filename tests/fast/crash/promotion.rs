@@ -72,19 +72,19 @@ async fn standby_with_events(events: &[(usize, Event)]) -> FaultyConnection {
 }
 
 pub(super) async fn promote(connection: &FaultyConnection) -> Result<Opened, Fatal> {
-    promote_after(connection, PRIMARY).await
+    Box::pin(promote_after(connection, PRIMARY)).await
 }
 
 pub(super) async fn promote_after(
     connection: &FaultyConnection,
     primary: OutgoingPrimary,
 ) -> Result<Opened, Fatal> {
-    let mut promoting = fence(connection).await?;
+    let mut promoting = Box::pin(fence(connection)).await?;
     let mut show = |_: &_| {};
     let steps = &mut Steps::new(&mut show);
     promoting.change_user(SYNCER_USER).await?;
     if !promoting.record().is_open() {
-        open_standby::attach(&mut promoting, primary, steps).await?;
+        Box::pin(open_standby::attach(&mut promoting, primary, steps)).await?;
         open_standby::check_leases(&mut promoting, primary, &Default::default(), steps).await?;
     }
     let opening = open_standby::open(&mut promoting, steps).await?;
