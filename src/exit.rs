@@ -1,19 +1,17 @@
-//! The exit codes, one for each outcome that a script or a service manager may need to distinguish,
-//! and the error types that carry them: `Fatal` exits the process, and `Halt` stops a stream.
+//! Why a process or a stream stops. Code decides by the typed [`Cause`], and the exit code follows
+//! from it. `Fatal` exits the process, and `Halt` stops a stream.
 
 use std::net::SocketAddr;
 
 use crate::etcd::command_hints::Connections;
 use crate::text::{Message, ToMessage};
 
-/// The reason why the process exits.
+/// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
-    /// Success, or a shutdown after SIGTERM or SIGINT.
-    Ok,
-    /// A failure without a code of its own, or a negative result of `status` or a comparison.
+pub enum Cause {
+    /// A failure that nothing needs to distinguish.
     Failed,
-    /// The result is unknown: no instance responds, or an input of the comparison cannot be read.
+    /// No instance responds, or an input of a comparison cannot be read.
     CannotTell,
     /// One of the primary's peer URLs responds, but not as an etcd peer.
     NotAPeer,
@@ -25,20 +23,28 @@ pub enum Exit {
     SameCluster,
     /// The standby has keys in scope but no checkpoint, or its keys belong to another stream.
     StandbyNotEmpty,
+    /// The standby was promoted before this process read the stream's record.
+    AlreadyPromoted,
     /// The checkpoint belongs to another primary, scope or history, or cannot be read.
     ForeignCheckpoint,
     /// The checkpoint is valid, but this version cannot resume from it, or not with the given
     /// files.
     CannotResume,
+    /// The checkpoint is valid, but its ledger is not.
+    LedgerDamaged,
     /// The learner was removed from the primary.
     Removed,
     /// A client deleted the stream's records in the standby. The next start reports the remedy.
     Emptied,
-    /// Another instance or command has taken over the stream.
-    Fenced,
-    /// Like `Fenced`, when the new writer is another instance of the stream. An instance that can
-    /// wait for the lock does so instead of exiting.
+    /// A promotion has replaced the checkpoint that this process relied on.
+    Promoted,
+    /// A command, or an instance without the lock, has written the checkpoint.
+    Overwritten,
+    /// Another instance has taken the lock and written the checkpoint. An instance that can wait
+    /// for the lock does so instead of exiting.
     TakenOver,
+    /// Another command is moving the clients, or has just done so.
+    ConcurrentMove,
     /// The stream had halted before the process received SIGTERM or SIGINT.
     Halted,
     /// A listen address is in use or unusable.
@@ -47,49 +53,94 @@ pub enum Exit {
     DataDir,
     /// The standby rejects etcd-syncer's login or requests.
     StandbyRefuses,
+    /// A step of a move has passed its deadline, or the standby has stopped responding during one.
+    Deadline,
     /// Invalid usage or configuration.
     Usage,
 }
 
-impl Exit {
-    /// The numeric exit code.
+impl Cause {
+    /// True if a command, or an instance without the lock, now writes the stream.
     #[must_use]
-    pub fn code(self) -> u8 {
+    pub fn is_fenced(self) -> bool {
+        matches!(
+            self,
+            Self::Promoted | Self::Overwritten | Self::ConcurrentMove
+        )
+    }
+
+    #[must_use]
+    pub fn exit_code(self) -> u8 {
         match self {
-            Self::Ok => 0,
             Self::Failed | Self::Emptied => 1,
             Self::CannotTell => 2,
             Self::NotAPeer => 10,
             Self::ClusterMismatch => 11,
             Self::NotALearner => 12,
             Self::SameCluster => 13,
-            Self::StandbyNotEmpty => 14,
+            Self::StandbyNotEmpty | Self::AlreadyPromoted => 14,
             Self::ForeignCheckpoint => 15,
-            Self::CannotResume => 16,
+            Self::CannotResume | Self::LedgerDamaged => 16,
             Self::Removed => 17,
-            Self::Fenced | Self::TakenOver => 18,
+            Self::Promoted | Self::Overwritten | Self::TakenOver | Self::ConcurrentMove => 18,
             Self::Halted => 19,
             Self::Listen => 20,
             Self::DataDir => 21,
-            Self::StandbyRefuses => 22,
+            Self::StandbyRefuses | Self::Deadline => 22,
             Self::Usage => 64,
         }
     }
 }
 
-/// An error that makes the process exit with a specific code.
+/// The result of a subcommand that has nothing left to print. It deliberately has no `PartialEq`.
+#[derive(Clone, Copy, Debug)]
+pub enum Exit {
+    /// Success, or a shutdown after SIGTERM or SIGINT.
+    Ok,
+    /// `status` or a comparison has found a problem.
+    Negative,
+    /// `status` or a comparison has no result.
+    Unknown,
+    /// An instance has stopped, and has logged why.
+    Stopped(Cause),
+}
+
+impl Exit {
+    #[must_use]
+    pub fn code(self) -> u8 {
+        match self {
+            Self::Ok => 0,
+            Self::Negative => 1,
+            Self::Unknown => 2,
+            Self::Stopped(cause) => cause.exit_code(),
+        }
+    }
+
+    /// The result of two checks together. A known problem outweighs a missing result.
+    #[must_use]
+    pub fn or_worse(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Ok, worse) | (Self::Unknown, worse @ (Self::Negative | Self::Stopped(_))) => {
+                worse
+            }
+            _ => self,
+        }
+    }
+}
+
+/// An error that makes the process exit.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Fatal {
-    pub exit: Exit,
+    pub cause: Cause,
     /// What failed, where, and the remedy.
     pub message: Message,
 }
 
 impl Fatal {
-    pub fn new(exit: Exit, message: impl ToMessage) -> Self {
+    pub fn new(cause: Cause, message: impl ToMessage) -> Self {
         Self {
-            exit,
+            cause,
             message: message.to_message(),
         }
     }
@@ -97,12 +148,12 @@ impl Fatal {
     /// See [`Message::with_id`].
     #[must_use]
     pub fn with_id(self, id: &'static str) -> Self {
-        Self::new(self.exit, self.message.with_id(id))
+        Self::new(self.cause, self.message.with_id(id))
     }
 
     #[must_use]
     pub fn panicked() -> Self {
-        Self::new(Exit::Failed, "a task panicked; hint: see the log")
+        Self::new(Cause::Failed, "a task panicked; hint: see the log")
     }
 
     #[must_use]
@@ -111,20 +162,20 @@ impl Fatal {
             "{option} {address}: {error}; hint: free the address (is another etcd-syncer \
              running?), or specify a different one"
         );
-        Self::new(Exit::Listen, message).with_id("cannot-listen")
+        Self::new(Cause::Listen, message).with_id("cannot-listen")
     }
 
     /// Adds connection options to the commands that the message suggests.
     #[must_use]
     pub fn completed(self, connections: &Connections) -> Self {
-        Self::new(self.exit, connections.complete(&self.message))
+        Self::new(self.cause, connections.complete(&self.message))
     }
 
     /// Inserts text between the cause and its hints. Suggested commands become plain text, so call
     /// this only on an error that is about to be printed.
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
-        Self::new(self.exit, self.message.with_detail(detail))
+        Self::new(self.cause, self.message.with_detail(detail))
     }
 
     /// Appends text to the message.
@@ -158,20 +209,20 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 pub struct Halt {
     /// What failed, where, and the remedy.
     pub reason: Message,
-    /// The code with which the process exits when it is stopped.
+    /// Determines the code with which the process exits when it is stopped.
     #[serde(rename = "exit_code", serialize_with = "code")]
-    pub exit: Exit,
+    pub cause: Cause,
 }
 
-fn code<S: serde::Serializer>(exit: &Exit, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_u8(exit.code())
+fn code<S: serde::Serializer>(cause: &Cause, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_u8(cause.exit_code())
 }
 
 impl Halt {
-    pub fn new(exit: Exit, reason: &impl ToMessage) -> Self {
+    pub fn new(cause: Cause, reason: &impl ToMessage) -> Self {
         Self {
             reason: reason.to_message(),
-            exit,
+            cause,
         }
     }
 
@@ -179,9 +230,10 @@ impl Halt {
     /// instance resume.
     #[must_use]
     pub fn ends_process(&self) -> bool {
-        matches!(
-            self.exit,
-            Exit::Removed | Exit::Emptied | Exit::Fenced | Exit::TakenOver
-        )
+        self.cause.is_fenced()
+            || matches!(
+                self.cause,
+                Cause::Removed | Cause::Emptied | Cause::TakenOver
+            )
     }
 }

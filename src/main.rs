@@ -4,14 +4,14 @@ use std::io::Write;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let exit = match etcd_syncer::cli::main() {
-        Ok(exit) => exit,
+    let code = match etcd_syncer::cli::main() {
+        Ok(exit) => exit.code(),
         Err(fatal) => {
             let message = fatal.message.to_lines();
             // If standard error is closed, there is nowhere left to report that.
             let _ = writeln!(std::io::stderr(), "etcd-syncer: {message}");
-            fatal.exit
+            fatal.cause.exit_code()
         }
     };
-    ExitCode::from(exit.code())
+    ExitCode::from(code)
 }

@@ -12,7 +12,7 @@ use crate::command::attach::{
 };
 use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
 use crate::etcd::ids::MemberId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::text::with_hint_lines;
 
 /// Options of `attach`: those of `run`, and what to do.
@@ -80,7 +80,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
             return check_watch(&config, client, &args.verb);
         }
         return Err(Fatal::new(
-            Exit::Usage,
+            Cause::Usage,
             "this source needs no learner; hint: start `etcd-syncer run`",
         ));
     };
@@ -129,7 +129,7 @@ fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> R
         })?;
     }
     if checks.iter().any(Check::is_error) {
-        return Err(Fatal::new(Exit::Failed, "not ready: see the errors above"));
+        return Err(Fatal::new(Cause::Failed, "not ready: see the errors above"));
     }
     if !verb.json {
         print_wrapped(
@@ -147,7 +147,7 @@ async fn change(
     known: &Preflight,
     verb: &ChangeFlags,
 ) -> Result<Option<Added>, Fatal> {
-    let stop = |why: &str| Err(Fatal::new(Exit::Failed, why));
+    let stop = |why: &str| Err(Fatal::new(Cause::Failed, why));
     if !known.has_passed() {
         return stop("not attached: see the errors above. Nothing was changed in the primary");
     }
@@ -270,7 +270,7 @@ fn confirm_removal(found: &FoundLearner, verb: &ChangeFlags) -> Result<(), Fatal
              hint: add --member={}",
             found.member
         );
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Cause::Failed, message));
     }
     if !verb.yes {
         confirm(

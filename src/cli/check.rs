@@ -11,7 +11,7 @@ use crate::command::check::{CheckOptions, CheckReport, Differences, Kind};
 use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::source::zookeeper::control::Request;
 use crate::text::{Command, Escape as _, Message, Side, ToMessage as _, message, with_hint_lines};
 
@@ -53,14 +53,14 @@ pub(super) struct Args {
 const BAR: &str = "{msg} {wide_bar} {pos}/{len} keys, {eta} left [{elapsed}]";
 
 fn usage(message: &str) -> Fatal {
-    Fatal::new(Exit::Usage, message)
+    Fatal::new(Cause::Usage, message)
 }
 
 /// Maps a general failure to `CannotTell`, so that scripts can distinguish it from a difference by
 /// the exit code.
 fn cannot_tell(mut fatal: Fatal) -> Fatal {
-    if fatal.exit == Exit::Failed {
-        fatal.exit = Exit::CannotTell;
+    if fatal.cause == Cause::Failed {
+        fatal.cause = Cause::CannotTell;
     }
     fatal
 }
@@ -150,8 +150,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     })?;
     Ok(match (report.is_equal(), &report.not_compared) {
         (true, None) => Exit::Ok,
-        (true, Some(_)) => Exit::CannotTell,
-        (false, _) => Exit::Failed,
+        (true, Some(_)) => Exit::Unknown,
+        (false, _) => Exit::Negative,
     })
 }
 
@@ -167,8 +167,8 @@ fn of_members(primary: &config::ClusterConfig, json: bool) -> Result<Exit, Fatal
     })?;
     Ok(match report.verdict {
         Verdict::Same if report.unreachable.is_empty() => Exit::Ok,
-        Verdict::Same => Exit::CannotTell,
-        Verdict::Off(_) | Verdict::Unclear => Exit::Failed,
+        Verdict::Same => Exit::Unknown,
+        Verdict::Off(_) | Verdict::Unclear => Exit::Negative,
     })
 }
 

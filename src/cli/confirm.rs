@@ -4,7 +4,7 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use super::output::output_error;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 
 /// True if the operator types `yes`. Always false if standard input is not a terminal.
 pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
@@ -15,7 +15,7 @@ pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
 pub(super) fn confirm(question: &str, refusal: &str) -> Result<(), Fatal> {
     match is_confirmed(question)? {
         true => Ok(()),
-        false => Err(Fatal::new(Exit::Failed, refusal)),
+        false => Err(Fatal::new(Cause::Failed, refusal)),
     }
 }
 

@@ -8,7 +8,7 @@ use clap::Command;
 use clap_mangen::Man;
 
 use super::help::{self, EXIT_CODES};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 
 /// Options of `man-pages`.
 #[derive(Debug, clap::Args)]
@@ -56,7 +56,7 @@ pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
     written.map_err(|error| {
         let directory = args.folder.display();
         let message = format!("cannot write manual pages to {directory}: {error}");
-        Fatal::new(Exit::Failed, message)
+        Fatal::new(Cause::Failed, message)
     })?;
     Ok(Exit::Ok)
 }

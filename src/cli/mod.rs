@@ -37,7 +37,7 @@ use std::path::{Path, PathBuf};
 use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 
 use crate::config::{Retired, lenient};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 
 /// Replicates an etcd cluster (the primary) asynchronously into an independent cluster (the
 /// standby), for disaster recovery. Failover, switchover and failback are manual.
@@ -119,7 +119,7 @@ pub fn main() -> Result<Exit, Fatal> {
     }
     execute(given.options.command, &given.sources).map_err(|fatal| {
         match given.sources.file.locate(&fatal.message) {
-            Some(place) if fatal.exit == Exit::Usage => fatal.with_detail(&place),
+            Some(place) if fatal.cause == Cause::Usage => fatal.with_detail(&place),
             Some(_) | None => fatal,
         }
     })
@@ -166,7 +166,7 @@ fn runtime() -> Result<runtime::Runtime, Fatal> {
         .map(runtime::Runtime)
         .map_err(|error| {
             Fatal::new(
-                Exit::Failed,
+                Cause::Failed,
                 format!("cannot start the async runtime: {error}"),
             )
         })

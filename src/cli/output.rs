@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use serde::Serialize;
 
 use super::terminal::Screen;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 
 /// Prints a report as JSON, or as text formatted by `words`.
 pub(super) fn print<R: Serialize>(
@@ -44,5 +44,5 @@ pub(super) fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
 
 /// The error for output that cannot be written.
 pub(super) fn output_error(error: io::Error) -> Fatal {
-    Fatal::new(Exit::Failed, format!("cannot write the output: {error}"))
+    Fatal::new(Cause::Failed, format!("cannot write the output: {error}"))
 }

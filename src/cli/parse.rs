@@ -10,7 +10,7 @@ use clap::{Arg, ArgMatches, Command, Parser};
 
 use super::{help, output};
 use crate::config::{self, File, Retired, is_unset};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 
 /// The options from the command line, the environment and the file.
 pub(super) struct Parsed<P> {
@@ -86,9 +86,9 @@ fn usage_error(error: &clap::Error) -> Fatal {
     if text.contains("-----BEGIN") {
         let message = "an argument contains the text of a key or a certificate; hint: pass the \
                        path of its file instead";
-        return Fatal::new(Exit::Usage, message);
+        return Fatal::new(Cause::Usage, message);
     }
-    Fatal::new(Exit::Usage, text.trim_start_matches("error: ").trim_end())
+    Fatal::new(Cause::Usage, text.trim_start_matches("error: ").trim_end())
 }
 
 /// Converts an error about a value in the file. The file may contain a misplaced password, so the
@@ -106,7 +106,7 @@ fn file_error(file: &File, mut error: clap::Error) -> Fatal {
     let message = usage_error(&error).message;
     let without_tips = message.split("\n\n").next().unwrap_or_default();
     let place = file.locate(without_tips).unwrap_or_default();
-    Fatal::new(Exit::Usage, without_tips).with_detail(&place)
+    Fatal::new(Cause::Usage, without_tips).with_detail(&place)
 }
 
 /// Makes clap ignore environment variables that are set to an empty value.

@@ -4,7 +4,7 @@
 use super::output::print_wrapped;
 use crate::client::log_if_slow;
 use crate::config::{StandbyArgs, StreamName};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::ledger::checkpoint::RecordedLearner;
 use crate::replica::resync::{self, ResyncError};
 use crate::standby::Failure;
@@ -24,7 +24,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let resyncing = resync::resync(standby.open(), &args.stream.name);
     let done =
         super::runtime()?.block_on(log_if_slow("marking the stream for a resync", resyncing));
-    let before = done.map_err(|error| Fatal::new(exit(&error), error));
+    let before = done.map_err(|error| Fatal::new(cause(&error), error));
     let before = before.map_err(|fatal| fatal.completed(&connections))?;
     let again = match before.member {
         // After `switch --back`, no learner has been added yet.
@@ -56,14 +56,14 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-fn exit(error: &ResyncError) -> Exit {
+fn cause(error: &ResyncError) -> Cause {
     match error {
-        ResyncError::Standby(Failure::Refused(_)) => Exit::StandbyRefuses,
+        ResyncError::Standby(Failure::Refused(_)) => Cause::StandbyRefuses,
         ResyncError::Standby(_)
         | ResyncError::NoStream(_)
         | ResyncError::Promoted(_)
-        | ResyncError::Busy(_) => Exit::Failed,
-        ResyncError::NoSnapshots(_) => Exit::Usage,
-        ResyncError::Unreadable { .. } => Exit::ForeignCheckpoint,
+        | ResyncError::Busy(_) => Cause::Failed,
+        ResyncError::NoSnapshots(_) => Cause::Usage,
+        ResyncError::Unreadable { .. } => Cause::ForeignCheckpoint,
     }
 }

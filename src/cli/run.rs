@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::config::RunArgs;
 use crate::exit::{Exit, Fatal};
+use crate::source::Control;
 use crate::status::{Board, Events};
 
 /// How long the shutdown waits for blocking file operations.
@@ -27,11 +28,11 @@ pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> 
         board.check_every = config.replica.check_every;
         board.connections = config.connections();
         board.connections.config = file;
-        let board = Arc::new(board);
-        super::snapshot_progress::watch(Arc::clone(&board));
-        let may_end = crate::daemon::until_safe_to_stop(Arc::clone(&board));
+        let control = Control::new(board);
+        super::snapshot_progress::watch(Arc::clone(control.board()));
+        let may_end = crate::daemon::until_safe_to_stop(Arc::clone(&control));
         let stop = super::signals_and_logging::stop_on_signals(may_end)?;
-        Box::pin(crate::daemon::run(config, board, stop)).await
+        Box::pin(crate::daemon::run(config, control, stop)).await
     });
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended

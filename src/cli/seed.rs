@@ -13,7 +13,7 @@ use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
 use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::text::Command;
 use crate::tls::Target;
 
@@ -57,7 +57,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let no_cluster = || Fatal::new(Exit::Usage, NO_CLUSTER);
+    let no_cluster = || Fatal::new(Cause::Usage, NO_CLUSTER);
     let from = match args.from {
         Some(file) => From::Saved {
             file,
@@ -72,7 +72,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         // The error omits the URL, which may be invalid because it contains a password.
         Target::parse(url).map_err(|why| {
             let message = format!("--initial-cluster contains an invalid URL: {why}");
-            Fatal::new(Exit::Usage, message)
+            Fatal::new(Cause::Usage, message)
         })?;
     }
     let connections = match &from {

@@ -16,7 +16,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::version::{VERSION, commit};
 use crate::config::{LogFormat, Retired};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::status::Events;
 
 /// Returns a token that SIGTERM or SIGINT cancels. After the signal, the cancellation waits until
@@ -27,7 +27,7 @@ pub(super) fn stop_on_signals(
     let stop = CancellationToken::new();
     let signals = |error: std::io::Error| {
         Fatal::new(
-            Exit::Failed,
+            Cause::Failed,
             format!("cannot install signal handlers: {error}"),
         )
     };

@@ -22,7 +22,7 @@ use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
 use crate::command::switchover::{self, Clusters, Handover, MoveKind, RecoveryOptions};
 use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 
 /// The options that `promote` and `switch` share.
 #[derive(Debug, clap::Args)]
@@ -140,7 +140,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
         let drilled = stop.run_until_cancelled(Box::pin(drilling)).await;
         let interrupted = "interrupted: the copy was deleted, and nothing was changed";
-        drilled.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
+        drilled.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
     });
     let report = report.map_err(|fatal| fatal.completed(&options.connections()))?;
     output::print(&report, args.json, report_text::print_drill)?;

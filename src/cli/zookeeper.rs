@@ -12,7 +12,7 @@ use super::{confirm, output};
 use crate::client::{Cluster, Role, log_if_slow};
 use crate::config::{ClusterConfig, StandbyArgs, StreamName};
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::source::zookeeper::check::{Finding, compare};
 use crate::source::zookeeper::control::{Request, scope_of};
@@ -56,7 +56,7 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
 
 fn no_stream() -> Fatal {
     Fatal::new(
-        Exit::Failed,
+        Cause::Failed,
         "the standby has no stream from ZooKeeper; hint: start one first",
     )
 }
@@ -82,8 +82,12 @@ struct Report {
 }
 
 impl Report {
+    fn has_differences(&self) -> bool {
+        self.keys.keys().any(|finding| finding.is_difference())
+    }
+
     fn verdict(&self) -> (Exit, &'static str) {
-        if self.keys.keys().any(|finding| finding.is_difference()) {
+        if self.has_differences() {
             let text = match self.is_preview {
                 true => "DIFFERENT: the initial copy will write the missing keys",
                 false => {
@@ -91,15 +95,15 @@ impl Report {
                      `etcd-syncer status`, and if the stream is in sync, use --repair"
                 }
             };
-            (Exit::Failed, text)
+            (Exit::Negative, text)
         } else if self.keys.contains_key(&Finding::Unreadable) {
             (
-                Exit::CannotTell,
+                Exit::Unknown,
                 "NOT ALL NODES WERE COMPARED; hint: check --zookeeper-user and its password",
             )
         } else if self.nodes == 0 {
             (
-                Exit::CannotTell,
+                Exit::Unknown,
                 "NO NODE WAS FOUND; hint: check --zookeeper-prefix and the chroot",
             )
         } else if self.keys.contains_key(&Finding::Shadowed) {
@@ -151,7 +155,7 @@ pub(super) async fn check(
         let key = String::from_utf8_lossy(&key).into_owned();
         report.keys.entry(finding).or_default().push(key);
     }
-    if !report.is_preview && report.verdict().0 == Exit::Failed {
+    if !report.is_preview && report.has_differences() {
         report.process = Some(
             describe(&standby, stream)
                 .await

@@ -13,7 +13,7 @@ use std::error::Error as _;
 use tonic::Code;
 
 use crate::etcd::auth_session;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::text::{Command, Message, Side, ToMessage, message};
 
 /// Why a request failed. The `Display` messages assume that the cluster is the standby;
@@ -215,9 +215,9 @@ impl From<Failure> for Fatal {
     fn from(failure: Failure) -> Self {
         if failure.is_retryable() {
             let message = format!("the standby does not respond: {}", failure.reason());
-            return Self::new(Exit::CannotTell, message);
+            return Self::new(Cause::CannotTell, message);
         }
-        Self::new(Exit::StandbyRefuses, failure)
+        Self::new(Cause::StandbyRefuses, failure)
     }
 }
 

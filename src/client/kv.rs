@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::range::KeyRange;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 
 /// A cluster's id and revision, from the header of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl Cluster {
             Err(Failure::Refused(why)) => format!("the {name} denied access: {why}"),
             Err(failure) => format!("the {name} does not respond: {}", failure.reason()),
         };
-        Err(Fatal::new(Exit::Failed, message))
+        Err(Fatal::new(Cause::Failed, message))
     }
 
     /// Sends a range request. The response for a single key may have any size. A response for

@@ -14,7 +14,7 @@ use super::{Cluster, Failure, RetryTimer};
 use crate::etcd::auth_session::Connection;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 
 /// Maximum number of requests in flight.
 const IN_FLIGHT_MAX: usize = 64;
@@ -174,10 +174,15 @@ impl Cluster {
     /// Fails unless the user may change the membership, or auth is disabled. The check lists the
     /// users, which requires role root too.
     pub async fn require_root(&self) -> Result<(), Fatal> {
+        let listed = self.try_listing_users().await;
+        listed.map_err(|failure| self.fatal("list the users of", &failure))
+    }
+
+    /// Only role root may list the users.
+    pub async fn try_listing_users(&self) -> Result<(), Failure> {
         let asked =
             self.call_with_retry(|to| async move { to.client.auth_client().user_list().await });
-        let listed = asked.await.map(drop);
-        listed.map_err(|failure| self.fatal("list the users of", &failure))
+        asked.await.map(drop)
     }
 
     /// Runs `HashKV` on the member at the current endpoint: a hash of all keys and their history up
@@ -187,7 +192,7 @@ impl Cluster {
             let failed = |why: &str| {
                 let name = self.role().name;
                 Fatal::new(
-                    Exit::Failed,
+                    Cause::Failed,
                     format!("cannot compute a digest of the {name}: {why}"),
                 )
             };

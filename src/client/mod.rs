@@ -51,7 +51,7 @@ pub use watch::{Watch, WatchMessage, to_stored_key_value};
 
 use crate::etcd::auth_session::{self, AuthSession, Connection, LoginOutcome};
 use crate::etcd::grpc_channel::ChannelTimeouts;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::text::{Side, message};
 
 /// Must exceed etcd's `--grpc-keepalive-min-time` (5 s): etcd closes connections that ping more
@@ -451,7 +451,7 @@ impl Cluster {
     #[must_use]
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
         let (name, why) = (self.options.role.name, failure.detail());
-        Fatal::new(Exit::Failed, message!["cannot {what} the {name}: ", why])
+        Fatal::new(Cause::Failed, message!["cannot {what} the {name}: ", why])
     }
 }
 

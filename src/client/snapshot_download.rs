@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Cluster, Failure};
 use crate::etcd::ids::MemberId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 
 /// Timeout for each chunk of a snapshot. The first chunk arrives only after the member's backend
 /// has committed.
@@ -69,7 +69,7 @@ impl Cluster {
     pub async fn save(&self, file: File) -> Result<u64, Fatal> {
         self.download(file, u64::MAX).await.map_err(|why| {
             let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
-            Fatal::new(Exit::Failed, message)
+            Fatal::new(Cause::Failed, message)
         })
     }
 

@@ -95,7 +95,7 @@ pub(super) fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
 }
 
 /// The member ids of freezes with at least one alarm.
-fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
+pub(super) fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
     let members = alarms.iter().map(|(member, _)| *member);
     let members: BTreeSet<_> = members.filter(|id| freeze::is_member(*id)).collect();
     members.into_iter().collect()

@@ -16,7 +16,7 @@ use super::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
 
@@ -183,7 +183,7 @@ pub async fn require_one_cluster(
                      and another endpoint to {other}; hint: specify the members of one cluster only"
                 ),
             };
-            return Err(Fatal::new(Exit::ClusterMismatch, message));
+            return Err(Fatal::new(Cause::ClusterMismatch, message));
         }
     }
     Ok(())

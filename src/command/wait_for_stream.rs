@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::client::Cluster;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, SourceTraits};
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::{HistoryPolicy, liveness_probe, reserved};
@@ -35,10 +35,10 @@ pub(crate) async fn checkpoint(
     let stored = standby.read(&reserved::checkpoint_key(stream)).await;
     let gone = || {
         let message = "another command has just promoted this standby";
-        Fatal::new(Exit::Fenced, message)
+        Fatal::new(Cause::Promoted, message)
     };
     let stored = stored?.ok_or_else(gone)?;
-    let checkpoint = replica::decode_active_checkpoint(&stored.value, Exit::Fenced)?;
+    let checkpoint = replica::decode_active_checkpoint(&stored.value, Cause::Promoted)?;
     Ok((checkpoint, stored.mod_revision))
 }
 

@@ -17,7 +17,7 @@ use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::secret::Credentials;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::standby::{EtcdStandby, PeerPort};
 use crate::tls::{Link, MinVersion, Tls, TlsSettings};
@@ -303,7 +303,7 @@ impl PrimaryArgs {
     /// endpoint is set.
     pub fn required(self, min_version: MinVersion, missing: &str) -> Result<ClusterConfig, Fatal> {
         let client = self.check(min_version)?;
-        client.ok_or_else(|| Fatal::new(Exit::Usage, missing))
+        client.ok_or_else(|| Fatal::new(Cause::Usage, missing))
     }
 }
 

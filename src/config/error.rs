@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope;
 use crate::tls;
 
@@ -82,6 +82,6 @@ pub enum ConfigError {
 
 impl From<ConfigError> for Fatal {
     fn from(error: ConfigError) -> Self {
-        Self::new(Exit::Usage, error.to_string())
+        Self::new(Cause::Usage, error.to_string())
     }
 }

@@ -7,7 +7,7 @@ use super::instance::ActiveInstance;
 use crate::client::MemberClients;
 use crate::config::OnNewHistory;
 use crate::etcd::ids::ClusterId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::{Claimable, Replica, RevisionMode, resync};
 use crate::source::{Primary, Session, Stop};
@@ -24,7 +24,7 @@ impl ActiveInstance {
     /// fences it and tries once more.
     pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         match Box::pin(self.try_claim(session)).await {
-            Err(Stop::Fatal(fatal)) if fatal.exit == Exit::Fenced => {
+            Err(Stop::Fatal(fatal)) if fatal.cause == Cause::Overwritten => {
                 tracing::warn!(
                     reason = %fatal,
                     "taking over the stream from an instance that does not hold the lock"
@@ -47,13 +47,16 @@ impl ActiveInstance {
                 break found;
             };
             match self.cx.config.on_new_history {
-                OnNewHistory::Halt => return Err(Fatal::new(new.halt.exit, new.halt.reason).into()),
+                OnNewHistory::Halt => {
+                    return Err(Fatal::new(new.halt.cause, new.halt.reason).into());
+                }
                 OnNewHistory::Copy => self.request_resync(&new.evidence).await?,
             }
         };
         if let Some(member) = primary.member {
             found = found.of_member(member);
         }
+        let found = found.controlled_by(self.cx.control.replica.clone());
         let found = found.held_by(Holder {
             others: primary.other_instances.clone(),
             ..self.holder.clone()
@@ -125,7 +128,7 @@ impl ActiveInstance {
                     "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, \
                      another endpoint to {standby}; hint: specify endpoints of one cluster only"
                 );
-                return Err(Fatal::new(Exit::ClusterMismatch, message)
+                return Err(Fatal::new(Cause::ClusterMismatch, message)
                     .with_id("standby-endpoints-of-two-clusters"));
             }
         }
@@ -157,7 +160,7 @@ impl ActiveInstance {
                     "--primary-endpoints belong to cluster {cluster} ({endpoint}), but {others} \
                      to {primary}; hint: specify URLs of one cluster only"
                 );
-                return Err(Fatal::new(Exit::ClusterMismatch, message)
+                return Err(Fatal::new(Cause::ClusterMismatch, message)
                     .with_id("primary-endpoints-of-another-cluster"));
             }
         }

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 
 /// The file lock is released when this value is dropped or the process dies.
 #[derive(Debug)]
@@ -18,11 +18,11 @@ impl DataDir {
     /// Creates the directory if necessary, and locks it.
     ///
     /// # Errors
-    /// With [`Exit::DataDir`] if the directory is unusable or another process has locked it.
+    /// With [`Cause::DataDir`] if the directory is unusable or another process has locked it.
     pub(super) fn lock(path: &Path) -> Result<Self, Fatal> {
         let failed = |what: &str, error: &std::io::Error| {
             Fatal::new(
-                Exit::DataDir,
+                Cause::DataDir,
                 format!("--data-dir {}: {what}: {error}", path.display()),
             )
         };
@@ -44,7 +44,7 @@ impl DataDir {
                 })
             }
             Err(TryLockError::WouldBlock) => Err(Fatal::new(
-                Exit::DataDir,
+                Cause::DataDir,
                 format!(
                     "--data-dir {}: another etcd-syncer instance uses this directory; hint: stop \
                      that instance, or specify another directory",
@@ -109,7 +109,7 @@ mod tests {
         let path = directory.path().join("a/b");
         let held = DataDir::lock(&path).unwrap();
         let error = DataDir::lock(&path).unwrap_err();
-        assert_eq!(error.exit, Exit::DataDir);
+        assert_eq!(error.cause, Cause::DataDir);
         let instance_id = held.instance_id();
         drop(held);
         assert_eq!(DataDir::lock(&path).unwrap().instance_id(), instance_id);
@@ -117,6 +117,6 @@ mod tests {
         assert_ne!(DataDir::lock(&path).unwrap().instance_id(), instance_id);
         let file = directory.path().join("file");
         File::create(&file).unwrap();
-        assert_eq!(DataDir::lock(&file).unwrap_err().exit, Exit::DataDir);
+        assert_eq!(DataDir::lock(&file).unwrap_err().cause, Cause::DataDir);
     }
 }

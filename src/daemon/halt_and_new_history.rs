@@ -8,12 +8,12 @@ use tokio::time::timeout;
 use super::instance::ActiveInstance;
 use super::promotion_watch::check_as_promoted_user;
 use crate::config::OnNewHistory;
-use crate::exit::{Exit, Fatal, Halt};
+use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint;
 use crate::replica::{ContactError, Replica, dump_state, resync};
-use crate::source::{Outcome, Stop};
+use crate::source::{Event, Outcome, Stop};
 use crate::standby::EtcdStandby;
-use crate::status::{Phase, Unwritten};
+use crate::status::Unwritten;
 use crate::text::Command;
 
 /// How long a halt waits for the standby to report who writes the stream.
@@ -30,11 +30,11 @@ impl ActiveInstance {
             |replica: Option<&Replica<EtcdStandby>>| replica.map_or(Ok(()), |it| self.dump(it));
         let (halt, new_history) = match stop {
             Stop::Cancelled => {
-                return dump(replica.as_deref()).map(|()| Some(Outcome::Exit(Exit::Ok)));
+                return dump(replica.as_deref()).map(|()| Some(Outcome::ShutDown));
             }
             Stop::Reconnect => return Ok(None),
             Stop::Yield => return Ok(Some(Outcome::Yielded)),
-            Stop::Exit(exit) => return Ok(Some(Outcome::Exit(exit))),
+            Stop::Reported(cause) => return Ok(Some(Outcome::Ended(cause))),
             Stop::Fatal(fatal) => return Err(fatal),
             Stop::Halt(halt) => (halt, None),
             Stop::NewHistory(new) => (new.halt.clone(), Some(new)),
@@ -43,8 +43,8 @@ impl ActiveInstance {
         if let Err(error) = dump(replica.as_deref()) {
             tracing::error!(event = "dump-state-failed", %error, "cannot write --dump-state");
         }
-        if let Some(cause) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
-            return Ok(Some(Outcome::Exit(self.halt(cause).await)));
+        if let Some(actual) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
+            return Ok(Some(Outcome::Ended(self.halt(actual).await)));
         }
         if let Some(new) = new_history {
             if self.cx.config.on_new_history == OnNewHistory::Copy {
@@ -54,7 +54,7 @@ impl ActiveInstance {
                 }
                 let message = "a restart is required to resync the standby with the primary's new \
                                history; hint: start etcd-syncer again";
-                return Err(Fatal::new(Exit::Halted, message));
+                return Err(Fatal::new(Cause::Halted, message));
             }
             if !(replica.as_deref()).is_some_and(|it| it.checkpoint().is_marked_diverged()) {
                 self.disown().await;
@@ -67,7 +67,7 @@ impl ActiveInstance {
             }
         };
         tokio::select! {
-            exit = self.halt(halt) => Ok(Some(Outcome::Exit(exit))),
+            cause = self.halt(halt) => Ok(Some(Outcome::Ended(cause))),
             never = Box::pin(recording_backlog) => match never {},
         }
     }
@@ -96,34 +96,34 @@ impl ActiveInstance {
 
     /// A promotion removes the stream's user, so it first appears as a refused login.
     async fn promoted(&self, halt: &Halt) -> Option<Halt> {
-        if halt.exit != Exit::StandbyRefuses {
+        if halt.cause != Cause::StandbyRefuses {
             return None;
         }
         let checking = timeout(FENCE_TIMEOUT, check_as_promoted_user(&self.cx.config));
         let error = checking.await.ok()?.err()?;
-        matches!(error, ContactError::Promoted { .. }).then(|| Halt::new(Exit::Fenced, &error))
+        matches!(error, ContactError::Promoted { .. }).then(|| Halt::new(Cause::Promoted, &error))
     }
 
     /// Publishes the halt, and waits for shutdown unless the halt ends the process by itself.
-    async fn halt(&self, mut halt: Halt) -> Exit {
+    async fn halt(&self, mut halt: Halt) -> Cause {
         let event = halt.reason.id();
-        if halt.exit == Exit::TakenOver {
+        if halt.cause == Cause::TakenOver {
             tracing::warn!(event, "{}", halt.reason);
-            return halt.exit;
+            return halt.cause;
         }
         halt.reason = self.cx.board.connections.complete(&halt.reason);
         // The guard finds out whether the cause is a promotion, which is not an error.
-        if halt.exit == Exit::Fenced {
+        if halt.cause.is_fenced() {
             tracing::info!(event, reason = %halt.reason, "replication has stopped");
-            return halt.exit;
+            return halt.cause;
         }
         tracing::error!(event, reason = %halt.reason, "replication has halted");
-        let (exit, waits) = (halt.exit, !halt.ends_process());
-        self.cx.board.phase.send_replace(Phase::Halted(halt));
+        let (cause, waits) = (halt.cause, !halt.ends_process());
+        self.cx.control.report(Event::Halted(halt));
         if waits {
             self.quit.cancelled().await;
         }
-        exit
+        cause
     }
 
     /// Records in the standby that the primary has another history. A later process might find the
@@ -149,7 +149,7 @@ impl ActiveInstance {
         );
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
         let marked = resync::mark_for_resync(&mut standby, stream, Some(&self.holder)).await;
-        marked.map_err(|error| Fatal::new(Exit::Failed, error))?;
+        marked.map_err(|error| Fatal::new(Cause::Failed, error))?;
         Ok(())
     }
 }
@@ -161,6 +161,6 @@ async fn taken_over(replica: &mut Replica<EtcdStandby>, halt: &Halt) -> Option<H
     }
     let checked = timeout(FENCE_TIMEOUT, replica.check_fence()).await;
     let error = checked.ok()?.err()?;
-    let halt = Halt::new(error.exit(), &error);
+    let halt = Halt::new(error.cause(), &error);
     halt.ends_process().then_some(halt)
 }

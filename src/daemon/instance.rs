@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
 use crate::replica::lock::Lock;
@@ -38,7 +38,7 @@ impl Instance {
         registry: &prometheus::Registry,
     ) -> Result<Self, Fatal> {
         let data_dir = DataDir::lock(&env.config.data_dir)?;
-        let failed = |error| Fatal::new(Exit::Failed, format!("cannot register metrics: {error}"));
+        let failed = |error| Fatal::new(Cause::Failed, format!("cannot register metrics: {error}"));
         Ok(Self {
             env,
             source,
@@ -53,6 +53,7 @@ impl Instance {
             cx: Context {
                 config: Arc::clone(&self.env.config),
                 board: Arc::clone(&self.env.board),
+                control: Arc::clone(&self.env.control),
                 stop: quit.child_token(),
                 standby_endpoint: lock.standby().endpoint().to_owned(),
             },

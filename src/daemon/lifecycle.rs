@@ -10,9 +10,9 @@ use super::instance::{ActiveInstance, Instance};
 use super::old_primary_guard::Next;
 use super::promotion_watch;
 use crate::client::Role;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::replica::Replica;
-use crate::source::{Outcome, Session, Source, Stop};
+use crate::source::{Event, Outcome, Session, Source, Stop};
 use crate::standby::EtcdStandby;
 use crate::status;
 
@@ -30,7 +30,7 @@ impl Instance {
             match Box::pin(self.after_replication(result)).await {
                 Next::Replicate => {
                     // After `switch --back`, the primary may be a rebuilt cluster.
-                    self.env.board.primary_members.send_replace(None);
+                    self.env.control.primary_members.send_replace(None);
                     is_first = false;
                 }
                 Next::End(result) => return result,
@@ -50,14 +50,17 @@ impl Instance {
         tasks
     }
 
-    /// Replicates whenever this instance holds the lock.
-    async fn compete_for_lock(&self, mut is_first: bool) -> Result<Exit, Fatal> {
+    /// Replicates whenever this instance holds the lock. Returns the logged cause of the end, or
+    /// `None` on shutdown.
+    async fn compete_for_lock(&self, mut is_first: bool) -> Result<Option<Cause>, Fatal> {
         loop {
-            self.env.board.clear();
+            self.env.control.report(Event::Restarted);
+            self.env.control.clear();
             let source = self.source.open(&self.env, is_first).await?;
             let outcome = Box::pin(self.replicate_with_lock(&source, is_first)).await;
             match source.close(outcome).await? {
-                Outcome::Exit(exit) => return Ok(exit),
+                Outcome::ShutDown => return Ok(None),
+                Outcome::Ended(cause) => return Ok(Some(cause)),
                 Outcome::LockLost => {}
                 Outcome::Yielded => {
                     let shutdown = &self.env.shutdown;
@@ -114,7 +117,7 @@ impl ActiveInstance {
             };
             match outcome {
                 Some(outcome) => return Ok(outcome),
-                None => self.cx.board.clear(),
+                None => self.cx.control.clear(),
             }
         }
     }

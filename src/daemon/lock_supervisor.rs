@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::instance::Instance;
 use super::waiting_signal::Presence;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 use crate::pipeline::reserved;
 use crate::replica::lock::{EarlyTakeover, Lock, LockRequest, Lost, WaitsFor};
-use crate::source::{Identity, Outcome, Source};
+use crate::source::{Event, Identity, Outcome, Source};
 use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::{Board, Phase};
 
@@ -43,15 +43,15 @@ impl Instance {
         };
         let standby = config.standby_client(None);
         let publish = |reason| {
-            board.phase.send_replace(match reason {
-                WaitsFor::Standby(reason) => Phase::Contacting(reason),
-                WaitsFor::Holder(reason) => Phase::Waiting(reason.into()),
+            self.env.control.report(match reason {
+                WaitsFor::Standby(reason) => Event::WaitsForStandby(reason),
+                WaitsFor::Holder(reason) => Event::WaitsForLock(reason.into()),
             });
         };
         let mut presence = Presence::new(config, source.identity());
         let acquired = tokio::select! {
             lock = Box::pin(Lock::acquire(standby, &request, &self.env.shutdown, publish)) => {
-                lock.map(|lock| lock.map(Box::new).ok_or(Outcome::Exit(Exit::Ok)))
+                lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
             never = Box::pin(presence.announce(board)) => match never {},
             () = source.stand_by() => Ok(Err(Outcome::LockLost)),
@@ -98,9 +98,9 @@ impl Instance {
             None => replicating.await,
         };
         let result = match result {
-            Ok(stopped @ Outcome::Exit(Exit::Ok)) => Ok(interrupted.unwrap_or(stopped)),
-            Ok(Outcome::Exit(Exit::TakenOver)) => Ok(Outcome::LockLost),
-            Err(fatal) if fatal.exit == Exit::TakenOver => {
+            Ok(Outcome::ShutDown) => Ok(interrupted.unwrap_or(Outcome::ShutDown)),
+            Ok(Outcome::Ended(Cause::TakenOver)) => Ok(Outcome::LockLost),
+            Err(fatal) if fatal.cause == Cause::TakenOver => {
                 tracing::warn!("{fatal}");
                 Ok(Outcome::LockLost)
             }
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn the_lock_is_not_yielded_while_received_data_is_unwritten() {
-        let board = Board::new("test", String::new(), Vec::new());
+        let mut board = Board::new("test", String::new(), Vec::new());
         for (phase, when_idle, when_busy) in [
             (Phase::Joining("x".into()), true, true),
             (Phase::Streaming, true, false),
@@ -230,7 +230,7 @@ mod tests {
             (Phase::Installing(None), false, false),
             (Phase::Contacting("x".into()), false, false),
         ] {
-            board.phase.send_replace(phase.clone());
+            board.set_phase(phase.clone());
             for (is_busy, waits) in [(false, when_idle), (true, when_busy)] {
                 board.replica.is_busy.send_replace(is_busy);
                 assert_eq!(waits_for_primary(&board), waits, "{phase:?}, {is_busy}");

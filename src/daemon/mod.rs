@@ -28,29 +28,26 @@ mod waiting_signal;
 
 use std::sync::Arc;
 
+use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 
 pub use self::instance::Instance;
 pub use self::sigterm::until_safe_to_stop;
 use crate::config::Config;
 use crate::etcd::url::first_shared;
-use crate::exit::{Exit, Fatal};
-use crate::source::{Configured, Environment, zookeeper};
-use crate::status::{self, Board};
+use crate::exit::{Cause, Exit, Fatal};
+use crate::source::{Configured, Control, Environment, zookeeper};
+use crate::status;
 
 /// Replicates until `shutdown` is cancelled or the process must exit, and returns the exit code.
-/// Publishes its status on `board`.
+/// Publishes its status on the board of `control`.
 pub async fn run(
     config: Config,
-    board: Arc<Board>,
+    control: Arc<Control>,
     shutdown: CancellationToken,
 ) -> Result<Exit, Fatal> {
-    let (config, registry) = (Arc::new(config), prometheus::Registry::new());
-    let env = Environment {
-        config: Arc::clone(&config),
-        board: Arc::clone(&board),
-        shutdown,
-    };
+    let (env, registry) = (Environment::new(config, control, shutdown), Registry::new());
+    let (config, board) = (Arc::clone(&env.config), Arc::clone(&env.board));
     let instance = Instance::new(env, Box::new(Configured), &registry)?;
     if let Some(primary) = &config.primary
         && let Some(url) = first_shared(&config.standby.endpoints, primary.endpoints.iter())
@@ -60,14 +57,14 @@ pub async fn run(
              --standby-endpoints both contain {url}; hint: specify a separate cluster as the \
              standby"
         );
-        return Err(Fatal::new(Exit::SameCluster, message).with_id("same-endpoint"));
+        return Err(Fatal::new(Cause::SameCluster, message).with_id("same-endpoint"));
     }
     let status = std::net::TcpListener::bind(config.listen_status)
         .map_err(|error| Fatal::cannot_listen("--listen-status", config.listen_status, &error))?;
     let status_tls = config.status_tls.clone();
     status::serve(status, status_tls, Arc::clone(&board), registry).map_err(|error| {
         Fatal::new(
-            Exit::Failed,
+            Cause::Failed,
             format!("cannot serve the status page: {error}"),
         )
     })?;

@@ -15,6 +15,7 @@ use super::instance::ActiveInstance;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::install::Stage;
 use crate::replica::unix_now;
+use crate::source::Control;
 use crate::status::{Board, Page, Phase};
 
 /// Exact replay may take the outage's length divided by this number.
@@ -74,18 +75,19 @@ impl ActiveInstance {
             end: now,
             checked: now,
         };
-        let measuring = measure(outage, Arc::clone(&self.cx.board), path);
+        let measuring = measure(outage, Arc::clone(&self.cx.control), path);
         tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(measuring));
     }
 }
 
-async fn measure(mut outage: Outage, board: Arc<Board>, path: PathBuf) {
+async fn measure(mut outage: Outage, control: Arc<Control>, path: PathBuf) {
+    let board = control.board();
     let mut recorded: Option<Instant> = None;
     loop {
-        let (now, is_working) = (Instant::now(), is_working(&board));
-        let is_in_sync = || Page::of(&board, now).not_in_sync.is_none();
+        let (now, is_working) = (Instant::now(), is_working(board));
+        let is_in_sync = || Page::of(board, now).not_in_sync.is_none();
         let deadline = outage.note(now, is_working, is_in_sync);
-        board.replica.replay_deadline.send_replace(deadline);
+        control.replica.replay_deadline.send_replace(deadline);
         if is_working && recorded.is_none_or(|recorded| now - recorded >= RECORD_EVERY) {
             recorded = Some(now);
             let path = path.clone();

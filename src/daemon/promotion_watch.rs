@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::config::{ClusterConfig, Config};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::replica::{ContactError, check_not_promoted, promoted_user};
 use crate::standby::Standby as _;
 use crate::status::{Board, Phase};
@@ -34,7 +34,7 @@ pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
         }
         match found {
             Ok(()) => {}
-            Err(why @ ContactError::Promoted { .. }) => return Fatal::new(Exit::Fenced, why),
+            Err(why @ ContactError::Promoted { .. }) => return Fatal::new(Cause::Promoted, why),
             Err(error) => {
                 tracing::debug!(%error, "cannot determine whether the standby was promoted");
                 standby.try_another_endpoint();

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::source::raft;
-use crate::status::Board;
+use crate::source::{Control, raft};
 
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Every source hears from a healthy primary within this time.
@@ -15,15 +14,15 @@ const HEARD_WITHIN: Duration = Duration::from_secs(2);
 const WRITTEN_WITHIN: Duration = Duration::from_secs(15);
 
 /// Returns once the process may stop.
-pub async fn until_safe_to_stop(board: Arc<Board>) {
-    until_backlog_is_safe(&board).await;
-    raft::until_not_needed_for_quorum(board).await;
+pub async fn until_safe_to_stop(control: Arc<Control>) {
+    until_backlog_is_safe(&control).await;
+    raft::until_not_needed_for_quorum(control.board()).await;
 }
 
 /// Returns once the backlog is written, the standby rejects writes, or the primary responds and so
 /// can send the backlog again.
-async fn until_backlog_is_safe(board: &Board) {
-    let signalled = Instant::now();
+async fn until_backlog_is_safe(control: &Control) {
+    let (board, signalled) = (control.board(), Instant::now());
     while board.unwritten().is_some()
         && board.replica.write_error.borrow().is_none()
         && board.last_heard() < Some(signalled)
@@ -34,7 +33,8 @@ async fn until_backlog_is_safe(board: &Board) {
             );
             return;
         }
-        if signalled.elapsed() > HEARD_WITHIN && !board.replica.is_shutting_down.send_replace(true)
+        if signalled.elapsed() > HEARD_WITHIN
+            && !control.replica.is_shutting_down.send_replace(true)
         {
             tracing::warn!(
                 event = "writing-backlog-before-shutdown",

@@ -17,7 +17,9 @@ use super::inspect::{Claim, Contact, StandbyRetry, first_contact, load_ledger};
 use super::legacy::revoke_leases::LegacyLeases;
 use super::query_primary::ttl_checks::TtlChecks;
 use super::stray::{self, StrayRepair};
-use super::{AuthReconciler, Replica, ReplicaOptions, ReplicaStatus, RevisionMode, pipeline};
+use super::{
+    AuthReconciler, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus, RevisionMode, pipeline,
+};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Fatal;
 use crate::ledger;
@@ -37,6 +39,7 @@ pub struct Claimable<S> {
     contact: Contact,
     checkpoint: Checkpoint,
     stored: ledger::Loaded,
+    control: ReplicaControl,
 }
 
 impl<S: Standby> Claimable<S> {
@@ -92,6 +95,7 @@ impl<S: Standby> Claimable<S> {
                 ..checkpoint
             },
             stored,
+            control: ReplicaControl::default(),
         }))
     }
 
@@ -128,6 +132,11 @@ impl<S: Standby> Claimable<S> {
         self
     }
 
+    #[must_use]
+    pub fn controlled_by(self, control: ReplicaControl) -> Self {
+        Self { control, ..self }
+    }
+
     /// Records this instance as the holder of the lock.
     #[must_use]
     pub fn held_by(mut self, holder: Holder) -> Self {
@@ -151,6 +160,7 @@ impl<S: Standby + Leases> Claimable<S> {
             contact,
             mut checkpoint,
             stored,
+            control,
         } = self;
         let reading = Box::pin(stray::initial_watermark(&mut standby, &options));
         let Some(verified) = stop.run_until_cancelled(reading).await.transpose()? else {
@@ -201,11 +211,12 @@ impl<S: Standby + Leases> Claimable<S> {
             auth,
             options,
             txn_ops_max: contact.txn_ops_max,
+            control,
             status,
         };
         let detaching = Box::pin(replica.detach_keys());
         let detached = stop.run_until_cancelled(detaching).await.transpose();
-        let detached = detached.map_err(|error| Fatal::new(error.exit(), error))?;
+        let detached = detached.map_err(|error| Fatal::new(error.cause(), error))?;
         Ok(detached.map(|()| replica))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::exactly_once_writer::WriteError;
 use crate::etcd::ids::RaftIndex;
-use crate::exit::Exit;
+use crate::exit::Cause;
 use crate::standby::Failure;
 use crate::text::{Message, ToMessage};
 
@@ -36,10 +36,10 @@ impl ToMessage for CommitError {
 
 impl CommitError {
     #[must_use]
-    pub fn exit(&self) -> Exit {
+    pub fn cause(&self) -> Cause {
         match self {
-            Self::Standby(error) => error.exit(),
-            Self::TooLarge(_) | Self::Ledger(_) | Self::Unfinished(_) => Exit::Halted,
+            Self::Standby(error) => error.cause(),
+            Self::TooLarge(_) | Self::Ledger(_) | Self::Unfinished(_) => Cause::Halted,
         }
     }
 }

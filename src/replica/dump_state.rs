@@ -16,7 +16,7 @@ use std::path::Path;
 use itertools::Itertools as _;
 use serde_json::json;
 
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::PrimaryState;
 
 /// Writes the file under a temporary name, and renames it when it is complete.
@@ -31,7 +31,7 @@ pub fn write(path: &Path, state: &PrimaryState) -> Result<(), Fatal> {
         .and_then(|()| std::fs::rename(&partial, path));
     written.map_err(|error| {
         Fatal::new(
-            Exit::Failed,
+            Cause::Failed,
             format!("--dump-state {}: {error}", path.display()),
         )
     })

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
@@ -60,12 +60,13 @@ pub enum WriteError {
 
 impl WriteError {
     #[must_use]
-    pub fn exit(&self) -> Exit {
+    pub fn cause(&self) -> Cause {
         match self {
-            Self::Fenced { .. } | Self::Promoted => Exit::Fenced,
-            Self::Emptied { .. } => Exit::Emptied,
-            Self::TakenOver { .. } => Exit::TakenOver,
-            Self::Refused(_) => Exit::StandbyRefuses,
+            Self::Fenced { .. } => Cause::Overwritten,
+            Self::Promoted => Cause::Promoted,
+            Self::Emptied { .. } => Cause::Emptied,
+            Self::TakenOver { .. } => Cause::TakenOver,
+            Self::Refused(_) => Cause::StandbyRefuses,
         }
     }
 }
@@ -84,7 +85,7 @@ impl ToMessage for WriteError {
 
 impl From<WriteError> for Fatal {
     fn from(error: WriteError) -> Self {
-        Self::new(error.exit(), error)
+        Self::new(error.cause(), error)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{CommitError, WriteError};
 use crate::etcd::ids::RaftIndex;
-use crate::exit::{Exit, Halt};
+use crate::exit::{Cause, Halt};
 use crate::pipeline;
 use crate::pipeline::resolve::UnknownVersion;
 use crate::standby::Failure;
@@ -39,12 +39,12 @@ impl FollowEnd {
     /// The corresponding halt, or `None` if the stop was requested.
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
-        let exit = match self {
+        let cause = match self {
             Self::Stopped | Self::StoppedInFlight | Self::Closed => return None,
-            Self::Write(error) => error.exit(),
-            Self::Pipeline(_) | Self::Version(_) | Self::TooLarge { .. } => Exit::Halted,
+            Self::Write(error) => error.cause(),
+            Self::Pipeline(_) | Self::Version(_) | Self::TooLarge { .. } => Cause::Halted,
         };
-        Some(Halt::new(exit, self))
+        Some(Halt::new(cause, self))
     }
 
     /// True if replication halted at an entry that the standby is missing.

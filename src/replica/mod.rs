@@ -35,6 +35,7 @@ mod claim;
 mod commit;
 mod commit_error;
 mod compactor;
+mod control;
 pub mod dump_state;
 mod exactly_once_writer;
 mod follow;
@@ -79,6 +80,7 @@ pub use audit::AuditResult;
 pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
 pub use claim::Claimable;
 pub use commit_error::CommitError;
+pub use control::ReplicaControl;
 pub use exactly_once_writer::{StreamWriter, WriteError, Written};
 pub use follow::Input;
 pub use follow_end::FollowEnd;
@@ -149,6 +151,7 @@ pub struct Replica<S> {
     options: ReplicaOptions,
     /// The standby's `--max-txn-ops`.
     txn_ops_max: usize,
+    control: ReplicaControl,
     status: ReplicaStatus,
 }
 
@@ -253,7 +256,7 @@ impl<S: Standby> Replica<S> {
         self.writer.check_fence().await?;
         let state = self.pipeline.state();
         let (auth, digest_key) = (state.auth(), state.digest_key());
-        let current_from = *self.status.current_from.borrow();
+        let current_from = *self.control.current_from.borrow();
         self.auth
             .set_outdated(state.position().index < current_from);
         let standby = self.writer.standby();

@@ -1,11 +1,10 @@
-//! The watch channels that connect a replica with the status page and its source, and the progress
-//! that is published on them.
+//! The watch channels on which a replica publishes its progress, for the status page and its
+//! source.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use super::Metrics;
 use super::audit::AuditResult;
@@ -35,15 +34,6 @@ pub struct ReplicaStatus {
     pub install: watch::Sender<Option<Progress>>,
     /// True while the replica writes entries, false while it waits for more.
     pub is_busy: watch::Sender<bool>,
-    /// The primary's revision, as last reported by its client API.
-    pub primary_revision: watch::Sender<Revision>,
-    /// Entries before this index are outdated: the primary was recently past them. The maximum
-    /// index until a learner knows this, and 0 for sources that poll users.
-    pub current_from: watch::Sender<RaftIndex>,
-    /// The deadline until which the default policy replays the backlog of an outage exactly.
-    pub replay_deadline: watch::Sender<Option<Instant>>,
-    /// The instance is shutting down, and has the only copy of its backlog.
-    pub is_shutting_down: watch::Sender<bool>,
     /// The error that currently blocks writes to the standby, if any.
     pub write_error: watch::Sender<Option<Message>>,
     /// The state of auth replication, once the primary has any users or roles.
@@ -70,8 +60,6 @@ impl ReplicaStatus {
         self.unknown_versions.send_replace(BTreeMap::new());
         self.install.send_replace(None);
         self.is_busy.send_replace(false);
-        self.primary_revision.send_replace(Revision(0));
-        self.replay_deadline.send_replace(None);
         self.write_error.send_replace(None);
         self.auth.send_replace(None);
         self.strays.send_modify(|view| {

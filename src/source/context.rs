@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use itertools::Itertools as _;
 use tokio_util::sync::CancellationToken;
 
+use super::control::Control;
+use super::phase::Event;
 use crate::client::MemberClients;
 use crate::config::{ClusterConfig, Config};
 use crate::standby::EtcdStandby;
@@ -16,6 +17,7 @@ use crate::text::Message;
 pub struct Environment {
     pub config: Arc<Config>,
     pub board: Arc<Board>,
+    pub control: Arc<Control>,
     /// Cancelled when the process must exit.
     pub shutdown: CancellationToken,
 }
@@ -24,6 +26,7 @@ pub struct Environment {
 pub struct Context {
     pub config: Arc<Config>,
     pub board: Arc<Board>,
+    pub control: Arc<Control>,
     /// Cancelled on shutdown, after a promotion, and when the lock is lost or yielded.
     pub stop: CancellationToken,
     /// The endpoint of the standby that granted the lock.
@@ -39,22 +42,21 @@ impl Context {
     /// Clients for the primary's members, if `--primary-endpoints` is set.
     #[must_use]
     pub fn primary(&self) -> Option<MemberClients> {
-        let primary = with_discovered(self.config.primary.clone()?, &self.board);
+        let primary = self.control.with_discovered(self.config.primary.clone()?);
         Some(MemberClients::new(primary.endpoints, &primary.session))
     }
 
     /// Publishes a start-up step that waits for the standby.
     pub fn contacting(&self, step: impl Into<Message>) {
-        let phase = Phase::Contacting(step.into());
-        self.board.phase.send_replace(phase);
+        self.control.report(Event::WaitsForStandby(step.into()));
     }
 
     /// Publishes why the primary cannot be joined yet, and logs the reason if it is new.
     pub fn cannot_join(&self, reason: &Message) {
-        let phase = Phase::Joining(reason.clone());
-        if self.board.phase.send_replace(phase.clone()) != phase {
+        if *self.board.phase.borrow() != Phase::Joining(reason.clone()) {
             tracing::warn!("{reason}");
         }
+        self.control.report(Event::WaitsForPrimary(reason.clone()));
     }
 
     /// Runs `work` to its end, or returns `None` once `stop` is cancelled.
@@ -67,17 +69,19 @@ impl Context {
 }
 
 impl Environment {
+    #[must_use]
+    pub fn new(config: Config, control: Arc<Control>, shutdown: CancellationToken) -> Self {
+        Self {
+            config: Arc::new(config),
+            board: Arc::clone(control.board()),
+            control,
+            shutdown,
+        }
+    }
+
     /// The primary's client settings, if `--primary-endpoints` is set.
     #[must_use]
     pub fn primary(&self) -> Option<ClusterConfig> {
-        Some(with_discovered(self.config.primary.clone()?, &self.board))
+        Some(self.control.with_discovered(self.config.primary.clone()?))
     }
-}
-
-/// Puts the client URLs of members that replaced the configured ones before the configured URLs.
-pub(super) fn with_discovered(mut client: ClusterConfig, board: &Board) -> ClusterConfig {
-    let discovered = board.discovered_endpoints.borrow().clone();
-    let endpoints = discovered.into_iter().chain(client.endpoints);
-    client.endpoints = endpoints.unique().collect();
-    client
 }

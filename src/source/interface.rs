@@ -15,7 +15,7 @@ use async_trait::async_trait;
 
 use super::context::{Context, Environment};
 use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Exit, Fatal, Halt};
+use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
@@ -110,7 +110,7 @@ pub enum Stop {
     Halt(Halt),
     NewHistory(NewHistory),
     /// The process exits, and the source has already reported why.
-    Exit(Exit),
+    Reported(Cause),
     Fatal(Fatal),
 }
 
@@ -128,7 +128,10 @@ pub struct NewHistory {
 /// How one attempt to acquire the lock and replicate ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    Exit(Exit),
+    /// The process received SIGTERM or SIGINT.
+    ShutDown,
+    /// Replication has ended for a cause that is already logged.
+    Ended(Cause),
     /// Another instance holds the lock, or may hold it.
     LockLost,
     /// This instance released the lock so that another one can try.

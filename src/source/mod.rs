@@ -7,8 +7,10 @@
 //! does not implement the trait.
 
 mod context;
+mod control;
 pub mod files;
 mod interface;
+mod phase;
 pub mod raft;
 pub(crate) mod seed;
 mod snapshot_file;
@@ -20,7 +22,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 pub use context::{Context, Environment};
+pub use control::Control;
 pub use interface::{Identity, NewHistory, OpenSource, Outcome, Primary, Session, Source, Stop};
+pub use phase::Event;
 pub(crate) use watch::control::announced_traits;
 
 use crate::config::SourceConfig;

@@ -41,19 +41,19 @@ pub enum Phase {
     Promoted,
 }
 
+impl Phase {
+    #[must_use]
+    pub fn starting() -> Self {
+        Self::Joining("starting".into())
+    }
+}
+
 /// Data that the instance has received and not yet written. If the primary is lost, no other copy
 /// may exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unwritten {
     Entries,
     Snapshot,
-}
-
-/// A cluster and the client URLs of its voters.
-#[derive(Clone, Debug)]
-pub struct MemberUrls {
-    pub cluster: ClusterId,
-    pub urls: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -65,7 +65,7 @@ pub struct Joined {
     pub transport: Transport,
 }
 
-/// All status of an instance. Each field has a single writer.
+/// All status of an instance. Each field is a fact that one task publishes, never an instruction.
 #[derive(Debug)]
 pub struct Board {
     pub stream: String,
@@ -83,7 +83,8 @@ pub struct Board {
     /// The interval between checks of all keys in the standby, if enabled.
     pub check_every: Option<Duration>,
     pub started: Instant,
-    pub phase: watch::Sender<Phase>,
+    /// [`crate::source::Control`] has the sender.
+    pub phase: watch::Receiver<Phase>,
     /// Why this passive instance could not take over from the active one, if the primary reports a
     /// reason.
     pub takeover_blocker: watch::Sender<Option<Message>>,
@@ -101,10 +102,6 @@ pub struct Board {
     pub proof: watch::Sender<Option<RevisionVerifier>>,
     /// The primary's error message, while it rejects the login of the revision check.
     pub primary_login_error: watch::Sender<Option<String>>,
-    /// Client URLs from the primary's member list, if the configured ones are outdated.
-    pub discovered_endpoints: watch::Sender<Vec<String>>,
-    /// The primary's member list as the watch source last read it. It outlives the lock.
-    pub primary_members: watch::Sender<Option<MemberUrls>>,
     /// The status of the guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
     /// How many keys are in scope.
@@ -125,7 +122,7 @@ impl Board {
             events: Events::default(),
             check_every: None,
             started: Instant::now(),
-            phase: watch::Sender::new(Phase::Joining("starting".into())),
+            phase: watch::channel(Phase::starting()).1,
             takeover_blocker: watch::Sender::new(None),
             joined: watch::Sender::new(None),
             standby: watch::Sender::new(None),
@@ -135,12 +132,15 @@ impl Board {
             replica: replica::ReplicaStatus::default(),
             proof: watch::Sender::new(None),
             primary_login_error: watch::Sender::default(),
-            discovered_endpoints: watch::Sender::default(),
-            primary_members: watch::Sender::default(),
             promotion: watch::Sender::default(),
             scope_keys: watch::Sender::default(),
             pace: Mutex::default(),
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_phase(&mut self, phase: Phase) {
+        self.phase = watch::channel(phase).1;
     }
 
     /// Samples the primary's progress for the write rate. Must be called once a second.

@@ -262,7 +262,7 @@ fn phase_fields(phase: Phase) -> (PhaseName, Option<Message>, Option<HaltedPage>
         Phase::Promoting => (PhaseName::Promoting, None, None),
         Phase::Promoted => (PhaseName::Promoted, None, None),
         Phase::Halted(halt) => {
-            let exit_code = halt.exit.code();
+            let exit_code = halt.cause.exit_code();
             (
                 PhaseName::Halted,
                 None,

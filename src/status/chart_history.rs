@@ -147,10 +147,10 @@ mod tests {
     fn history_keeps_an_hour_of_the_worst_values_per_ten_seconds() {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        let board = Board::new("test", String::new(), Vec::new());
+        let mut board = Board::new("test", String::new(), Vec::new());
         let mut history = ChartHistory::default();
         let mut note = |second: u64, phase: Phase| {
-            board.phase.send_replace(phase);
+            board.set_phase(phase);
             board.learner.send_modify(|view| {
                 view.last_heard = Some(at(second));
                 view.behind_since = (second == 13).then(|| at(11));

@@ -93,14 +93,14 @@ mod tests {
 
     use super::*;
     use crate::etcd::ids::RaftIndex;
-    use crate::exit::{Exit, Halt};
+    use crate::exit::{Cause, Halt};
     use crate::status::{Board, Phase};
 
     /// A primary that writes 10 entries a second, and a standby that is 50 entries behind.
     fn board(now: Instant) -> Board {
-        let board = Board::new("test", String::new(), Vec::new());
+        let mut board = Board::new("test", String::new(), Vec::new());
         let earlier = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
-        board.phase.send_replace(Phase::Streaming);
+        board.set_phase(Phase::Streaming);
         for (seconds, index) in [(20, 800), (0, 1_000)] {
             board.learner.send_modify(|view| {
                 view.last_heard = Some(now);
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn loss_and_headroom_follow_from_the_unreplicated_entries() {
         let now = Instant::now();
-        let board = board(now);
+        let mut board = board(now);
         let page = Page::of(&board, now);
         assert_eq!(
             (page.loss.entries, page.loss.seconds),
@@ -127,8 +127,8 @@ mod tests {
         assert_eq!((headroom.entries, headroom.seconds), (4_950, Some(495.0)));
 
         // No member reports the primary's new writes, but the missing entries keep getting older.
-        let halted = Halt::new(Exit::Halted, &"x");
-        board.phase.send_replace(Phase::Halted(halted));
+        let halted = Halt::new(Cause::Halted, &"x");
+        board.set_phase(Phase::Halted(halted));
         let page = Page::of(&board, now + Duration::from_secs(60));
         assert_eq!((page.loss.entries, page.loss.seconds), (None, Some(65.0)));
         assert!(page.headroom.is_none() && page.loss.unknown.is_none());
@@ -137,8 +137,8 @@ mod tests {
     #[test]
     fn loss_is_everything_during_an_installation() {
         let now = Instant::now();
-        let board = board(now);
-        board.phase.send_replace(Phase::Installing(None));
+        let mut board = board(now);
+        board.set_phase(Phase::Installing(None));
         let loss = Page::of(&board, now).loss;
         let why = loss.unknown.unwrap();
         assert!(loss.entries.is_none() && why.starts_with("everything"));

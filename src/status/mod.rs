@@ -44,7 +44,7 @@ mod users;
 mod web;
 mod write_rate;
 
-pub use board::{Board, Joined, MemberUrls, Phase, Unwritten};
+pub use board::{Board, Joined, Phase, Unwritten};
 pub use empty_scope_warning::count_keys;
 pub use events::{EventPage, Events};
 pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};

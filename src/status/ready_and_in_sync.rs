@@ -370,15 +370,15 @@ mod tests {
     use super::*;
     use crate::client::{StatusReading, StatusSample};
     use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-    use crate::exit::{Exit, Halt};
+    use crate::exit::{Cause, Halt};
     use crate::replica::RevisionHistory;
     use crate::replica::install::{InstallCounts, Progress, Stage};
     use crate::status::{Board, Phase};
 
     /// A board that is streaming at index 12, revision 7.
     fn board(now: Instant) -> Board {
-        let board = Board::new("test", String::new(), Vec::new());
-        board.phase.send_replace(Phase::Streaming);
+        let mut board = Board::new("test", String::new(), Vec::new());
+        board.set_phase(Phase::Streaming);
         board.learner.send_modify(|view| {
             view.last_heard = Some(now);
             view.leader_commit = RaftIndex(12);
@@ -513,9 +513,10 @@ mod tests {
     #[test]
     fn the_identifier_of_a_cause_reaches_every_reason_that_repeats_it() {
         let now = Instant::now();
-        let board = board(now);
-        let ids = |phase| {
-            board.phase.send_replace(phase);
+        let mut board = board(now);
+        let write_error = board.replica.write_error.clone();
+        let mut ids = |phase| {
+            board.set_phase(phase);
             let page = Page::of(&board, now);
             let halted = page.halted.and_then(|halted| halted.id);
             let trouble = page.standby_trouble_id;
@@ -526,9 +527,9 @@ mod tests {
         assert_eq!(ids(Phase::Streaming), ["", "", "", ""]);
         assert_eq!(ids(Phase::Joining(cause.clone())), ["x", "x", "", ""]);
         assert_eq!(ids(Phase::Joining("text".into())), ["joining", "", "", ""]);
-        let halt = Halt::new(Exit::Halted, &cause);
+        let halt = Halt::new(Cause::Halted, &cause);
         assert_eq!(ids(Phase::Halted(halt)), ["x", "", "x", ""]);
-        board.replica.write_error.send_replace(Some(cause));
+        write_error.send_replace(Some(cause));
         assert_eq!(ids(Phase::Streaming), ["x", "", "", "x"]);
         assert!(Page::of(&board, now).not_ready.is_some());
     }
@@ -536,16 +537,16 @@ mod tests {
     #[test]
     fn a_voter_is_never_in_sync() {
         let now = Instant::now();
-        let board = board(now);
+        let mut board = board(now);
         board.proof.send_replace(Some(proof_at(12, 7, now)));
         assert_eq!(Page::of(&board, now).not_in_sync, None);
         board.learner.send_modify(|view| view.is_voter = true);
         for phase in [
             Phase::Streaming,
             Phase::Contacting("x".into()),
-            Phase::Halted(Halt::new(Exit::Halted, &"x")),
+            Phase::Halted(Halt::new(Cause::Halted, &"x")),
         ] {
-            board.phase.send_replace(phase);
+            board.set_phase(phase);
             let why = Page::of(&board, now).sync_summary();
             assert!(
                 why.contains("as a voter") && why.contains("=PRIMARY member remove ID`"),
@@ -619,7 +620,7 @@ mod tests {
     #[test]
     fn a_lag_is_known_only_while_entries_are_replicated() {
         let now = Instant::now();
-        let board = board(now);
+        let mut board = board(now);
         let lag = || Page::of(&board, now).known_lag().map(|lag| lag.entries);
         assert_eq!(lag(), Some(0));
         board.learner.send_modify(|view| view.leader_commit.0 = 15);
@@ -628,9 +629,9 @@ mod tests {
             Phase::Joining("x".into()),
             Phase::Contacting("x".into()),
             Phase::Installing(None),
-            Phase::Halted(Halt::new(Exit::Halted, &"x")),
+            Phase::Halted(Halt::new(Cause::Halted, &"x")),
         ] {
-            board.phase.send_replace(phase);
+            board.set_phase(phase);
             let page = Page::of(&board, now);
             assert!(page.known_lag().is_none(), "{page:?}");
             assert!(page.not_in_sync.is_some() && page.not_ready.is_some());
@@ -640,7 +641,7 @@ mod tests {
                 "a number all the same"
             );
         }
-        board.phase.send_replace(Phase::Streaming);
+        board.set_phase(Phase::Streaming);
         let late = now + LEADER_LOST_AFTER * 2;
         assert!(Page::of(&board, late).known_lag().is_none());
         let follow = &board.replica.follow;

@@ -85,7 +85,7 @@ mod tests {
         let now = start + Duration::from_secs(6);
         let mut board = Board::new("test", String::new(), Vec::new());
         board.source_name = "watch";
-        board.phase.send_replace(Phase::Streaming);
+        board.set_phase(Phase::Streaming);
         let summary = |change: &dyn Fn(&mut SourceView)| {
             let mut view = SourceView {
                 last_heard: Some(now),

@@ -71,8 +71,8 @@ mod tests {
     #[test]
     fn brief_losses_of_sync_are_not_logged() {
         let start = Instant::now();
-        let board = Board::new("test", String::new(), Vec::new());
-        board.phase.send_replace(Phase::Streaming);
+        let mut board = Board::new("test", String::new(), Vec::new());
+        board.set_phase(Phase::Streaming);
         board
             .replica
             .follow

@@ -228,7 +228,7 @@ async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
         let (mut process, started) = (with_slow_standby().await, Instant::now());
         let allowance = Duration::from_secs(allowance);
         let deadline = Some(started + allowance);
-        process.shown.replay_deadline.send_replace(deadline);
+        process.control.replay_deadline.send_replace(deadline);
         process.stream_last(log(puts(entries, entries))).await;
         let run = format!("{entries} entries, {allowance:?}: {:?}", started.elapsed());
         // Ignore the first few revisions, which a new standby's first checkpoint always shifts.

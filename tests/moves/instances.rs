@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_syncer::config::{Config, RunArgs, SourceConfig};
 use etcd_syncer::daemon::Instance;
-use etcd_syncer::source::{Configured, Environment, OpenSource};
+use etcd_syncer::source::{Configured, Control, Environment, OpenSource};
 use etcd_syncer::status::Board;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -78,12 +78,9 @@ async fn run(process: &Process, mut config: Config) {
         Source::Learner => Box::new(Learner(process.clone())),
         Source::Watch => Box::new(Configured),
     };
-    let board = Arc::new(Board::new(&config.replica.stream, String::new(), vec![]));
-    let env = Environment {
-        config: Arc::new(config),
-        board: Arc::clone(&board),
-        shutdown: CancellationToken::new(),
-    };
+    let control = Control::new(Board::new(&config.replica.stream, String::new(), vec![]));
+    let env = Environment::new(config, control, CancellationToken::new());
+    let board = Arc::clone(&env.board);
     // Ends the tasks of a killed instance.
     let _shutdown = env.shutdown.clone().drop_guard();
     let instance = Instance::new(env, source, &prometheus::Registry::new()).unwrap();

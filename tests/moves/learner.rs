@@ -14,9 +14,10 @@ use etcd_syncer::pipeline::entry::Committed;
 use etcd_syncer::pipeline::resolve::Rules;
 use etcd_syncer::pipeline::{ApplyRules, CommittedEntry};
 use etcd_syncer::replica::{Input, Replica};
-use etcd_syncer::source::{Context, Environment, OpenSource, Primary, Session, Source, Stop};
+use etcd_syncer::source::{
+    Context, Environment, Event, OpenSource, Primary, Session, Source, Stop,
+};
 use etcd_syncer::standby::EtcdStandby;
-use etcd_syncer::status::Phase;
 use etcd_syncer::text::Side;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -83,7 +84,7 @@ impl Session for LearnerSession<'_> {
             judge,
             hurry: Some(Arc::clone(&flush)),
         };
-        self.cx.board.phase.send_replace(Phase::Streaming);
+        self.cx.control.report(Event::Streams);
         let from = replica.checkpoint().index;
         tokio::select! {
             biased;
@@ -113,7 +114,7 @@ impl LearnerSession<'_> {
                 self.cx.board.learner.send_modify(|learner| {
                     (learner.last_heard, learner.leader_commit) = (Some(Instant::now()), last);
                 });
-                self.cx.board.replica.current_from.send_replace(last);
+                self.cx.control.replica.current_from.send_replace(last);
                 if !entries.is_empty() {
                     sender.send(entries).expect("the replica outlives this");
                 }

@@ -10,7 +10,7 @@ mod wal_entries;
 
 use std::io::{BufWriter, Write};
 
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::text::Message;
 
 /// What to dump.
@@ -38,13 +38,13 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
         // The reader closed the pipe, as `head` does.
         Err(Stop::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
         Err(Stop::Output(error)) => Err(Fatal::new(
-            Exit::Failed,
+            Cause::Failed,
             format!("cannot write the output: {error}"),
         )),
-        Err(Stop::Input(why)) => Err(Fatal::new(Exit::Failed, why)),
-        Err(Stop::Differs) => Ok(Exit::Failed),
-        Err(Stop::CannotTell(why)) => Err(Fatal::new(Exit::CannotTell, why)),
-        Err(Stop::Usage(why)) => Err(Fatal::new(Exit::Usage, why)),
+        Err(Stop::Input(why)) => Err(Fatal::new(Cause::Failed, why)),
+        Err(Stop::Differs) => Ok(Exit::Negative),
+        Err(Stop::CannotTell(why)) => Err(Fatal::new(Cause::CannotTell, why)),
+        Err(Stop::Usage(why)) => Err(Fatal::new(Cause::Usage, why)),
     }
 }
 

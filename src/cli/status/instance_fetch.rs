@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Args;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::status::Page;
 use crate::tls::http_client::{HttpCall, HttpError};
 use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
@@ -28,7 +28,7 @@ impl StatusClient {
         });
         let failed = |error| format!("{:#}", anyhow::Error::from(error));
         let tls = tls.transpose();
-        let tls = tls.map_err(|error| Fatal::new(Exit::CannotTell, failed(error)))?;
+        let tls = tls.map_err(|error| Fatal::new(Cause::CannotTell, failed(error)))?;
         Ok(Self { tls })
     }
 
@@ -43,7 +43,7 @@ impl StatusClient {
                 "no status from {address}: {why}; hint: check that etcd-syncer is running with \
                  --listen-status {address}; if it has exited, read its last log line"
             );
-            Fatal::new(Exit::CannotTell, message)
+            Fatal::new(Cause::CannotTell, message)
         };
         let body = self.get(address, within).await;
         let body = body.map_err(|error| failed(format!("{error:#}")))?;

@@ -394,7 +394,7 @@ mod tests {
     use super::*;
     use crate::cli::wording::Cases;
     use crate::etcd::ids::{ClusterId, RaftIndex};
-    use crate::exit::{Exit, Halt};
+    use crate::exit::{Cause, Halt};
     use crate::source::zookeeper::ZooKeeperView;
     use crate::status::{Board, HeadroomPage, OldPrimaryState, Phase, SourceRow, SourceView};
 
@@ -407,7 +407,7 @@ mod tests {
         let now = Instant::now();
         let mut board = Board::new("orders", String::new(), Vec::new());
         (board.source_name, board.url) = (source, "https://10.1.0.8:2390".to_owned());
-        board.phase.send_replace(phase);
+        board.set_phase(phase);
         board.standby.send_replace(Some(ClusterId(u64::MAX)));
         board.learner.send_modify(|it| it.last_heard = Some(now));
         let follow = &board.replica.follow;
@@ -449,7 +449,7 @@ mod tests {
     }
 
     fn halted() -> Phase {
-        Phase::Halted(Halt::new(Exit::Halted, &"entry 7 is new; hint: upgrade"))
+        Phase::Halted(Halt::new(Cause::Halted, &"entry 7 is new; hint: upgrade"))
     }
 
     #[test]

@@ -199,7 +199,7 @@ async fn render_standbys(
             }
             Err(error) => {
                 tables.push(with_hint_lines(&error.message));
-                exits.push(error.exit);
+                exits.push(Exit::Unknown);
                 objects.push(json!({"endpoints": standby.endpoints(), "error": error.message}));
             }
         }
@@ -208,9 +208,7 @@ async fn render_standbys(
         true => pretty(&json!({ "standbys": objects }))?,
         false => tables.join("\n\n"),
     };
-    let mut worst_first = [Exit::Failed, Exit::CannotTell].into_iter();
-    let exit = worst_first.find(|exit| exits.contains(exit));
-    Ok((text, exit.unwrap_or(Exit::Ok)))
+    Ok((text, exits.into_iter().fold(Exit::Ok, Exit::or_worse)))
 }
 
 fn pretty(value: &impl serde::Serialize) -> Result<String, Fatal> {
@@ -221,6 +219,6 @@ fn pretty(value: &impl serde::Serialize) -> Result<String, Fatal> {
 fn exit(page: &Page) -> Exit {
     match page.not_in_sync {
         None => Exit::Ok,
-        Some(_) => Exit::Failed,
+        Some(_) => Exit::Negative,
     }
 }

@@ -12,7 +12,7 @@ use super::overview_text::{Overview, Stream, WriterStatus};
 use crate::client::{Cluster, ClusterHeader, Failure, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::url::canonical;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::replica::promoted_user;
 use crate::status::{Page, PhaseName, StoredStream, stored_streams};
 
@@ -55,7 +55,7 @@ impl Standby {
         address: &str,
     ) -> Result<Overview, Fatal> {
         let failed = |failure: Failure| Fatal {
-            exit: Exit::CannotTell,
+            cause: Cause::CannotTell,
             ..self.cluster.fatal("read the streams of", &failure)
         };
         // Read the primary before the checkpoints, so that later writes do not count as lag.

@@ -84,8 +84,8 @@ impl Overview {
     pub(super) fn exit(&self) -> Exit {
         match self.rows().iter().map(|row| row.in_sync).max() {
             Some(InSync::Yes) => Exit::Ok,
-            Some(InSync::Unknown) => Exit::CannotTell,
-            Some(InSync::No | InSync::Promoted) | None => Exit::Failed,
+            Some(InSync::Unknown) => Exit::Unknown,
+            Some(InSync::No | InSync::Promoted) | None => Exit::Negative,
         }
     }
 

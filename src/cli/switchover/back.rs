@@ -12,7 +12,7 @@ use crate::client::log_if_slow;
 use crate::command::switchover::back::{LostWrites, OldPrimary, RejoinOptions, RejoinReport};
 use crate::command::switchover::step_timings::Steps;
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::text::{Command, Escape as _, message, printable};
 
 /// The number of keys shown for each kind of change, except in a dry run. `--json` lists all.
@@ -24,7 +24,7 @@ pub(super) fn main(args: &Common, directory: PathBuf) -> Result<Exit, Fatal> {
     let missing = || {
         let message = "--primary-endpoints is missing; hint: pass the client URLs of the cluster \
                        that clients use now";
-        Fatal::new(Exit::Usage, message)
+        Fatal::new(Cause::Usage, message)
     };
     let options = RejoinOptions {
         standby: args.standby.clone().check()?,

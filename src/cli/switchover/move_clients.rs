@@ -19,7 +19,7 @@ use crate::command::switchover::{
     self, Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, Streams, list_of_streams,
 };
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 
 /// The JSON output: one stream's report, or with `--all-streams` a list of reports.
 #[derive(Serialize)]
@@ -115,7 +115,7 @@ fn check_and_execute(
         let interrupted = "interrupted, and the --on-open command was killed if it was running; \
                            hint: run this command again";
         let moved = stop.run_until_cancelled(moving).await;
-        moved.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
+        moved.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
     });
     runtime.block_on(signal.end());
     moved
@@ -188,7 +188,7 @@ async fn execute(args: &Common, plan: &Move, held: Option<Duration>) -> Result<E
         "the standby accepts writes, but --on-open {error}; hint: move the clients manually, or \
          run this command again to repeat --on-open"
     );
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 fn print_result(

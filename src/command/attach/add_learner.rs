@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::primary::RESPONSE_TIMEOUT;
 use super::{AttachOptions, Preflight};
 use crate::etcd::ids::{MemberId, as_text};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::peer::member_lookup::{self, Lookup};
 use crate::text::Escape as _;
 
@@ -33,7 +33,7 @@ impl AttachOptions {
     pub async fn add(&self, known: &Preflight) -> Result<Added, Fatal> {
         let (Some(primary), Some(open)) = (&known.primary, &known.connection) else {
             return Err(Fatal::new(
-                Exit::Failed,
+                Cause::Failed,
                 "cannot add a learner: no client connection to the primary",
             ));
         };
@@ -44,7 +44,7 @@ impl AttachOptions {
             // The response may have been lost although the learner was added.
             Err(fatal) => Some(self.find_learner().await.ok_or(fatal)?),
         };
-        let no_id = || Fatal::new(Exit::Failed, "the primary does not list the new learner");
+        let no_id = || Fatal::new(Cause::Failed, "the primary does not list the new learner");
         let member = member.ok_or_else(no_id)?;
         let voters = primary.voters.iter().map(|voter| voter.member.id);
         let voters: Vec<MemberId> = voters.collect();

@@ -10,7 +10,7 @@ use crate::client::Role;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, as_text};
 use crate::etcd::member::Member;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::text::Escape as _;
 use crate::tls::Target;
 
@@ -42,7 +42,7 @@ impl DetachOptions {
         let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let members = cluster.member_list().await?;
         let chosen = choose(&members, self.member, self.url.as_deref());
-        let chosen = chosen.map_err(|why| Fatal::new(Exit::Usage, why))?;
+        let chosen = chosen.map_err(|why| Fatal::new(Cause::Usage, why))?;
         let Some((member, is_certain)) = chosen else {
             return Ok(None);
         };
@@ -67,7 +67,7 @@ impl DetachOptions {
         let members = cluster.member_list().await?;
         // The learner may have been promoted since it was found.
         let still = choose(&members, Some(found.member), None);
-        still.map_err(|why| Fatal::new(Exit::Usage, why))?;
+        still.map_err(|why| Fatal::new(Cause::Usage, why))?;
         cluster.remove_member(found.member).await
     }
 }

@@ -8,7 +8,7 @@ use crate::client::Cluster;
 use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::member::Member;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::reserved::checkpoint_key;
 use crate::replica::decode_active_checkpoint;
 use crate::source::watch::{self, NOT_ROOT, NOT_SHARED};
@@ -46,13 +46,11 @@ async fn check(
         Some(limits) => report.warning("keys", limits, None),
         None => report.ok("keys", "all keys can be read"),
     }
-    match cluster.require_root().await {
+    match cluster.try_listing_users().await {
         _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
         Ok(()) => report.ok("users", "can be read"),
-        Err(fatal) if fatal.message.contains("permission denied") => {
-            report.warning("users", NOT_ROOT, None)
-        }
-        Err(fatal) => return Err(fatal),
+        Err(failure) if failure.is_permission_denied() => report.warning("users", NOT_ROOT, None),
+        Err(failure) => return Err(cluster.fatal("list the users of", &failure)),
     }
     if let Err(failure) = cluster.leases().await {
         report.warning(
@@ -71,7 +69,7 @@ async fn check(
         .cluster()
         .read(&checkpoint_key(&config.replica.stream))
         .await
-        && let Ok(held) = decode_active_checkpoint(&stored.value, Exit::Failed)
+        && let Ok(held) = decode_active_checkpoint(&stored.value, Cause::Failed)
         && held.primary == watched.id
     {
         watched.expect_history_of(&held);

@@ -17,7 +17,7 @@ use crate::command::wait_for_stream::{self, Goal};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, RaftIndex};
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::liveness_probe;
 use crate::pipeline::plan::auth::{Permissions, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, PrimaryState};
@@ -95,7 +95,7 @@ impl CheckOptions {
             move |failure: Failure| {
                 let why = failure.reason();
                 let message = format!("cannot read the users of the {who}: {why}");
-                Fatal::new(Exit::CannotTell, message)
+                Fatal::new(Cause::CannotTell, message)
             }
         };
         let primary = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
@@ -106,7 +106,7 @@ impl CheckOptions {
         };
         let read = |ttl, keys: &[Vec<u8>]| LeaseSummary::of(ttl, keys.iter().map(Vec::as_slice));
         let leases = Box::pin(primary.lease_table(read)).await;
-        let leases = leases.map_err(|fatal| Fatal::new(Exit::CannotTell, fatal))?;
+        let leases = leases.map_err(|fatal| Fatal::new(Cause::CannotTell, fatal))?;
         let asked = self.primary.cluster(Role::PRIMARY, RETRY_FOR);
         let mut asked = EtcdStandby::new(asked);
         Box::pin(asked.cluster().find_reachable_endpoint())
@@ -192,7 +192,7 @@ impl CheckOptions {
         };
         match wait_for_stream::wait_for_goal(standby, &self.stream, goal).await? {
             None => Ok(LedgerProgress::ButEntriesWithoutRevision),
-            Some(why) => Err(Fatal::new(Exit::CannotTell, why)),
+            Some(why) => Err(Fatal::new(Cause::CannotTell, why)),
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::client::{Cluster, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::standby::{EtcdStandby, read_users};
 use crate::text::{Escape as _, message};
 
@@ -191,7 +191,7 @@ async fn read(peers: &[MemberConnection], are_all: bool) -> Result<(i64, Vec<Mem
         let digest = cluster.hash_kv(revision).await?;
         if *compacted.get_or_insert(digest.compact_version()) != digest.compact_version() {
             let message = "the primary is compacted faster than its members can be compared";
-            return Err(Fatal::new(Exit::CannotTell, message));
+            return Err(Fatal::new(Cause::CannotTell, message));
         }
         let (auth_revision, users_digest) = if tells_revision {
             (Some(auth_revision(cluster).await?), None)
@@ -228,7 +228,7 @@ async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
     let mut member = EtcdStandby::new(member.cluster(Role::PRIMARY, Duration::ZERO));
     let users = Box::pin(read_users(&mut member)).await.map_err(|failure| {
         let message = message!["cannot read the users of the primary: ", failure.detail()];
-        Fatal::new(Exit::CannotTell, message)
+        Fatal::new(Cause::CannotTell, message)
     })?;
     Ok(xxh3_64(format!("{users:?}").as_bytes()))
 }

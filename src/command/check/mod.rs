@@ -34,7 +34,7 @@ use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::Pager;
 use crate::etcd::range::KeyRange;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
@@ -164,8 +164,8 @@ impl CheckOptions {
                     .extend(texts(state.ledger).into_iter().map(Message::from));
             }
             // The damaged ledger is already in the report.
-            Err(error) if error.exit == Exit::CannotResume => {}
-            Err(error) if error.exit == Exit::CannotTell => {
+            Err(error) if error.cause == Cause::LedgerDamaged => {}
+            Err(error) if error.cause == Cause::CannotTell => {
                 report.not_compared = Some(error.to_string());
             }
             Err(error) => return Err(error),
@@ -228,7 +228,7 @@ impl<'a> Comparison<'a> {
                 "this stream replicates {}; hint: pass --{} instead of --primary-endpoints",
                 foreign.name, foreign.servers_option
             );
-            return Err(Fatal::new(Exit::Usage, message));
+            return Err(Fatal::new(Cause::Usage, message));
         }
         require_one_cluster(&options.primary, Some(checkpoint.primary)).await?;
         if checkpoint.is_marked_diverged() {
@@ -246,7 +246,7 @@ impl<'a> Comparison<'a> {
         };
         match both.load().await {
             Ok(()) => {}
-            Err(error) if error.exit == Exit::CannotResume && !options.quick => {
+            Err(error) if error.cause == Cause::LedgerDamaged && !options.quick => {
                 report.ledger.push(error.message);
             }
             Err(error) => return Err(error),
@@ -344,9 +344,9 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
 fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {
     let Some(record) = record else {
         let message = "the standby has no such stream; hint: specify the stream with --stream";
-        return Err(Fatal::new(Exit::CannotTell, message));
+        return Err(Fatal::new(Cause::CannotTell, message));
     };
-    decode_active_checkpoint(&record, Exit::CannotTell)
+    decode_active_checkpoint(&record, Cause::CannotTell)
 }
 
 fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
@@ -355,7 +355,7 @@ fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
     }
     let message = "a snapshot is being installed, so the standby is not consistent yet; hint: \
          run the check again when the installation has finished";
-    Err(Fatal::new(Exit::CannotTell, message))
+    Err(Fatal::new(Cause::CannotTell, message))
 }
 
 impl From<PageError> for Fatal {
@@ -367,7 +367,7 @@ impl From<PageError> for Fatal {
                      stream or this member is behind, or ",
                     diverged_history_message()
                 ];
-                Self::new(Exit::CannotTell, message)
+                Self::new(Cause::CannotTell, message)
             }
             PageError::Failed(fatal) => fatal,
         }

@@ -14,7 +14,7 @@ use super::CheckOptions;
 use super::leases_and_users::open_standby;
 use crate::client::{MemberClients, Role};
 use crate::command::wait_for_stream;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
@@ -66,7 +66,7 @@ impl CheckOptions {
              `etcd-syncer status`; hint: an instance with --check-every=0s never repairs, so \
              stop it and run this command again"
         );
-        Err(Fatal::new(Exit::Failed, message))
+        Err(Fatal::new(Cause::Failed, message))
     }
 
     /// Takes the stream's lock like an instance of `run`, and holds it during the repair.
@@ -84,10 +84,10 @@ impl CheckOptions {
         let taken = tokio::time::timeout(2 * LOCK_TTL, Box::pin(taking)).await;
         let taken = taken.map_err(|_| {
             let message = "an instance has started in the meantime; hint: run this command again";
-            Fatal::new(Exit::Failed, message)
+            Fatal::new(Cause::Failed, message)
         })?;
         let Some(mut lock) = taken? else {
-            return Err(Fatal::new(Exit::Failed, "stopped"));
+            return Err(Fatal::new(Cause::Failed, "stopped"));
         };
         let holder = lock.holder().clone();
         let mending = Box::pin(self.repair_as(holder, &stop));
@@ -95,7 +95,7 @@ impl CheckOptions {
             mended = mending => mended,
             lost = lock.keep_alive() => {
                 let message = format!("lost the stream's lock: {lost}");
-                Err(Fatal::new(Exit::Failed, message))
+                Err(Fatal::new(Cause::Failed, message))
             }
         };
         lock.release().await;
@@ -120,27 +120,27 @@ impl CheckOptions {
         }
         let strays = shown.strays.subscribe();
         let primary = (checkpoint.primary, Rules::newest());
-        let stopped = || Fatal::new(Exit::Failed, "stopped");
+        let stopped = || Fatal::new(Cause::Failed, "stopped");
         let found = Claimable::inspect(standby, options, primary, stop, |_| {});
         let found = Box::pin(found).await?.ok_or_else(stopped)?;
         if !found.checkpoint().is_consistent() {
             let message = "the replication metadata (ledger) is corrupt, so the expected \
                  contents of the standby are unknown; hint: start etcd-syncer, which compares a \
                  snapshot of the primary with the standby";
-            return Err(Fatal::new(Exit::CannotResume, message));
+            return Err(Fatal::new(Cause::CannotResume, message));
         }
         let taking = found.held_by(holder).take(shown, stop);
         let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
         let primary = MemberClients::new(self.primary.endpoints.clone(), &self.primary.session);
         let mended = Box::pin(replica.audit_and_repair(&primary)).await;
-        mended.map_err(|error| Fatal::new(error.exit(), error))?;
+        mended.map_err(|error| Fatal::new(error.cause(), error))?;
         let strays = strays.borrow().clone();
         if let Some(error) = strays.save_error {
             let message = format!(
                 "stray writes cannot be saved, so they are not repaired: {error}; hint: check \
                  TMPDIR"
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         if strays.total > 0 {
             tracing::warn!(file = %file.display(), "saved the stray writes before repairing them");

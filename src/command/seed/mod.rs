@@ -19,7 +19,7 @@ use bytes::Bytes;
 use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
-use crate::exit::{Exit, Fatal, with_causes};
+use crate::exit::{Cause, Fatal, with_causes};
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Numbering};
 use crate::pipeline::reserved;
@@ -90,7 +90,7 @@ impl SeedOptions {
             }
             From::Saved { file, cluster } => {
                 let source = DbFile::open(file);
-                let failed = |error| Fatal::new(Exit::Failed, with_causes(&error));
+                let failed = |error| Fatal::new(Cause::Failed, with_causes(&error));
                 let source = source.map_err(failed)?;
                 (source, DatabaseOrigin::of(*cluster))
             }
@@ -111,7 +111,7 @@ impl SeedOptions {
         let unreadable = |error: snapshot::DatabaseError| {
             let causes = with_causes(&error);
             let message = format!("cannot read the primary's database: {causes}");
-            Fatal::new(Exit::Failed, message)
+            Fatal::new(Cause::Failed, message)
         };
         snapshot::check_hash(source).map_err(unreadable)?;
         let mut contents = snapshot::read(source).map_err(unreadable)?;

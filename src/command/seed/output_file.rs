@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
-use crate::exit::{Exit, Fatal, with_causes};
+use crate::exit::{Cause, Fatal, with_causes};
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DbFile, SeedError};
 
@@ -20,7 +20,7 @@ pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
             "{} already exists; hint: specify another file, or overwrite it with --force",
             output.display()
         );
-        return Err(Fatal::new(Exit::Usage, message));
+        return Err(Fatal::new(Cause::Usage, message));
     }
     Ok(())
 }
@@ -61,7 +61,7 @@ pub(super) fn write(
 
 pub(super) fn failed(output: &Path, error: &dyn std::error::Error) -> Fatal {
     let message = format!("cannot write {}: {}", output.display(), with_causes(error));
-    Fatal::new(Exit::Failed, message)
+    Fatal::new(Cause::Failed, message)
 }
 
 pub(super) fn folder(output: &Path) -> &Path {

@@ -9,7 +9,7 @@ use super::step_timings::{FinishedStep, Steps};
 use super::take_over;
 use super::thaw_lock::acquire_thaw_lock;
 use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::standby::Guard;
@@ -34,13 +34,13 @@ pub(super) async fn abort_promotion(
         let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
             let message = "cannot abort: the standby already accepts writes, and clients may have \
                            written to it";
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         };
         if clusters.primary.is_none() {
             if was_frozen {
                 let message = "THE PRIMARY MAY STILL BE FROZEN; hint: run this command again with \
                                --primary-endpoints";
-                return Err(Fatal::new(Exit::Failed, message));
+                return Err(Fatal::new(Cause::Failed, message));
             }
             return Ok(());
         }
@@ -61,7 +61,7 @@ fn still_frozen(error: Fatal) -> Fatal {
         "; hint: run this command again; hint: if the primary is lost, fail over with ",
         Command::syncer("promote")
     ];
-    Fatal::new(error.exit, message)
+    Fatal::new(error.cause, message)
 }
 
 /// Like `undo_in_standby`, for all streams of the command. Changes none if one is already open.
@@ -135,7 +135,7 @@ async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
         "--primary-endpoints belong to cluster {found}, but the stream's primary is {expected}, so \
          no cluster was unfrozen"
     );
-    Err(Fatal::new(Exit::ClusterMismatch, message))
+    Err(Fatal::new(Cause::ClusterMismatch, message))
 }
 
 /// Undoes a promotion that has not opened the standby, so that replication can resume.
@@ -194,7 +194,7 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
 fn with_unfreeze_hint(clusters: &Clusters, error: &Fatal) -> Fatal {
     let message = match &clusters.primary {
         // Another command is running this promotion and may open the standby.
-        Some(_) if error.exit == Exit::Fenced => error.to_message(),
+        Some(_) if error.cause.is_fenced() => error.to_message(),
         Some(_) => message![
             error,
             "; hint: if the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for writes, ",
@@ -202,5 +202,5 @@ fn with_unfreeze_hint(clusters: &Clusters, error: &Fatal) -> Fatal {
         ],
         None => error.to_message(),
     };
-    Fatal::new(error.exit, message)
+    Fatal::new(error.cause, message)
 }

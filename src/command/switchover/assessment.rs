@@ -6,7 +6,7 @@ use etcd_client::AlarmType;
 use super::clusters::{Clusters, replay_unfinished};
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::standby::{Guard, Leases};
 use crate::text::{Command, Escape as _, Message, Side, message};
@@ -93,7 +93,7 @@ pub(super) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
          --quota-backend-bytes, then clear the alarm with ",
         Command::etcdctl(Side::Standby, "alarm disarm")
     ];
-    Some(Fatal::new(Exit::StandbyRefuses, message))
+    Some(Fatal::new(Cause::StandbyRefuses, message))
 }
 
 pub(super) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
@@ -108,5 +108,5 @@ pub(super) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fa
         " (etcd 3.5 or later); hint: if nothing is left of the primary, pass --accept-loss to \
          promote the standby as it is"
     ];
-    Fatal::new(Exit::CannotResume, message)
+    Fatal::new(Cause::CannotResume, message)
 }

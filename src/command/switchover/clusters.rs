@@ -9,7 +9,7 @@ use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::Rules;
@@ -160,7 +160,7 @@ impl Clusters {
              the standby's client URLs with --standby-endpoints",
             self.stream
         );
-        Fatal::new(Exit::Failed, message).with_id("no-such-stream")
+        Fatal::new(Cause::Failed, message).with_id("no-such-stream")
     }
 
     /// Reads the checkpoint and the mod revision of its key.
@@ -182,7 +182,7 @@ impl Clusters {
         let stop = CancellationToken::new();
         let primary = (checkpoint.primary, Rules::newest());
         let searching = Claimable::inspect(standby, options, primary, &stop, |_| {});
-        let stopped = || Fatal::new(Exit::Failed, "stopped");
+        let stopped = || Fatal::new(Cause::Failed, "stopped");
         let found = Box::pin(searching).await?.ok_or_else(stopped)?;
         let taking = timeout(
             TAKEOVER_TIMEOUT,
@@ -194,7 +194,7 @@ impl Clusters {
                 "cannot write to the standby within {TAKEOVER_TIMEOUT:?}: ",
                 why()
             ];
-            Fatal::new(Exit::StandbyRefuses, message)
+            Fatal::new(Cause::StandbyRefuses, message)
         })?;
         replica?.ok_or_else(stopped)
     }
@@ -203,7 +203,7 @@ impl Clusters {
         let Some(primary) = &self.primary else {
             let message = "--primary-endpoints is missing; hint: pass the primary's client URLs, \
                            which are needed to freeze or unfreeze it";
-            return Err(Fatal::new(Exit::Usage, message));
+            return Err(Fatal::new(Cause::Usage, message));
         };
         primary.connect(Role::PRIMARY).await
     }
@@ -282,7 +282,7 @@ impl Clusters {
              --all-streams of that switchover; hint: ONLY IF NO STANDBY WAS EVER OPEN for writes, ",
             disarm_hint()
         ];
-        Fatal::new(Exit::Failed, message)
+        Fatal::new(Cause::Failed, message)
     }
 
     /// The connection options for the commands that messages suggest.
@@ -308,13 +308,13 @@ impl Clusters {
                          the migration is complete",
                         self.stream, primary.name
                     );
-                    return Err(Fatal::new(Exit::Usage, message));
+                    return Err(Fatal::new(Cause::Usage, message));
                 }
                 Ok(Some((record, guard)))
             }
             Some((Err(why), _)) => {
                 let message = format!("{why}; {}", unreadable_checkpoint_hint(&self.stream));
-                Err(Fatal::new(Exit::ForeignCheckpoint, message))
+                Err(Fatal::new(Cause::ForeignCheckpoint, message))
             }
         }
     }

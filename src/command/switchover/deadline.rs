@@ -10,7 +10,7 @@ use super::assessment::out_of_space;
 use super::clusters::Clusters;
 use super::step::{Rollback, Step};
 use crate::client::{Failure, log_if_slow};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::standby::Leases as _;
 
 /// Long enough for a leader election.
@@ -72,7 +72,7 @@ fn until_stuck<'a>(
                 "{doing} took longer than {deadline:?}; hint: check that both clusters have a \
                  quorum"
             );
-            Fatal::new(Exit::StandbyRefuses, message).with_id("deadline-exceeded")
+            Fatal::new(Cause::Deadline, message).with_id("deadline-exceeded")
         })
     })
 }
@@ -101,7 +101,7 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
                     "the standby did not respond within {SILENCE_MAX:?}; hint: check that it has a \
                      quorum"
                 );
-                return Fatal::new(Exit::StandbyRefuses, message).with_id("standby-silent");
+                return Fatal::new(Cause::Deadline, message).with_id("standby-silent");
             }
         }
     }

@@ -24,7 +24,7 @@ use super::step::MoveKind;
 use super::step_timings::{FinishedStep, StepKind, Steps};
 use crate::client::Role;
 use crate::config::ClusterConfig;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::text::without_hints;
 use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
@@ -142,7 +142,7 @@ fn certificate(directory: &Path, user: &str) -> Result<(KeyPairPaths, Tls), Fata
 }
 
 fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
-    Fatal::new(Exit::Failed, format!("cannot {what}: {error}"))
+    Fatal::new(Cause::Failed, format!("cannot {what}: {error}"))
 }
 
 /// A local single-member etcd, which is killed on drop.
@@ -199,7 +199,7 @@ impl LocalEtcd {
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
         let message = format!("{cause}; the last lines of the copy's log:\n{last}");
-        Fatal::new(error.exit, message)
+        Fatal::new(error.cause, message)
     }
 }
 
@@ -230,13 +230,13 @@ fn restore(options: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> 
     let restored = restored.ok_or_else(|| {
         let message = "found neither etcdutl nor etcdctl; hint: specify their directory with \
                        --etcd-dir";
-        Fatal::new(Exit::Usage, message)
+        Fatal::new(Cause::Usage, message)
     })?;
     let restored = restored.map_err(|error| failed("restore the snapshot", &error))?;
     if !restored.status.success() {
         let stderr = String::from_utf8_lossy(&restored.stderr);
         let message = format!("cannot restore the snapshot: {}", stderr.trim());
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Cause::Failed, message));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use super::clusters::Clusters;
 use super::step_timings::{FinishedStep, Steps};
 use crate::client::{Cluster, Role};
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::auth::{AuthCall, ROOT};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::User;
@@ -26,7 +26,7 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&FinishedStep)) ->
             Command::syncer("promote"),
             " again, or roll back with --abort"
         ];
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Cause::Failed, message));
     }
     let recorded = record.map(|record| record.user);
     let recorded = recorded.filter(|user| !user.is_empty());
@@ -90,7 +90,7 @@ pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
             .connect_as(Some(login), change),
         ", then run this command again with --force"
     ];
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 async fn delete_records(
@@ -123,7 +123,7 @@ async fn delete_records(
             "stream {:?} is not promoted: this cluster is still a standby",
             clusters.stream
         );
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Cause::Failed, message));
     }
     let deleted = response
         .op_responses()

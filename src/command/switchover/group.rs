@@ -93,6 +93,7 @@ impl Group {
     /// Waits until all streams have finished the steps before `step`.
     pub(super) async fn begin(&self, stream: &str, step: Step) {
         self.state.send_modify(|state| {
+            debug_assert!(step >= state.furthest, "{step:?} is out of order");
             state
                 .streams
                 .get_mut(stream)

@@ -8,12 +8,13 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
-use super::open_standby::list_of_keys;
+use super::open_standby::NAMED_KEYS;
 use super::step_timings::Outcome;
 use crate::client::Failure;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::replica::{LeaseKeeper, LedgerParts, Promoting, Signal, state_at};
 use crate::standby::EtcdStandby;
+use crate::standby::shared::KeySample;
 
 /// The delay between two attempts to reach the standby.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
@@ -72,7 +73,7 @@ pub(super) async fn hand_over_leases(
          stays there can keep a lock that has expired in the new primary: {}; hint: move the \
          clients at once, and see `etcd-syncer status`: the guard needs a running instance with \
          --primary-endpoints",
-        list_of_keys(keys.iter())
+        KeySample::naming(NAMED_KEYS, keys.iter())
     );
     Some(("leases-not-guarded", what))
 }
@@ -84,7 +85,7 @@ pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, F
     let (mut standby, _) = clusters.standby().await?;
     let Some((record, _)) = clusters.promotion(&mut standby).await? else {
         return Err(Fatal::new(
-            Exit::Failed,
+            Cause::Failed,
             "the promotion record no longer exists",
         ));
     };

@@ -15,7 +15,7 @@ use super::assessment::Assessment;
 use super::clusters::Clusters;
 use crate::client::log_if_slow;
 use crate::config::Hook;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 
 const SHELL: &str = "/bin/sh";
@@ -56,7 +56,7 @@ pub(super) async fn check(hook: &Hook) -> Result<(), Fatal> {
         Ok(checked) => String::from_utf8_lossy(&checked.stderr).trim().to_owned(),
         Err(error) => format!("cannot run {SHELL}: {error}"),
     };
-    Err(Fatal::new(Exit::Usage, format!("--on-open: {why}")))
+    Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")))
 }
 
 /// Runs the command with these variables, and kills its process group at the time limit.
@@ -218,6 +218,6 @@ mod tests {
     async fn a_syntax_error_is_found_without_running_the_command() {
         check(&hook("exit 1")).await.unwrap();
         let error = check(&hook("echo \"open")).await.unwrap_err();
-        assert_eq!(error.exit, Exit::Usage);
+        assert_eq!(error.cause, Cause::Usage);
     }
 }

@@ -11,8 +11,7 @@ use super::clusters::Clusters;
 use crate::client::{Failure, Role, log_if_slow};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
-use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::StreamRecord;
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::reserved;
 use crate::replica::read_record;
 use crate::standby::shared::{KeySample, stream_names};
@@ -45,11 +44,11 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     }
     let (mut standby, _) = clusters.standby().await?;
     for stream in stream_names(standby.cluster()).await? {
-        let checkpoint = match read_record(&mut standby, &stream).await? {
-            Some((Ok(StreamRecord::Following(checkpoint)), _)) => checkpoint,
-            Some((Ok(StreamRecord::Promoted(promotion)), _)) => promotion.checkpoint,
-            Some((Err(_), _)) | None => continue,
+        // The keys of a stream with an unreadable record count as left behind.
+        let Some((Ok(record), _)) = read_record(&mut standby, &stream).await? else {
+            continue;
         };
+        let checkpoint = record.checkpoint();
         if checkpoint.primary == assessment.checkpoint.primary {
             let scope = checkpoint.checked_scope()?;
             scope.parts().for_each(|(part, _)| outside.remove(part));
@@ -60,7 +59,7 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     }
     let lost = || {
         Fatal::new(
-            Exit::Failed,
+            Cause::Failed,
             "no member of the old primary reports its status",
         )
     };

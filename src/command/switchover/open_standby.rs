@@ -2,21 +2,20 @@
 //! keys. `promote` and `switch` both end with these steps. Each step is
 //! idempotent, so a repeated command resumes an interrupted one.
 
-use bytes::Bytes;
-use itertools::Itertools as _;
-
 use super::client_impact::ClientImpact;
 use super::refuse_stray_writes;
 use super::step_timings::Steps;
 use crate::client::log_if_slow;
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Promotion;
 use crate::replica::{Attached, Promoting, WatermarkReading};
+use crate::standby::shared::KeySample;
 use crate::standby::{Leases, Standby};
-use crate::text::{Escape as _, Message};
+use crate::text::Message;
 
-const NAMED_KEYS: usize = 10;
+/// How many keys a warning about locks names.
+pub(super) const NAMED_KEYS: usize = 10;
 
 #[derive(Debug)]
 pub struct Opened {
@@ -92,9 +91,9 @@ pub async fn check_leases<S: Standby + Leases>(
     }
     let message = format!(
         "the leases of {} expired in the standby, but the frozen primary still has those keys",
-        list_of_keys(expired.iter())
+        KeySample::naming(NAMED_KEYS, expired.iter())
     );
-    let error = Fatal::new(Exit::Failed, message).with_id("leases-expired");
+    let error = Fatal::new(Cause::Failed, message).with_id("leases-expired");
     Err(error.followed_by(choices.clone()))
 }
 
@@ -126,7 +125,7 @@ impl Opening {
             leases = promoting.attached();
         }
         if leases.missing > 0 {
-            let keys = list_of_keys(promoting.expired_keys().iter());
+            let keys = KeySample::naming(NAMED_KEYS, promoting.expired_keys().iter());
             let what = format!("LOCKS CAN HAVE TWO HOLDERS: the leases of {keys} have expired");
             steps.warning("leases-expired", what);
         }
@@ -145,16 +144,6 @@ impl Opening {
             are_keys_checked: self.is_own || !may_lose_keys,
         })
     }
-}
-
-/// Counts keys, and names the first of them.
-pub(super) fn list_of_keys<'a>(keys: impl ExactSizeIterator<Item = &'a Bytes>) -> String {
-    let (count, more) = (
-        keys.len(),
-        if keys.len() > NAMED_KEYS { ", .." } else { "" },
-    );
-    let names = keys.take(NAMED_KEYS).map(|key| key.escaped()).join(", ");
-    format!("{} ({names}{more})", pluralize(count, "key"))
 }
 
 /// Raises the standby's revision beyond `seen` and compacts there, which cancels clients' watches.

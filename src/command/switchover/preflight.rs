@@ -8,7 +8,7 @@ use super::refuse_live_primary::check_primary_is_lost;
 use super::{hook, wait_for_instance};
 use crate::command::old_primary;
 use crate::command::primary_status::PrimaryStatus;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::replica::read_guard_policy;
@@ -106,7 +106,7 @@ async fn check_not_replaced(standby: &mut EtcdStandby) -> Result<(), Fatal> {
     let message = "the cluster at --standby-endpoints was promoted earlier, and a later switchover \
                    froze it: DO NOT CLEAR ITS ALARMS; hint: to move clients to it again, first \
                    make it a standby with `etcd-syncer switch --back`";
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 /// Fails if an old primary that is meant to stay frozen accepts writes.
@@ -126,7 +126,7 @@ async fn check_still_frozen(
          old primary's members, or freeze it with ",
         Command::syncer("promote --fence-primary")
     ];
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 /// Newer etcd versions allow only role root to compact. A promotion compacts after it has fenced
@@ -139,7 +139,7 @@ async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
                 "a promotion compacts the standby, and the standby denies that: ",
                 failure
             ];
-            Err(Fatal::new(Exit::StandbyRefuses, message))
+            Err(Fatal::new(Cause::StandbyRefuses, message))
         }
         Ok(()) | Err(_) => Ok(()),
     }
@@ -160,7 +160,7 @@ fn check_emptied(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fat
              the primary with --primary-endpoints, or data directories of stopped members with \
              --data-dir; hint: to promote without the remaining entries, pass --accept-loss"
         );
-        return Err(Fatal::new(Exit::CannotResume, message));
+        return Err(Fatal::new(Cause::CannotResume, message));
     }
     Ok(())
 }
@@ -178,7 +178,7 @@ fn check(clusters: &Clusters, assessment: &Assessment, will_be_whole: bool) -> R
             "--primary-endpoints belong to cluster {}, but the stream's primary is {expected}",
             other.cluster
         );
-        return Err(Fatal::new(Exit::ClusterMismatch, message));
+        return Err(Fatal::new(Cause::ClusterMismatch, message));
     }
     let promotion = assessment.promotion.as_ref();
     if promotion.is_some_and(|(record, _)| record.is_open()) {

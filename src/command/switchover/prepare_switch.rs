@@ -18,7 +18,7 @@ use crate::command::wait_for_stream;
 use crate::command::wait_for_stream::Goal;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::{freeze, liveness_probe, reserved};
 use crate::replica::{LeaseKeeper, Watermark, client_impact, leases_of};
 use crate::standby::{EtcdStandby, Standby as _};
@@ -71,7 +71,7 @@ pub(super) async fn ready_to_switch(
         // A lasting failure has a more precise message.
         require_root(clusters).await?;
         let message = "the primary did not report its status in time; hint: run this command again";
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Cause::Failed, message));
     }
     if let Some((promotion, _)) = &assessment.promotion {
         let is_stale = promotion.is_open() && assessment.primary.accepts_writes();
@@ -79,19 +79,19 @@ pub(super) async fn ready_to_switch(
             let message = "this stream was promoted earlier and no longer replicates, so the \
                            standby would open without the primary's later writes; hint: make it \
                            replicate again with `etcd-syncer switch --back`";
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         return Ok(CatchUpMode::Exact);
     }
     if assessment.checkpoint.is_marked_diverged() {
-        return Err(Fatal::new(Exit::Failed, diverged_history_message()));
+        return Err(Fatal::new(Cause::Failed, diverged_history_message()));
     }
     let primary = require_root(clusters).await?;
     // The checkpoint was read first, so the primary can be behind it only after a restore.
     let about = primary.read_header().await;
     let about = about.map_err(|failure| primary.fatal("read", &failure))?;
     if about.revision < assessment.checkpoint.revision.0 {
-        return Err(Fatal::new(Exit::Failed, diverged_history_message()));
+        return Err(Fatal::new(Cause::Failed, diverged_history_message()));
     }
     let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
     if earlier.has_any {
@@ -102,7 +102,7 @@ pub(super) async fn ready_to_switch(
     if source.polls_users_and_leases
         && let Some(why) = wait_for_stream::request_poll(&mut standby, &clusters.stream).await?
     {
-        return Err(Fatal::new(Exit::Failed, why));
+        return Err(Fatal::new(Cause::Failed, why));
     }
     let mode = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
     Box::pin(refuse_stray_writes::wait_for_repair(clusters)).await?;
@@ -116,7 +116,7 @@ async fn require_root(clusters: &Clusters) -> Result<Cluster, Fatal> {
             error,
             "; hint: --primary-user must have role root to freeze the primary"
         ];
-        Fatal::new(error.exit, message)
+        Fatal::new(error.cause, message)
     })?;
     Ok(primary)
 }
@@ -187,7 +187,7 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         };
         let late = wait_for_stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {
-            return Err(Fatal::new(Exit::Failed, why));
+            return Err(Fatal::new(Cause::Failed, why));
         }
         let behind = probed_at.elapsed();
         let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
@@ -220,7 +220,7 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
                  when the primary is less busy",
                 padding.unwrap_or_default()
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         owed_before = owed;
         tokio::time::sleep(PROBE_EVERY).await;
@@ -357,13 +357,13 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
              CLEAR ITS ALARMS; hint: run this command again to see the result, or abort with ",
             Command::syncer("switch --abort")
         ];
-        return Err(Fatal::new(Exit::Fenced, message));
+        return Err(Fatal::new(Cause::ConcurrentMove, message));
     }
     let message = message![
         "the primary has an alarm ({alarm:?} on member {member}); hint: clear it first with ",
         Command::etcdctl(Side::Primary, "alarm disarm")
     ];
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 #[cfg(test)]
@@ -377,13 +377,13 @@ mod tests {
         let full = (MemberId(7), AlarmType::Nospace);
         assert!(check_alarms(&[]).is_ok());
         for (alarms, exit, clears) in [
-            (vec![full], Exit::Failed, true),
-            (vec![freezing], Exit::Fenced, false),
-            (vec![full, freezing], Exit::Fenced, false),
+            (vec![full], Cause::Failed, true),
+            (vec![freezing], Cause::ConcurrentMove, false),
+            (vec![full, freezing], Cause::ConcurrentMove, false),
         ] {
             let error = check_alarms(&alarms).unwrap_err();
             let suggests_disarm = error.message.contains("=PRIMARY alarm disarm");
-            assert_eq!((error.exit, suggests_disarm), (exit, clears), "{error}");
+            assert_eq!((error.cause, suggests_disarm), (exit, clears), "{error}");
         }
     }
 }

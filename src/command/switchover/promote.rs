@@ -10,7 +10,7 @@ use super::thaw_lock::PrimaryQuery;
 use super::{take_over, wait_for_instance};
 use crate::client::log_if_slow;
 use crate::etcd::ids::Revision;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::replica::{Promoting, Replica};
 use crate::source::watch;
 use crate::standby::EtcdStandby;
@@ -104,14 +104,14 @@ async fn freeze_primary(clusters: &Clusters, assessment: &Assessment) -> Result<
     let freezing = clusters.group.freeze.get_or_try_init(async || {
         // Other endpoints may lead to any cluster by now; preflight has verified this one.
         let endpoint = assessment.primary.furthest().map(|(endpoint, _)| endpoint);
-        let denied = || Fatal::new(Exit::Failed, "no member accepts --primary-user");
+        let denied = || Fatal::new(Cause::Failed, "no member accepts --primary-user");
         let endpoint = endpoint.ok_or_else(denied)?;
         let primary = clusters.connect_primary().await?.member(endpoint);
         if assessment.primary.accepts_writes() {
             return primary.freeze_again(member).await;
         }
         match primary.frozen_by().await?.is_empty() {
-            true => Err(Fatal::new(Exit::Failed, "no switchover freezes it")),
+            true => Err(Fatal::new(Cause::Failed, "no switchover freezes it")),
             false => primary.freeze(member).await,
         }
     });

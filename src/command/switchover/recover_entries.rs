@@ -24,7 +24,7 @@ use crate::command::primary_status::Status;
 use crate::command::wait_for_stream;
 use crate::config::ClusterConfig;
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::{self, ReplicaStatus};
 use crate::source::{files, watch};
@@ -77,7 +77,7 @@ pub(super) async fn recover_entries(
     let fetched = fetched.map_err(|error| {
         let (missing, cause) = (pluralize(missing, "entry"), without_hints(&error.message));
         let message = format!("cannot recover {missing} from {endpoint} ({cause}); hint: {REMEDY}");
-        Fatal::new(error.exit, message)
+        Fatal::new(error.cause, message)
     })?;
     // Without a raft index, there is no position from which to replay.
     if !checkpoint.source.traits().has_raft_index {
@@ -145,7 +145,7 @@ pub(super) fn check_survivor(clusters: &Clusters, assessment: &Assessment) -> Re
                 "cannot recover {missing} from {endpoint}, because a snapshot of etcd 3.4 cannot \
                  be replayed; hint: {REMEDY}"
             );
-            Err(Fatal::new(Exit::Failed, message))
+            Err(Fatal::new(Cause::Failed, message))
         }
         Some(_) | None => Ok(()),
     }
@@ -194,7 +194,7 @@ async fn fetch<'a>(
             "cannot write to {} (set TMPDIR to another directory): {error}",
             directory.display()
         );
-        Fatal::new(Exit::Failed, message)
+        Fatal::new(Cause::Failed, message)
     };
     let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let member = member.member(endpoint);

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::clusters::Clusters;
 use crate::command::primary_status::PrimaryStatus;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
 use crate::standby::{EtcdStandby, Leases as _};
 use crate::text::{Command, message};
@@ -31,7 +31,7 @@ pub(super) async fn check_primary_is_lost(
         return Ok(());
     }
     if primary.accepts_writes() {
-        return Err(Fatal::new(Exit::Failed, WRITABLE));
+        return Err(Fatal::new(Cause::Failed, WRITABLE));
     }
     // A primary with a quorum that rejects writes is frozen, and its leader still sends heartbeats.
     if primary.has_quorum() || !has_leader_contact(standby, &clusters.stream).await? {
@@ -52,7 +52,7 @@ pub(super) async fn check_primary_is_lost(
         "; hint: for a failover, stop the primary's members, or pass --force and lose all later \
          writes to the primary"
     ];
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 /// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.

@@ -15,7 +15,7 @@ use super::assessment::Assessment;
 use super::clusters::Clusters;
 use super::step_timings::{Outcome, Steps};
 use crate::client::MemberClients;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::replica::{
     Promoting, Watermark, WatermarkReading, temporary_stray_file, unverified_keys,
 };
@@ -55,7 +55,7 @@ pub(super) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
                  client, check `etcd-syncer status` for what blocks the repair, and run this \
                  command again"
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
@@ -112,7 +112,7 @@ pub(super) async fn repair(
     let message = format!("STRAY WRITES ARE NOT REPAIRED in {left}: {why}");
     let is_frozen = promoting.record().checkpoint.frozen.is_some();
     if is_frozen && primary.is_some() && !clusters.recovery.accepts_loss {
-        let error = Fatal::new(Exit::Failed, message).with_id("stray-writes-not-repaired");
+        let error = Fatal::new(Cause::Failed, message).with_id("stray-writes-not-repaired");
         return Err(error.followed_by(choices.clone()));
     }
     steps.warning("stray-writes-not-repaired", message);

@@ -16,7 +16,8 @@ use super::step::{MoveKind, Rollback};
 use super::step_timings::Steps;
 use super::thaw_lock::acquire_thaw_lock;
 use crate::client::log_if_slow;
-use crate::exit::{Exit, Fatal};
+use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Promotion;
 use crate::text::{Command, Message, message, without_hints};
 
@@ -62,25 +63,34 @@ struct FailedMove<'a> {
 impl FailedMove<'_> {
     fn explain(&self, state: Message, hints: Message) -> Fatal {
         let error = self.error.message.clone();
-        Fatal::new(self.error.exit, message![state, ": ", error, hints])
+        Fatal::new(self.error.cause, message![state, ": ", error, hints])
     }
 
     /// The error to report instead, if another command has begun or resumed the promotion.
     async fn other_command(&self) -> Option<Fatal> {
-        let reading = timeout(STANDBY_TIMEOUT, Box::pin(self.clusters.promotions()));
+        let reading = async {
+            match Box::pin(self.clusters.promotions()).await {
+                // The other command may have replaced the user since the login.
+                Err(error) if error.cause == Cause::StandbyRefuses => {
+                    Box::pin(self.clusters.promotions()).await
+                }
+                read => read,
+            }
+        };
         let is_new = |record: &&Promotion| {
             let writer = record.checkpoint.writer;
             let mut known = self.assessments.iter().flat_map(|it| &it.promotion);
             !self.clusters.group.is_own_writer(writer)
                 && known.all(|(known, _)| known.checkpoint.writer != writer)
         };
-        let what = match reading.await.ok()?.ok()?.iter().find(is_new)?.is_open() {
+        let records = timeout(STANDBY_TIMEOUT, reading).await.ok()?.ok()?;
+        let what = match records.iter().find(is_new)?.is_open() {
             true => "has just promoted this standby, which now accepts writes",
             false => "is promoting this standby, and any frozen primary remains so",
         };
         let message =
             format!("another command {what}; hint: run this command again to see the result");
-        Some(Fatal::new(Exit::Fenced, message).with_id("concurrent-promotion"))
+        Some(Fatal::new(Cause::ConcurrentMove, message).with_id("concurrent-promotion"))
     }
 
     /// Changes nothing.
@@ -178,13 +188,13 @@ impl FailedMove<'_> {
     }
 
     async fn is_frozen(&self) -> Result<bool, Fatal> {
-        let primary = self.clusters.connect_primary().await?;
-        if primary.half_frozen_by().await?.is_empty() {
+        let alarms = self.clusters.connect_primary().await?.alarms().await?;
+        if half_frozen_by(&alarms).is_empty() {
             return Ok(false);
         }
         // Whether one alarm rejects writes depends on the version.
-        let half = || Fatal::new(Exit::Failed, "it has one of the two alarms of a freeze");
-        let is_whole = !primary.frozen_by().await?.is_empty();
+        let half = || Fatal::new(Cause::Failed, "it has one of the two alarms of a freeze");
+        let is_whole = !frozen_by(&alarms).is_empty();
         is_whole.then_some(true).ok_or_else(half)
     }
 

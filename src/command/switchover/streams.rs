@@ -11,7 +11,7 @@ use super::group::Group;
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::is_replaceable;
 use crate::standby::{Auth as _, EtcdStandby};
@@ -60,7 +60,7 @@ impl Streams {
                 "cluster {cluster} has no stream from etcd; hint: pass the standby's client URLs \
                  with --standby-endpoints"
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         let others = stored.into_iter();
         let others = others.filter(|it| it.state != StoredState::Promoted);
@@ -128,7 +128,7 @@ impl Streams {
              need to replicate its last writes; hint: pass --all-streams",
             user.in_quotes()
         );
-        Err(Fatal::new(Exit::Failed, message))
+        Err(Fatal::new(Cause::Failed, message))
     }
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
@@ -157,7 +157,7 @@ impl Streams {
             pluralize(names.len(), "stream"),
             list_of_streams(&names)
         );
-        Err(Fatal::new(Exit::Failed, message))
+        Err(Fatal::new(Cause::Failed, message))
     }
 
     /// The warning about the streams that still write to the standby, if there are any.
@@ -198,7 +198,7 @@ pub(super) fn naming(clusters: &Clusters, error: Fatal) -> Fatal {
         true => it,
         false => connections.connect(it),
     });
-    Fatal::new(error.exit, message!["stream {stream}: ", message])
+    Fatal::new(error.cause, message!["stream {stream}: ", message])
 }
 
 /// The options for each stream of `--all-streams`.
@@ -231,7 +231,7 @@ async fn group(
         let message = "--data-dir cannot be combined with --all-streams, because the streams have \
                        different primaries; hint: run `etcd-syncer replay` for the streams of that \
                        primary first";
-        return Err(Fatal::new(Exit::Usage, message));
+        return Err(Fatal::new(Cause::Usage, message));
     }
     let is_promoted = |it: &&&StoredStream| it.state == StoredState::Promoted;
     let promoted = streams.iter().filter(is_promoted).map(|it| it.name.clone());
@@ -268,7 +268,7 @@ mod tests {
         let hints = message![Command::syncer("resync"), Command::syncer("switch --abort")];
         let mut connections = given.connections();
         connections.is_for_all_streams = true;
-        let error = naming(&blue, Fatal::new(Exit::Failed, hints)).completed(&connections);
+        let error = naming(&blue, Fatal::new(Cause::Failed, hints)).completed(&connections);
         let commands: Vec<_> = error.message.commands().map(ToString::to_string).collect();
         assert!(commands[0].ends_with("--stream=blue"), "{commands:?}");
         assert!(commands[1].ends_with("--all-streams"), "{commands:?}");

@@ -20,7 +20,7 @@ use super::thaw_lock::wait_for_thaw;
 use crate::client::Cluster;
 use crate::command::wait_for_stream::{self, CheckpointRequest};
 use crate::etcd::ids::{MemberId, Revision};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::replica::{LeaseKeeper, Replica, Watermark};
 use crate::source::watch::LastPoll;
@@ -57,7 +57,7 @@ impl Switchover {
         if promotion.is_some() != assessment.promotion.is_some() {
             let message = "another command has just begun or aborted a promotion of this standby; \
                            hint: run this command again";
-            return Err(Fatal::new(Exit::Fenced, message));
+            return Err(Fatal::new(Cause::ConcurrentMove, message));
         }
         if matches!(&promotion, Some((record, _)) if record.is_open()) {
             return Ok(None);
@@ -77,7 +77,7 @@ impl Switchover {
                     Command::syncer("switch --abort"),
                     ", then repeat the switchover"
                 ];
-                return Err(Fatal::new(Exit::Failed, message));
+                return Err(Fatal::new(Cause::Failed, message));
             }
             None => last_poll = Box::pin(prepare_last_poll(clusters, &mut standby)).await?,
         }
@@ -142,7 +142,7 @@ impl Switchover {
                  {FROZEN_MAX:?}",
                     why
                 ];
-                return Err(Fatal::new(Exit::Failed, message));
+                return Err(Fatal::new(Cause::Failed, message));
             }
             request.repeat(&mut standby, &checkpoint).await;
             tokio::time::sleep(POLL_EVERY).await;
@@ -153,7 +153,7 @@ impl Switchover {
              {}",
                 checkpoint.revision
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         steps.detail(
             "standby-caught-up",
@@ -186,7 +186,7 @@ impl Switchover {
             return Ok(());
         }
         let message = "another client unfroze the primary, so the standby was not promoted";
-        Err(Fatal::new(Exit::Failed, message).with_id("primary-unfrozen"))
+        Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"))
     }
 
     async fn revision(&self) -> Result<Revision, Fatal> {

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::clusters::Clusters;
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::LeaseId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::standby::thaw_lease_id;
 use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
@@ -116,7 +116,7 @@ fn primary_writable_error() -> Fatal {
         Command::syncer("promote --abort"),
         ", or stop the primary's members and run this command again"
     ];
-    Fatal::new(Exit::Failed, message).with_id("primary-unfrozen")
+    Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
 }
 
 impl ThawLock {
@@ -136,7 +136,7 @@ impl ThawLock {
             let message = format!(
                 "unfreezing the primary took longer than {TTL} s; hint: run this command again"
             );
-            Err(Fatal::new(Exit::Failed, message))
+            Err(Fatal::new(Cause::Failed, message))
         })
     }
 }

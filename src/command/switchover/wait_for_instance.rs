@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::command::primary_status::PrimaryStatus;
 use crate::command::wait_for_stream::checkpoint;
 use crate::etcd::ids::RaftIndex;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
 use crate::standby::EtcdStandby;
 
@@ -57,14 +57,14 @@ pub(super) async fn wait_until_idle(
                  {BUSY_MAX:?}; hint: see `etcd-syncer status` and run this command again, or pass \
                  --force and lose those entries"
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         if started.elapsed() >= BACKLOG_TIMEOUT || (!is_lost && moved > busy + PROGRESS_MAX) {
             let message = "replication has not stopped: the primary accepts writes, or etcd-syncer \
                            is still writing buffered entries; hint: pass the members of a lost \
                            primary with --primary-endpoints to wait for those entries, or pass \
                            --force and lose all later writes";
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }

@@ -28,12 +28,13 @@ use crate::client::{Cluster, Failure, RetryTimer, Role};
 use crate::command::switchover::Clusters;
 use crate::config::{AfterPromotion, ClusterConfig};
 use crate::etcd::ids::ClusterId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::replica::{Signal, read_guard_policy, read_record};
+use crate::source::Event;
 use crate::standby::{EtcdStandby, Guard, Leases as _, lock_lease_id};
-use crate::status::{OldPrimaryState, Phase, PromotionPage};
+use crate::status::{OldPrimaryState, PromotionPage};
 use crate::text::Message;
 
 /// Leases with a short TTL must be renewed within a second after the standby opens to clients.
@@ -132,15 +133,19 @@ impl Context<'_> {
 }
 
 impl Instance {
-    /// Decides what follows the end of replication. Returns `ended` unchanged unless a promotion
-    /// was the cause.
-    pub(super) async fn after_replication(&self, ended: Result<Exit, Fatal>) -> Next {
-        let exit = ended.as_ref().map_or_else(|fatal| fatal.exit, |exit| *exit);
-        let causes = [Exit::Fenced, Exit::StandbyNotEmpty, Exit::StandbyRefuses];
-        if !causes.contains(&exit) {
+    /// Decides what follows the end of replication. The instance exits with `ended` unless a
+    /// promotion was the cause.
+    pub(super) async fn after_replication(&self, ended: Result<Option<Cause>, Fatal>) -> Next {
+        let (cause, ended) = match ended {
+            Ok(None) => return Next::End(Ok(Exit::Ok)),
+            Ok(Some(cause)) => (cause, Ok(Exit::Stopped(cause))),
+            Err(fatal) => (fatal.cause, Err(fatal)),
+        };
+        // A promotion removes the stream's user.
+        if !cause.is_fenced() && !matches!(cause, Cause::AlreadyPromoted | Cause::StandbyRefuses) {
             return Next::End(ended);
         }
-        let following = Box::pin(self.follow_promotion(exit, ended));
+        let following = Box::pin(self.follow_promotion(cause, ended));
         let next = self.env.shutdown.run_until_cancelled(following).await;
         self.env
             .board
@@ -149,7 +154,7 @@ impl Instance {
         next.unwrap_or(Next::End(Ok(Exit::Ok)))
     }
 
-    async fn follow_promotion(&self, exit: Exit, ended: Result<Exit, Fatal>) -> Next {
+    async fn follow_promotion(&self, cause: Cause, ended: Result<Exit, Fatal>) -> Next {
         let standby = self.env.config.standby.clone();
         let mut new = NewPrimary {
             clusters: Clusters::of_standby(standby, self.env.config.replica.stream.clone()),
@@ -157,16 +162,16 @@ impl Instance {
         };
         let records = read_first_records(&mut new).await;
         let is_promoting = |records: &Records| {
-            records.promotion().is_some() || (records.has_command && exit == Exit::Fenced)
+            records.promotion().is_some() || (records.has_command && cause.is_fenced())
         };
         let Some(mut records) = records.filter(is_promoting) else {
-            if matches!(ended, Ok(Exit::Fenced)) {
+            if cause.is_fenced() && ended.is_ok() {
                 tracing::error!("exiting: another instance or command has taken over the stream");
             }
             return Next::End(ended);
         };
-        self.env.board.clear();
-        self.env.board.phase.send_replace(Phase::Promoting);
+        self.env.control.clear();
+        self.env.control.report(Event::PromotionBegan);
         tracing::info!("the standby is being promoted");
         let promotion = loop {
             match records.promotion() {
@@ -182,7 +187,7 @@ impl Instance {
             };
             records = next;
         };
-        self.env.board.phase.send_replace(Phase::Promoted);
+        self.env.control.report(Event::StandbyOpened);
         tracing::info!("the standby was promoted and accepts writes");
         let hint = match Box::pin(self.guard(&mut new, &promotion, records)).await {
             GuardEnd::IsStandbyAgain => {
@@ -197,8 +202,8 @@ impl Instance {
         tracing::info!(
             "exiting: the standby was promoted, and the guard of the old primary has ended{hint}"
         );
-        Next::End(if exit == Exit::Fenced {
-            Ok(exit)
+        Next::End(if cause.is_fenced() {
+            Ok(Exit::Stopped(cause))
         } else {
             ended
         })

@@ -15,7 +15,7 @@ use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_member
 use crate::command::old_primary;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::HistorySample;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze::{self, GuardPolicy};
@@ -233,7 +233,7 @@ async fn freeze_again(
     if new.cluster().half_frozen_by().await?.contains(&member) {
         new.cluster().thaw(&[member]).await?;
         let message = format!("{} now points to the new primary", old.endpoint());
-        return Err(Fatal::new(Exit::ClusterMismatch, message));
+        return Err(Fatal::new(Cause::ClusterMismatch, message));
     }
     if frozen.is_ok() {
         context.page.send_modify(|page| page.freezes += 1);

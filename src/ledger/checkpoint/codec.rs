@@ -52,6 +52,15 @@ impl StreamRecord {
         }
     }
 
+    /// The last replicated position, also after a promotion.
+    #[must_use]
+    pub fn checkpoint(&self) -> &Checkpoint {
+        match self {
+            Self::Following(checkpoint) => checkpoint,
+            Self::Promoted(promotion) => &promotion.checkpoint,
+        }
+    }
+
     #[must_use]
     pub fn promotion(self) -> Option<Promotion> {
         match self {

@@ -6,7 +6,7 @@ use raft::eraftpb::ConfState;
 use super::{Deletion, Holder, LedgerExtent, Merged, RecordedLearner, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::VersionRange;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::scope::{Prefixes, Scope};
@@ -140,7 +140,7 @@ impl Checkpoint {
     /// If the stored prefixes are not a valid scope for this release.
     pub fn checked_scope(&self) -> Result<Scope, Fatal> {
         let scope = Scope::new(self.scope.clone());
-        scope.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error.to_string()))
+        scope.map_err(|error| Fatal::new(Cause::ForeignCheckpoint, error.to_string()))
     }
 
     /// The checkpoint of a standby to which nothing has been replicated yet. The ledger is empty,

@@ -32,11 +32,15 @@ impl<S: Standby + Leases> Replica<S> {
             received,
             known: received.max(recorded),
             is_owing: self.aligner.needs_padding(&self.checkpoint),
-            deadline: *self.status.replay_deadline.borrow(),
+            deadline: *self.control.replay_deadline.borrow(),
         };
         let standby = self.writer.standby();
         let chain_len_max = standby.chain_len_max();
-        let hurried = is_hurried(standby, &self.options.stream, &self.status.is_shutting_down);
+        let hurried = is_hurried(
+            standby,
+            &self.options.stream,
+            &self.control.is_shutting_down,
+        );
         self.aligner
             .decide_merge(backlog, chain_len_max, hurried)
             .await
@@ -49,7 +53,7 @@ impl<S: Standby + Leases> Replica<S> {
             tokio::time::sleep(UNAPPLIED_CHECK_EVERY).await;
             let behind = self
                 .checkpoint
-                .distance_to(*self.status.primary_revision.borrow());
+                .distance_to(*self.control.primary_revision.borrow());
             if behind > self.checkpoint.backlog && self.is_hurried().await {
                 self.try_record_unapplied().await;
             }
@@ -91,14 +95,19 @@ impl<S: Standby + Leases> Replica<S> {
 
     pub(in crate::replica) async fn is_hurried(&mut self) -> bool {
         let standby = self.writer.standby();
-        is_hurried(standby, &self.options.stream, &self.status.is_shutting_down).await
+        is_hurried(
+            standby,
+            &self.options.stream,
+            &self.control.is_shutting_down,
+        )
+        .await
     }
 }
 
 impl<S> Replica<S> {
     /// Records in `checkpoint` how far the primary is known to be ahead of it.
     pub(in crate::replica) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
-        let behind = checkpoint.distance_to(*self.status.primary_revision.borrow());
+        let behind = checkpoint.distance_to(*self.control.primary_revision.borrow());
         let backlog = behind.max(self.pipeline.unwritten() as u64);
         checkpoint.backlog = checkpoint.backlog.max(backlog);
     }

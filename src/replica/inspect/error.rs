@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::etcd::range::KeyRange;
-use crate::exit::Exit;
+use crate::exit::Cause;
 use crate::ledger::checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::DisplayKey;
@@ -128,20 +128,19 @@ pub enum ContactError {
 }
 
 impl ContactError {
-    /// The exit code, or `None` if retrying may help.
-    pub(super) fn exit(&self) -> Option<Exit> {
+    /// `None` if retrying may help.
+    pub(super) fn cause(&self) -> Option<Cause> {
         match self {
             Self::Unreachable(_) => None,
-            Self::Refused(_) | Self::TooManyRanges { .. } => Some(Exit::StandbyRefuses),
-            Self::SameCluster(_) => Some(Exit::SameCluster),
-            Self::TakenByCommand(_) => Some(Exit::Fenced),
-            Self::NotEmpty { .. } | Self::OtherStream { .. } | Self::Promoted { .. } => {
-                Some(Exit::StandbyNotEmpty)
-            }
+            Self::Refused(_) | Self::TooManyRanges { .. } => Some(Cause::StandbyRefuses),
+            Self::SameCluster(_) => Some(Cause::SameCluster),
+            Self::TakenByCommand(_) => Some(Cause::Overwritten),
+            Self::NotEmpty { .. } | Self::OtherStream { .. } => Some(Cause::StandbyNotEmpty),
+            Self::Promoted { .. } => Some(Cause::AlreadyPromoted),
             Self::OtherPrimary { .. }
             | Self::OtherScope { .. }
             | Self::UnreadableScope { .. }
-            | Self::Unreadable { .. } => Some(Exit::ForeignCheckpoint),
+            | Self::Unreadable { .. } => Some(Cause::ForeignCheckpoint),
         }
     }
 }

@@ -10,7 +10,7 @@ use super::error::Claim;
 use super::first_start_checks::Contact;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::range::KeyRange;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase};
 use crate::ledger::{Ledger, LedgerDamage, Loaded, Loader};
 use crate::pipeline::reserved;
@@ -44,7 +44,7 @@ pub(in crate::replica) async fn load_ledger<S: Standby>(
     let loaded = load_once(standby, stream, checkpoint, Rules::newest(), wanted).await;
     loaded.map_err(|error| match error {
         LoadError::Standby(failure) => failure.into(),
-        LoadError::Damaged(damaged) => Fatal::new(Exit::CannotResume, damaged.to_string()),
+        LoadError::Damaged(damaged) => Fatal::new(Cause::LedgerDamaged, damaged.to_string()),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Reads a stream's checkpoint or promotion record, and its guard policy, from the standby.
 
 use crate::etcd::range::KeyRange;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::reserved;
@@ -38,11 +38,11 @@ pub async fn read_guard_policy(
     Ok(stored.map(|stored| GuardPolicy::decode(&stored.value)))
 }
 
-/// Decodes the checkpoint of an active stream. Fails with the exit code `promoted` if the record is
+/// Decodes the checkpoint of an active stream. Fails with the cause `promoted` if the record is
 /// a promotion.
-pub fn decode_active_checkpoint(record: &[u8], promoted: Exit) -> Result<Checkpoint, Fatal> {
+pub fn decode_active_checkpoint(record: &[u8], promoted: Cause) -> Result<Checkpoint, Fatal> {
     Checkpoint::decode(record).map_err(|why| match why == checkpoint::CheckpointError::Promoted {
         true => Fatal::new(promoted, why.to_string()),
-        false => Fatal::new(Exit::ForeignCheckpoint, why.to_string()),
+        false => Fatal::new(Cause::ForeignCheckpoint, why.to_string()),
     })
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{LedgerParts, load_ledger};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
@@ -43,7 +43,7 @@ pub async fn state_at<S: Standby>(
 /// Reads the current checkpoint and its ledger: all of it, or only leases and users.
 ///
 /// # Errors
-/// If the standby has no such stream or rejects the reads; with [`Exit::CannotResume`] if the
+/// If the standby has no such stream or rejects the reads; with [`Cause::LedgerDamaged`] if the
 /// ledger is damaged.
 pub async fn read_recorded_state<S: Standby>(
     standby: &mut S,
@@ -58,9 +58,9 @@ pub async fn read_recorded_state<S: Standby>(
             let message = format!(
                 "the standby has no stream {stream:?}; hint: specify the stream with --stream"
             );
-            Fatal::new(Exit::CannotTell, message)
+            Fatal::new(Cause::CannotTell, message)
         })?;
-        let mut checkpoint = decode_active_checkpoint(&stored.value, Exit::CannotTell)?;
+        let mut checkpoint = decode_active_checkpoint(&stored.value, Cause::CannotTell)?;
         checkpoint.note_committed_at(stored.mod_revision);
         match load_ledger(standby, stream, &checkpoint, wanted).await {
             Ok(loaded) => {

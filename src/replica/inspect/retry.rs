@@ -35,8 +35,8 @@ impl StandbyRetry {
         standby: &mut S,
         mut show: impl FnMut(Message),
     ) -> Result<Duration, Fatal> {
-        if let Some(exit) = error.exit() {
-            return Err(Fatal::new(exit, error));
+        if let Some(cause) = error.cause() {
+            return Err(Fatal::new(cause, error));
         }
         let what = message![
             error,

@@ -1,7 +1,7 @@
 //! The errors of a snapshot installation, with their exit codes and messages.
 
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Exit, Halt};
+use crate::exit::{Cause, Halt};
 use crate::pipeline::resolve::DisplayKey;
 use crate::replica::{CommitError, WriteError};
 use crate::snapshot;
@@ -66,8 +66,8 @@ impl InstallError {
 
     #[must_use]
     pub fn halt(&self) -> Halt {
-        let exit = match self {
-            Self::Write(error) => error.exit(),
+        let cause = match self {
+            Self::Write(error) => error.cause(),
             Self::Open(_)
             | Self::Read(_)
             | Self::Value(_)
@@ -76,9 +76,9 @@ impl InstallError {
             | Self::Rewritten { .. }
             | Self::OlderUsers
             | Self::TooLarge(_)
-            | Self::Panicked => Exit::Halted,
+            | Self::Panicked => Cause::Halted,
         };
-        Halt::new(exit, self)
+        Halt::new(cause, self)
     }
 }
 

@@ -7,7 +7,7 @@ use etcd_client::GetOptions;
 use super::revision_diff::RevisionDiff;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 use crate::replica::inspect::LedgerParts;
@@ -113,7 +113,7 @@ async fn check_count(
             Command::syncer("check --repair")
         ]
         .with_id("standby-keys-deleted");
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Cause::Failed, message));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::input::ReplayFiles;
 use crate::etcd::version::Version;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::Rules;
 
 /// Returns the rules of `--primary-version`, or else of the version that the files indicate.
@@ -19,7 +19,7 @@ pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
         );
     }
     tracing::info!(%version, "evaluating entries by the rules of this etcd version");
-    Rules::of(version).map_err(|error| Fatal::new(Exit::Usage, error))
+    Rules::of(version).map_err(|error| Fatal::new(Cause::Usage, error))
 }
 
 /// Guesses the patch version: a cluster's own files record only the minor version.
@@ -33,7 +33,7 @@ fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
              version: {}); hint: set --primary-version, for example to 3.5.33",
             cluster.unwrap_or("none")
         );
-        return Err(Fatal::new(Exit::Usage, message).with_id("etcd-version-unknown"));
+        return Err(Fatal::new(Cause::Usage, message).with_id("etcd-version-unknown"));
     };
     let (major, minor) = (version.major, version.minor);
     tracing::warn!(

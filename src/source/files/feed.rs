@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::input::ReplayFiles;
 use crate::etcd::ids::RaftIndex;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::{Rules, UnknownVersion};
 use crate::pipeline::{ApplyRules, CommittedEntry};
@@ -77,7 +77,7 @@ impl FileFeed {
                     return Ok(());
                 }
                 let rules =
-                    Rules::of(changed).map_err(|error| Fatal::new(Exit::CannotResume, error))?;
+                    Rules::of(changed).map_err(|error| Fatal::new(Cause::CannotResume, error))?;
                 let _before = self.judge.send_replace(Ok(ApplyRules::Fixed(rules)));
                 release = Some(changed);
             }

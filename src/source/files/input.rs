@@ -7,7 +7,7 @@ use super::report::PendingTail;
 use super::{ReplayFrom, ReplayOptions};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::version::Version;
-use crate::exit::{Exit, Fatal, with_causes};
+use crate::exit::{Cause, Fatal, with_causes};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::CommittedEntry;
 use crate::snapshot::{self, Contents, DbFile};
@@ -66,12 +66,12 @@ impl ReplayFiles {
     pub(super) fn cluster(&self, given: Option<ClusterId>) -> Result<ClusterId, Fatal> {
         match (self.recovery.as_ref().map(Recovery::cluster), given) {
             (Some(found), Some(given)) if found != given => Err(Fatal::new(
-                Exit::ClusterMismatch,
+                Cause::ClusterMismatch,
                 format!("the files belong to cluster {found}, but --primary-cluster-id is {given}"),
             )),
             (Some(cluster), _) | (None, Some(cluster)) => Ok(cluster),
             (None, None) => Err(Fatal::new(
-                Exit::Usage,
+                Cause::Usage,
                 "a saved snapshot does not record its cluster id; hint: pass a member's WAL with \
                  --wal, or set --primary-cluster-id to the cluster_id in the header of `etcdctl \
                  endpoint status -w json`, in hexadecimal",
@@ -155,7 +155,7 @@ impl ReplayFiles {
              they belong to different clusters, or the member was added later; hint: use the WAL \
              of another member"
         );
-        Err(Fatal::new(Exit::ClusterMismatch, message))
+        Err(Fatal::new(Cause::ClusterMismatch, message))
     }
 
     /// The undetermined entries beyond the standby's checkpoint.
@@ -201,7 +201,7 @@ impl SavedSnapshot {
                 "{}: the database does not record its last applied index",
                 path.display()
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         let path = path.to_owned();
         Ok(Self { path, contents })
@@ -218,21 +218,21 @@ pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
 
 pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
     let text = format!("{}: {}", path.display(), with_causes(error));
-    Fatal::new(Exit::Failed, text)
+    Fatal::new(Cause::Failed, text)
 }
 
 impl From<RecoveryError> for Fatal {
     fn from(error: RecoveryError) -> Self {
         use RecoveryError as E;
         let exit = match &error {
-            E::NoDirectory => Exit::Usage,
-            E::OtherCluster { .. } => Exit::ClusterMismatch,
+            E::NoDirectory => Cause::Usage,
+            E::OtherCluster { .. } => Cause::ClusterMismatch,
             E::HistoryConflict { .. }
             | E::Installing
             | E::Restored { .. }
             | E::NothingNew { .. }
-            | E::NotHeld { .. } => Exit::CannotResume,
-            E::DatabaseFile(error) => return Self::new(Exit::DataDir, error.describe()),
+            | E::NotHeld { .. } => Cause::CannotResume,
+            E::DatabaseFile(error) => return Self::new(Cause::DataDir, error.describe()),
             E::Io { .. }
             | E::Wal { .. }
             | E::Suspect { .. }
@@ -244,7 +244,7 @@ impl From<RecoveryError> for Fatal {
             | E::Contradiction { .. }
             | E::NotAMember { .. }
             | E::NoMembers { .. }
-            | E::Membership(_) => Exit::Failed,
+            | E::Membership(_) => Cause::Failed,
         };
         Self::new(exit, error)
     }

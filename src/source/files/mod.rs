@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::version::Version;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline;
 use crate::pipeline::ApplyRules;
 use crate::pipeline::resolve::Rules;
@@ -98,7 +98,7 @@ pub async fn run(
         let installing = Box::pin(replica.install(target, rules));
         let done = stop.run_until_cancelled(installing).await;
         done.ok_or_else(stopped)?.map_err(|error| {
-            let fatal = Fatal::new(error.halt().exit, &error);
+            let fatal = Fatal::new(error.halt().cause, &error);
             match is_watched && error.is_new_history() {
                 true => fatal.followed_by(NAMESPACE),
                 false => fatal,
@@ -132,7 +132,7 @@ pub async fn run(
 
 fn stopped() -> Fatal {
     let message = "replay was interrupted; hint: run the same command again to resume";
-    Fatal::new(Exit::Failed, message)
+    Fatal::new(Cause::Failed, message)
 }
 
 /// Applies the entries after the replica's checkpoint. Returns a description of the first entry
@@ -160,7 +160,7 @@ async fn apply_entries(
     let end = Box::pin(replica.follow(input, stop)).await;
     let fed = feeding.await;
     let fed =
-        fed.map_err(|_| Fatal::new(Exit::Failed, "the task that reads the files panicked"))?;
+        fed.map_err(|_| Fatal::new(Cause::Failed, "the task that reads the files panicked"))?;
     let at = replica.checkpoint();
     let failed = |exit, reason: &dyn std::fmt::Display| {
         let (index, revision) = (at.index, at.revision);
@@ -170,7 +170,7 @@ async fn apply_entries(
     match &end {
         replica::FollowEnd::Closed => match fed {
             Ok(()) => Ok(None),
-            Err(fatal) => Err(failed(fatal.exit, &fatal)),
+            Err(fatal) => Err(failed(fatal.cause, &fatal)),
         },
         replica::FollowEnd::Pipeline(
             beyond @ pipeline::PipelineError::BeyondLastRevision { .. },
@@ -182,8 +182,8 @@ async fn apply_entries(
         | replica::FollowEnd::Write(_)
         | replica::FollowEnd::TooLarge { .. } => {
             let halt = end.halt();
-            let halt = halt.ok_or_else(|| failed(Exit::Failed, &stopped()))?;
-            Err(failed(halt.exit, &halt.reason))
+            let halt = halt.ok_or_else(|| failed(Cause::Failed, &stopped()))?;
+            Err(failed(halt.cause, &halt.reason))
         }
     }
 }

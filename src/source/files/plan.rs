@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::ReplayOptions;
 use super::input::{ReplayFiles, unreadable};
 use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile};
@@ -126,7 +126,7 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
          or discard those writes with ",
         Command::syncer("resync")
     ];
-    Err(Fatal::new(Exit::CannotResume, message))
+    Err(Fatal::new(Cause::CannotResume, message))
 }
 
 fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
@@ -139,7 +139,7 @@ fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
         " and ",
         Command::syncer("replay --data-dir DIR")
     ];
-    Fatal::new(Exit::CannotResume, message)
+    Fatal::new(Cause::CannotResume, message)
 }
 
 fn interrupted_install_error(held: &Checkpoint) -> Fatal {
@@ -149,7 +149,7 @@ fn interrupted_install_error(held: &Checkpoint) -> Fatal {
          or --until-revision, if set",
         RecoveryError::Installing
     );
-    Fatal::new(Exit::CannotResume, message).with_id("installation-unfinished")
+    Fatal::new(Cause::CannotResume, message).with_id("installation-unfinished")
 }
 
 fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
@@ -161,7 +161,7 @@ fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fa
         Command::syncer("resync"),
         " to allow the standby to be overwritten with this database"
     ];
-    Fatal::new(Exit::CannotResume, message)
+    Fatal::new(Cause::CannotResume, message)
 }
 
 /// A replay cannot roll the standby back.
@@ -182,7 +182,7 @@ fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> 
          back; hint: replay into an empty standby",
         held.index, held.revision
     );
-    Err(Fatal::new(Exit::CannotResume, message).with_id("cannot-roll-back"))
+    Err(Fatal::new(Cause::CannotResume, message).with_id("cannot-roll-back"))
 }
 
 impl ReplayFiles {
@@ -202,7 +202,7 @@ impl ReplayFiles {
                     saved.contents.raft.index,
                     saved.contents.revision
                 );
-                return Err(Fatal::new(Exit::CannotResume, message));
+                return Err(Fatal::new(Cause::CannotResume, message));
             }
             return Ok(Some(Installable {
                 path: saved.path.clone(),
@@ -261,7 +261,7 @@ impl ReplayFiles {
                  --wal to pass the WAL of a member that has this entry",
                 path.display()
             );
-            Fatal::new(Exit::CannotResume, message)
+            Fatal::new(Cause::CannotResume, message)
         })?;
         Ok(SnapshotFile {
             path: path.clone(),

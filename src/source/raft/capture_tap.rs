@@ -6,7 +6,7 @@ use super::shared_state::ReplicationState;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::ConfState;
 use crate::etcd::wal::{Metadata, Snapshot};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::CommittedEntry;
 use crate::source::raft::capture::Capture;
@@ -28,7 +28,7 @@ impl ActiveLearner<'_> {
             };
             let capture = Capture::start(path.clone(), us).map_err(|error| {
                 Fatal::new(
-                    Exit::Failed,
+                    Cause::Failed,
                     format!("cannot start the capture thread: {error}"),
                 )
             })?;

@@ -26,7 +26,7 @@ use crate::client::{Cluster, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::member::Member;
-use crate::exit::{Exit, Fatal, with_causes};
+use crate::exit::{Cause, Fatal, with_causes};
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile, RaftPosition};
 use crate::text::join_failures;
@@ -92,7 +92,7 @@ pub(crate) async fn fetch(
                     root, or --primary-cert to that user's certificate; hint: with --source \
                     watch, `seed` and `run` need only permission to read all keys";
     }
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 /// Fetches a snapshot and determines its position in the raft log, ready for installation.
@@ -105,7 +105,7 @@ pub async fn fetch_target(
     let origin = Box::pin(fetching).await?;
     let unreadable = |error: &dyn std::error::Error| {
         let message = format!("cannot read the primary's database: {}", with_causes(error));
-        Fatal::new(Exit::Failed, message)
+        Fatal::new(Cause::Failed, message)
     };
     let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
     let raft = snapshot::position(source).map_err(|error| unreadable(&error))?;
@@ -122,7 +122,7 @@ async fn fetch_from(
     wait_for_write(&cluster, ours).await?;
     let copy = truncated(file).map_err(|error| {
         let message = format!("cannot write the primary's snapshot to a file: {error}");
-        Fatal::new(Exit::Failed, message)
+        Fatal::new(Cause::Failed, message)
     })?;
     cluster.save(copy).await?;
     // Log in again: the auth token may have expired during the transfer.
@@ -131,7 +131,7 @@ async fn fetch_from(
     if (before.member, &before.members) != (after.member, &after.members) {
         let message =
             "the primary's membership changed during the snapshot; hint: run the command again";
-        return Err(Fatal::new(Exit::Failed, message));
+        return Err(Fatal::new(Cause::Failed, message));
     }
     let [term, ..] = before.terms;
     let is_one = before.terms.iter().chain(&after.terms).all(|t| *t == term);
@@ -182,7 +182,7 @@ impl MemberStatus {
         let header = second.header().ok_or_else(|| {
             let message = "the primary's status response has no header; hint: check whether \
                  --primary-endpoints points to a proxy";
-            Fatal::new(Exit::Failed, message)
+            Fatal::new(Cause::Failed, message)
         })?;
         Ok(Self {
             cluster: ClusterId(header.cluster_id()),
@@ -227,7 +227,7 @@ impl DatabaseOrigin {
             "an etcd 3.4 database does not record the term of its last entry (index {index}); \
              hint: {remedy}"
         );
-        Err(Fatal::new(Exit::Failed, message).with_id("term-unknown"))
+        Err(Fatal::new(Cause::Failed, message).with_id("term-unknown"))
     }
 
     pub(crate) fn conf_state(&self, contents: &Contents) -> (Vec<MemberId>, Vec<MemberId>) {

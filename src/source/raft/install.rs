@@ -15,16 +15,16 @@ use super::shared_state::{LearnerChannels, ReplicationState};
 use super::unfinished_snapshot;
 use crate::client::Cluster;
 use crate::etcd::ids::MemberId;
-use crate::exit::{Exit, Fatal, Halt};
+use crate::exit::{Cause, Fatal, Halt};
 use crate::peer::snapshot::{SpoolFile, TransferPhase};
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::replica::install::SnapshotFile;
+use crate::source::Event;
 use crate::source::raft::learner::{Delivery, LogStart};
 use crate::source::watch::WatchedPrimary;
 use crate::source::{NewHistory, Stop, snapshot_file};
 use crate::standby::EtcdStandby;
-use crate::status::Phase;
 
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
@@ -80,7 +80,7 @@ impl ActiveLearner<'_> {
                            raft log position; hint: continue with --source watch, or set \
                            --primary-endpoints so that etcd-syncer can get the position from a \
                            snapshot";
-            return Err(Fatal::new(Exit::CannotResume, message));
+            return Err(Fatal::new(Cause::CannotResume, message));
         };
         let what = "fetching a snapshot to resume from a checkpoint of --source watch (on etcd \
                     3.4, this waits for the next write to the primary)";
@@ -91,14 +91,14 @@ impl ActiveLearner<'_> {
         watched.check_history().await?;
         let file = snapshot_file::create(&config.data_dir).map_err(|error| {
             Fatal::new(
-                Exit::DataDir,
+                Cause::DataDir,
                 format!("cannot write to --data-dir: {error}"),
             )
         })?;
         let target = fetch_target(primary, &file, None).await?;
-        self.cx.board.phase.send_replace(Phase::Installing(None));
+        self.cx.control.report(Event::InstallsSnapshot);
         let installed = Box::pin(replica.install(target, rules)).await;
-        installed.map_err(|error| Fatal::new(error.halt().exit, error))
+        installed.map_err(|error| Fatal::new(error.halt().cause, error))
     }
 
     /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
@@ -108,11 +108,8 @@ impl ActiveLearner<'_> {
              one only after compacting its raft log past the checkpoint; hint: to get a snapshot \
              now, remove this learner from the primary and add it again"
         );
-        let what = "waiting for a snapshot of the primary".to_owned();
-        self.cx
-            .board
-            .phase
-            .send_replace(Phase::Installing(Some(what.into())));
+        let what = "waiting for a snapshot of the primary";
+        self.cx.control.report(Event::WaitsForSnapshot(what.into()));
         self.cx.unless_stopped(channels.deliveries.recv()).await?
     }
 
@@ -124,7 +121,7 @@ impl ActiveLearner<'_> {
         (database, at): (Arc<SpoolFile>, LogStart),
         channels: &mut LearnerChannels,
     ) -> ControlFlow<Stop> {
-        self.cx.board.phase.send_replace(Phase::Installing(None));
+        self.cx.control.report(Event::InstallsSnapshot);
         let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<Vec<_>>();
         let target = SnapshotFile {
             path: database.path().to_owned(),
@@ -137,7 +134,7 @@ impl ActiveLearner<'_> {
         let rules = judge.and_then(|judge| judge.rules());
         let rules = match rules {
             Ok(rules) => rules,
-            Err(error) => return Break(Stop::Halt(Halt::new(Exit::Halted, &error))),
+            Err(error) => return Break(Stop::Halt(Halt::new(Cause::Halted, &error))),
         };
         unfinished_snapshot::keep(&self.cx.config.data_dir, database.path()).await;
         let installed = tokio::select! {
@@ -176,7 +173,7 @@ impl ActiveLearner<'_> {
             .await
         {
             Some(Ok(())) => Continue(()),
-            Some(Err(error)) => Break(Stop::Halt(Halt::new(error.exit(), &error))),
+            Some(Err(error)) => Break(Stop::Halt(Halt::new(error.cause(), &error))),
             None => Break(Stop::Cancelled),
         }
     }

@@ -15,7 +15,7 @@ use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::url::first_shared;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::peer::member_lookup::{self, Enrollment, Lookup};
 use crate::peer::{Transport, member_queries};
 use crate::replica::ContactError;
@@ -63,7 +63,7 @@ pub(super) async fn connections(config: &Config, transport: &Transport) -> Conne
 pub(super) async fn removed(config: &Config, transport: &Transport, why: String) -> Fatal {
     let connections = Box::pin(connections(config, transport)).await;
     let message = connections.complete(&LearnerEnd::Removed(why));
-    Fatal::new(Exit::Removed, message)
+    Fatal::new(Cause::Removed, message)
 }
 
 impl ActiveLearner<'_> {
@@ -106,7 +106,7 @@ impl ActiveLearner<'_> {
                     }
                 }
                 Err(member_lookup::JoinError::Voter { found, .. }) => return Ok(Some(*found)),
-                Err(error) => match join_exit(&error) {
+                Err(error) => match join_cause(&error) {
                     Some(exit) => return Err(Fatal::new(exit, error)),
                     None => error.to_message(),
                 },
@@ -176,7 +176,7 @@ pub(super) async fn why_cannot_take_over(config: &Config, peers: &RaftSettings) 
             Some(Box::pin(how_to_add(config, peers, cluster, &members, true)).await)
         }
         Ok(Lookup::Found(_)) => None,
-        Err(error) => join_exit(&error).map(|_| error.to_message()),
+        Err(error) => join_cause(&error).map(|_| error.to_message()),
     }
 }
 
@@ -203,7 +203,7 @@ pub(super) async fn explain_refusal(
     peers: &RaftSettings,
     refused: Fatal,
 ) -> Fatal {
-    if refused.exit != Exit::StandbyRefuses {
+    if refused.cause != Cause::StandbyRefuses {
         return refused;
     }
     for url in &peers.urls {
@@ -217,21 +217,21 @@ pub(super) async fn explain_refusal(
     refused
 }
 
-/// The exit code for an error in joining. `None` if a retry can succeed.
-fn join_exit(error: &member_lookup::JoinError) -> Option<Exit> {
+/// The cause of an error in joining. `None` if a retry can succeed.
+fn join_cause(error: &member_lookup::JoinError) -> Option<Cause> {
     match error {
-        member_lookup::JoinError::NoUrls => Some(Exit::Usage),
-        member_lookup::JoinError::DifferentClusters { .. } => Some(Exit::ClusterMismatch),
+        member_lookup::JoinError::NoUrls => Some(Cause::Usage),
+        member_lookup::JoinError::DifferentClusters { .. } => Some(Cause::ClusterMismatch),
         member_lookup::JoinError::RunningMember { .. }
         | member_lookup::JoinError::Voter { .. }
-        | member_lookup::JoinError::Ambiguous { .. } => Some(Exit::NotALearner),
+        | member_lookup::JoinError::Ambiguous { .. } => Some(Cause::NotALearner),
         // An unreachable member may become reachable. If every URL responds, but not as a peer
         // does, the URLs are wrong: client URLs, for example.
         member_lookup::JoinError::NoAnswer(causes) => causes
             .0
             .iter()
             .all(|(_, cause)| !matches!(cause, member_queries::FetchError::Http(_)))
-            .then_some(Exit::NotAPeer),
+            .then_some(Cause::NotAPeer),
     }
 }
 
@@ -244,5 +244,5 @@ async fn look_up(peers: &RaftSettings) -> Result<Lookup, member_lookup::JoinErro
 fn same_cluster(config: &Config, primary: ClusterId, members: &[Member]) -> Option<Fatal> {
     let theirs = members.iter().flat_map(|member| &member.client_urls);
     let same = ContactError::SameCluster(primary);
-    first_shared(&config.standby.endpoints, theirs).map(|_| Fatal::new(Exit::SameCluster, same))
+    first_shared(&config.standby.endpoints, theirs).map(|_| Fatal::new(Cause::SameCluster, same))
 }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::etcd::ids::MemberId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::peer::Transport;
 use crate::peer::member_lookup::Enrollment;
 use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
@@ -47,10 +47,10 @@ impl PrimaryVersion {
     pub(super) fn of(found: &Enrollment) -> Result<Self, Fatal> {
         let Some(versions) = found.versions else {
             let message = "no member of the primary reports its etcd version";
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         };
         let version = versions.server;
-        let rules = Rules::of(version).map_err(|error| Fatal::new(Exit::Failed, error))?;
+        let rules = Rules::of(version).map_err(|error| Fatal::new(Cause::Failed, error))?;
         tracing::info!(%version, "detected the primary's version");
         warn_if_newer(version);
         Ok(Self { version, rules })

@@ -13,14 +13,15 @@ use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError, LogStart
 use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::{join, unfinished_snapshot};
 use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::exit::{Exit, Fatal, Halt};
+use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::peer::Inbound;
 use crate::pipeline::CommittedEntry;
 use crate::replica::{self, Replica};
+use crate::source::Event;
 use crate::source::{NewHistory, Stop};
 use crate::standby::EtcdStandby;
-use crate::status::{COMMIT_INDEX_KNOWN_AFTER, Phase};
+use crate::status::COMMIT_INDEX_KNOWN_AFTER;
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// A leader that is silent for this long may be lost: an election rarely takes longer.
@@ -35,7 +36,7 @@ impl ActiveLearner<'_> {
     ) -> Result<Stop, Fatal> {
         unfinished_snapshot::discard(&self.cx.config.data_dir).await;
         let (learner, mut channels) = self.new_learner(state, replica.checkpoint(), inbox)?;
-        let current_from = &self.cx.board.replica.current_from;
+        let current_from = &self.cx.control.replica.current_from;
         current_from.send_replace(RaftIndex(u64::MAX));
         let stop_learner = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop_learner.clone()));
@@ -93,7 +94,7 @@ impl ActiveLearner<'_> {
                 members: members(checkpoint),
             };
             let following = learner.follow(start);
-            following.map_err(|error| Fatal::new(Exit::Failed, error))?;
+            following.map_err(|error| Fatal::new(Cause::Failed, error))?;
         }
         let channels = LearnerChannels {
             deliveries,
@@ -156,7 +157,7 @@ impl ActiveLearner<'_> {
             judge: state.judge.clone(),
             hurry: Some(Arc::clone(&flush)),
         };
-        self.cx.board.phase.send_replace(Phase::Streaming);
+        self.cx.control.report(Event::Streams);
         let stop = CancellationToken::new();
         let mut following = Box::pin(replica.follow(input, &stop));
         let (mut delivery, mut end, mut diverged) = (None, None, None);
@@ -198,7 +199,7 @@ impl ActiveLearner<'_> {
 
     /// Publishes the primary's commit index to the replica, once that index is known.
     async fn publish_commit_index(&self) -> Infallible {
-        let board = &self.cx.board;
+        let (board, current_from) = (&self.cx.board, &self.cx.control.replica.current_from);
         loop {
             let is_polled =
                 (board.proof.borrow().as_ref()).is_some_and(|it| it.committed.is_some());
@@ -210,7 +211,7 @@ impl ActiveLearner<'_> {
                 || times.is_some_and(|(since, heard)| heard >= since + COMMIT_INDEX_KNOWN_AFTER)
             {
                 let committed = RaftIndex(board.committed());
-                board.replica.current_from.send_replace(committed);
+                current_from.send_replace(committed);
             }
             tokio::time::sleep(CHECK_EVERY).await;
         }
@@ -237,7 +238,7 @@ impl ActiveLearner<'_> {
 
     /// After a removal, the suggested `member add` must list the URLs of all instances.
     async fn with_member_urls(&self, mut halt: Halt) -> Halt {
-        if halt.exit == Exit::Removed {
+        if halt.cause == Cause::Removed {
             let connections = join::connections(&self.cx.config, &self.transport).await;
             halt.reason = connections.complete(&halt.reason);
         }

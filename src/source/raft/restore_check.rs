@@ -6,13 +6,13 @@ use std::time::Duration;
 use super::shared_state::ActiveLearner;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::exit::{Exit, Halt};
+use crate::exit::{Cause, Halt};
 use crate::ledger::checkpoint::{self, Checkpoint, RecordedLearner};
 use crate::peer::member_lookup::Enrollment;
 use crate::peer::removed_member::{self, MemberHistory};
+use crate::source::Event;
 use crate::source::raft::learner::{self, NewHistory};
 use crate::source::{self, Stop};
-use crate::status::Phase;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_WAIT: Duration = Duration::from_millis(200);
@@ -44,7 +44,7 @@ impl ActiveLearner<'_> {
         };
         Ok(why.map(|why| source::NewHistory {
             evidence: why.to_string(),
-            halt: Halt::new(Exit::ForeignCheckpoint, &learner::LearnerError::from(why)),
+            halt: Halt::new(Cause::ForeignCheckpoint, &learner::LearnerError::from(why)),
             needs_restart: false,
         }))
     }
@@ -60,8 +60,7 @@ impl ActiveLearner<'_> {
             }
             // Another instance may be able to reach members that know the former member id.
             let what = "checking whether the primary still has the standby's history";
-            let phase = Phase::Joining(what.into());
-            self.cx.board.phase.send_replace(phase);
+            self.cx.control.report(Event::WaitsForPrimary(what.into()));
             tokio::time::sleep(backoff.next_wait()).await;
         }
     }

@@ -12,9 +12,10 @@ use super::shared_state::ActiveLearner;
 use crate::client::{Failure, MemberClients, StatusReading};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
-use crate::exit::{Exit, Halt};
+use crate::exit::{Cause, Halt};
 use crate::peer::Transport;
 use crate::replica::RevisionVerifier;
+use crate::source::Control;
 use crate::status::Board;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -31,20 +32,21 @@ pub(super) async fn watch(
     client: ClusterConfig,
     primary: ClusterId,
     transport: Transport,
-    board: Arc<Board>,
+    control: Arc<Control>,
 ) {
+    let board = control.board();
     let mut members = MemberClients::new(client.endpoints.clone(), &client.session);
     let mut searched: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut history = board.replica.history.subscribe();
-    let mut phase = board.phase.subscribe();
+    let mut phase = control.phase();
     let mut proof = RevisionVerifier::default();
     loop {
         ticks.tick().await;
         let held = history.borrow().last();
         let asked = Instant::now();
-        let readings = match read_status(&members, primary, &board).await {
+        let readings = match read_status(&members, primary, board).await {
             Ok(readings) => readings,
             Err(denied) => {
                 if board.proof.send_replace(None).is_some() {
@@ -61,7 +63,8 @@ pub(super) async fn watch(
         if readings.is_empty() && searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
             searched = Some(Instant::now());
             let found = discover_urls::client_urls(&transport, &client, primary).await;
-            if let Some(urls) = found.filter(|urls| *urls != *board.discovered_endpoints.borrow()) {
+            if let Some(urls) = found.filter(|urls| *urls != *control.discovered_endpoints.borrow())
+            {
                 tracing::warn!(
                     event = "primary-endpoints-outdated",
                     members = urls.join(","),
@@ -71,12 +74,12 @@ pub(super) async fn watch(
                 );
                 members =
                     MemberClients::new([&urls[..], &client.endpoints].concat(), &client.session);
-                board.discovered_endpoints.send_replace(urls);
+                control.discovered_endpoints.send_replace(urls);
                 continue;
             }
         }
         if let Some(head) = readings.iter().map(|one| one.second.revision).max() {
-            board.replica.primary_revision.send_replace(head);
+            control.replica.primary_revision.send_replace(head);
         }
         let committed = readings.iter().map(|reading| reading.second.committed);
         if let Some(committed) = committed.max() {
@@ -121,7 +124,7 @@ impl ActiveLearner<'_> {
         let mut proof = self.cx.board.proof.subscribe();
         let known = |proof: &Option<RevisionVerifier>| {
             let difference = proof.as_ref().and_then(RevisionVerifier::difference);
-            difference.map(|difference| Halt::new(Exit::Halted, difference))
+            difference.map(|difference| Halt::new(Cause::Halted, difference))
         };
         let found = proof.wait_for(|proof| known(proof).is_some()).await;
         let halt = found.ok().and_then(|proof| known(&proof));

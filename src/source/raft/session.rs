@@ -63,10 +63,10 @@ impl<'a> RaftSession<'a> {
     fn start_tasks(&mut self) -> ReplicationState {
         let (joined, cx, transport) = (&self.joined, self.learner.cx, &self.learner.transport);
         if let Some(client) = cx.config.primary.clone() {
-            let (transport, board) = (transport.clone(), Arc::clone(&cx.board));
+            let (transport, control) = (transport.clone(), Arc::clone(&cx.control));
             let primary = joined.identity.cluster;
             self.tasks
-                .spawn(revision_check::watch(client, primary, transport, board));
+                .spawn(revision_check::watch(client, primary, transport, control));
         }
         let (judge_in, judge) = watch::channel(Ok(ApplyRules::ByMemberVersions(
             self.release.initial_versions(),

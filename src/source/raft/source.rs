@@ -16,7 +16,7 @@ use super::shared_state::ActiveLearner;
 use super::{join, voter_removal};
 use crate::client::Role;
 use crate::config::RaftSettings;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::peer::{self, Inbound, Transport};
 use crate::replica::RevisionVerifier;
 use crate::source::{Context, Environment, Identity, Outcome, Session, Source, Stop};
@@ -89,8 +89,7 @@ impl RaftSource {
     /// Opens the port while the standby cannot report who holds the lock, or while the primary
     /// counts this member as a voter. Returns if another instance then turns out to hold the lock.
     async fn open_without_lock(&self) {
-        let (mut phase, mut is_voter) =
-            (self.env.board.phase.subscribe(), self.transport.is_voter());
+        let (mut phase, mut is_voter) = (self.env.control.phase(), self.transport.is_voter());
         let is_held = |phase: &Phase| matches!(phase, Phase::Waiting(_));
         let is_unknown = |phase: &Phase| matches!(phase, Phase::Contacting(_));
         // `self` keeps both senders alive, so every wait here ends with a value.
@@ -112,10 +111,10 @@ impl RaftSource {
     /// because the learner does not have its URL.
     async fn check_could_take_over(&self) -> Infallible {
         let board = &self.env.board;
-        let mut phase = board.phase.subscribe();
+        let mut phase = self.env.control.phase();
         loop {
             let waits = phase.wait_for(|phase| matches!(phase, Phase::Waiting(_)));
-            // The board keeps the sender alive, so the wait ends with a phase.
+            // `self` keeps the sender alive, so the wait ends with a phase.
             drop(waits.await);
             let barred = join::why_cannot_take_over(&self.env.config, &self.peers).await;
             if let Some(why) = &barred
@@ -180,19 +179,20 @@ impl Source for RaftSource {
     async fn close(&self, outcome: Result<Outcome, Fatal>) -> Result<Outcome, Fatal> {
         let Environment {
             config,
-            board,
+            control,
             shutdown,
+            ..
         } = &self.env;
         let was_active = self.inbox.lock().await.is_none();
         let outcome = match outcome {
             Ok(Outcome::LockLost | Outcome::Yielded) if was_active && self.is_voter() => {
                 let staying = voter_removal::acknowledge_until_removed(
                     config,
-                    board,
+                    control,
                     &self.transport,
                     shutdown,
                 );
-                Box::pin(staying).await.map(Outcome::Exit)
+                Box::pin(staying).await.map(Outcome::Ended)
             }
             Err(fatal) if !was_active => {
                 Err(Box::pin(join::explain_refusal(config, &self.peers, fatal)).await)
@@ -201,8 +201,8 @@ impl Source for RaftSource {
         };
         self.voter_removal.abort();
         let is_removed = match &outcome {
-            Ok(outcome) => *outcome == Outcome::Exit(Exit::Removed),
-            Err(fatal) => fatal.exit == Exit::Removed,
+            Ok(outcome) => *outcome == Outcome::Ended(Cause::Removed),
+            Err(fatal) => fatal.cause == Cause::Removed,
         };
         if is_removed {
             Box::pin(voter_removal::make_removal_durable(config, &self.transport)).await;

@@ -17,11 +17,11 @@ use super::voter_quorum::has_quorum_without;
 use crate::client::Role;
 use crate::config::Config;
 use crate::etcd::ids::MemberId;
-use crate::exit::{Exit, Fatal, Halt};
+use crate::exit::{Cause, Fatal, Halt};
 use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment};
-use crate::source::Stop;
-use crate::status::{Board, Joined, Phase};
+use crate::source::{Control, Event, Stop};
+use crate::status::{Board, Joined};
 use crate::text::{Command, Side, ToMessage as _, join_failures, message};
 
 /// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
@@ -141,13 +141,13 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
 /// on shutdown.
 ///
 /// # Errors
-/// With [`Exit::Removed`] once the member is removed.
+/// With [`Cause::Removed`] once the member is removed.
 pub(super) async fn acknowledge_until_removed(
     config: &Config,
-    board: &Board,
+    control: &Control,
     transport: &Transport,
     stop: &CancellationToken,
-) -> Result<Exit, Fatal> {
+) -> Result<Cause, Fatal> {
     transport.set_muted(true);
     let why = transport
         .identity()
@@ -162,13 +162,13 @@ pub(super) async fn acknowledge_until_removed(
     let why = why.map(|why| why.to_message()).unwrap_or_default();
     let reason = config.connections().complete(&why);
     tracing::error!(event = reason.id(), %reason, "replication has halted");
-    let halt = Halt::new(Exit::NotALearner, &reason);
-    board.phase.send_replace(Phase::Halted(halt));
+    let halt = Halt::new(Cause::NotALearner, &reason);
+    control.report(Event::Halted(halt));
     let mut removed_by = transport.removed_by();
     let removed = stop.run_until_cancelled(removed_by.wait_for(Option::is_some));
     match removed.await.and_then(|by| by.ok().and_then(|by| *by)) {
         Some(by) => Err(join::removed(config, transport, format!("reported by member {by}")).await),
-        None => Ok(Exit::NotALearner),
+        None => Ok(Cause::NotALearner),
     }
 }
 
@@ -188,13 +188,13 @@ impl ActiveLearner<'_> {
         self.transport
             .join(found.identity, found.members.clone(), found.versions);
         let cx = self.cx;
-        let exit = Box::pin(acknowledge_until_removed(
+        let cause = Box::pin(acknowledge_until_removed(
             &cx.config,
-            &cx.board,
+            &cx.control,
             &self.transport,
             &cx.stop,
         ))
         .await?;
-        Err(Stop::Exit(exit))
+        Err(Stop::Reported(cause))
     }
 }

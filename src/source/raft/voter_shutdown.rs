@@ -4,7 +4,6 @@
 //! majority. Without this member they could not even remove it. It never votes, so a primary of one
 //! member would then remain without a leader, even after this process restarts.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -15,7 +14,7 @@ use crate::text::{Command, Side};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-pub async fn until_not_needed_for_quorum(board: Arc<Board>) {
+pub async fn until_not_needed_for_quorum(board: &Board) {
     let mut is_logged = false;
     loop {
         let joined = board.joined.borrow().clone();

@@ -10,13 +10,12 @@ use crate::client::{Cluster, Failure, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::url::is_as_secure;
-use crate::source::context::with_discovered;
-use crate::status::{Board, MemberUrls};
+use crate::source::control::{Control, MemberUrls};
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
-/// Publishes the members' URLs on the board when those in use are outdated. Runs until dropped.
-pub(super) async fn follow_members(configured: ClusterConfig, board: Arc<Board>) {
+/// Publishes the members' URLs when those in use are outdated. Runs until dropped.
+pub(super) async fn follow_members(configured: ClusterConfig, control: Arc<Control>) {
     let connect = |endpoints: Vec<String>| {
         let client = ClusterConfig {
             endpoints,
@@ -24,15 +23,15 @@ pub(super) async fn follow_members(configured: ClusterConfig, board: Arc<Board>)
         };
         client.cluster(Role::PRIMARY, Duration::ZERO)
     };
-    let mut in_use = connect(with_discovered(configured.clone(), &board).endpoints);
+    let mut in_use = connect(control.with_discovered(configured.clone()).endpoints);
     loop {
-        let known = board.primary_members.borrow().clone();
+        let known = control.primary_members.borrow().clone();
         match (read(&in_use).await, &known) {
             (Ok(Some(list)), None) if list.urls.iter().any(|url| url == in_use.endpoint()) => {
-                board.primary_members.send_replace(Some(list));
+                control.primary_members.send_replace(Some(list));
             }
             (Ok(Some(list)), Some(earlier)) if list.cluster == earlier.cluster => {
-                board.primary_members.send_replace(Some(list));
+                control.primary_members.send_replace(Some(list));
             }
             (Err(failure), Some(earlier)) if failure.is_retryable() => {
                 let mut others = earlier.urls.clone();
@@ -48,9 +47,9 @@ pub(super) async fn follow_members(configured: ClusterConfig, board: Arc<Board>)
                              and the other commands use only the configured URLs"
                         );
                         in_use = connect(list.urls.clone());
-                        board.discovered_endpoints.send_replace(list.urls.clone());
+                        control.discovered_endpoints.send_replace(list.urls.clone());
                     }
-                    board.primary_members.send_replace(Some(list));
+                    control.primary_members.send_replace(Some(list));
                 }
             }
             _ => {}

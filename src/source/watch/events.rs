@@ -8,7 +8,7 @@ use crate::client::Failure;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, Revision};
 use crate::etcd::pb::storagepb::KeyValue;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::text::{Command, Message, ToMessage, message};
 
 /// Memory overhead of a buffered revision and of each event, excluding keys and values.
@@ -99,7 +99,7 @@ impl From<Failure> for Interruption {
 
 impl From<Interruption> for Fatal {
     fn from(interruption: Interruption) -> Self {
-        Self::new(Exit::Failed, interruption)
+        Self::new(Cause::Failed, interruption)
     }
 }
 

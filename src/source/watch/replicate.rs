@@ -14,14 +14,14 @@ use super::session::WatchSession;
 use super::{CopyAttempt, Follower, IdleScope, Interruption, Mirror, Reader, UserPoller, target};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Exit, Halt};
+use crate::exit::{Cause, Halt};
 use crate::ledger::checkpoint::{self, RecordedSource};
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::{self, ApplyRules};
 use crate::replica::{FollowEnd, Input, Replica};
+use crate::source::Event;
 use crate::source::{NewHistory, Stop, snapshot_file};
 use crate::standby::EtcdStandby;
-use crate::status::Phase;
 use crate::text::{ToMessage, message};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -56,8 +56,8 @@ impl WatchSession<'_> {
 
     /// Returns when members were found at other URLs than those of this session.
     async fn until_members_replaced(&self) {
-        let mut discovered = self.cx.board.discovered_endpoints.subscribe();
-        // The board keeps the sender.
+        let mut discovered = self.cx.control.discovered_endpoints.subscribe();
+        // `self.cx` keeps the sender.
         drop(discovered.wait_for(|urls| self.has_new_url(urls)).await);
     }
 
@@ -138,7 +138,7 @@ impl WatchSession<'_> {
             judge,
             hurry: Some(Arc::clone(&self.flush)),
         };
-        self.cx.board.phase.send_replace(Phase::Streaming);
+        self.cx.control.report(Event::Streams);
         let mut following = Box::pin(replica.follow(input, &self.cx.stop));
         let (end, interruption) = tokio::select! {
             end = &mut following => (end, None),
@@ -163,7 +163,7 @@ impl WatchSession<'_> {
                 Break(self.reconnect_as_namespace(&why))
             }
             (FollowEnd::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
-                Break(Stop::Halt(Halt::new(Exit::ClusterMismatch, &why)))
+                Break(Stop::Halt(Halt::new(Cause::ClusterMismatch, &why)))
             }
             (FollowEnd::Closed, Some(why)) => Continue(why.to_string()),
             (FollowEnd::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
@@ -180,16 +180,16 @@ impl WatchSession<'_> {
         mut why: String,
         mut wait: Duration,
     ) -> ControlFlow<Stop, Reader> {
-        let (phase, data_dir) = (&self.cx.board.phase, &self.cx.config.data_dir);
+        let (control, data_dir) = (&self.cx.control, &self.cx.config.data_dir);
         let (index, mut backoff) = (
             replica.checkpoint().index,
             Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
         );
         let (replicated, mut failed_snapshots) = (replica.checkpoint().revision, 0);
         let (_file, reader, target) = loop {
-            phase.send_replace(Phase::Installing(Some(message![
+            control.report(Event::WaitsForSnapshot(message![
                 "copying the primary: {why}"
-            ])));
+            ]));
             sleep(wait).await;
             let copying = async {
                 let file = snapshot_file::create(data_dir)?;
@@ -197,7 +197,7 @@ impl WatchSession<'_> {
                     temp_dir: data_dir,
                     standby_revision: replicated,
                     is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
-                    on_received: &|| drop(phase.send_replace(Phase::Installing(None))),
+                    on_received: &|| control.report(Event::InstallsSnapshot),
                 };
                 let copied = Box::pin(self.primary.copy(file.as_file(), attempt)).await?;
                 if let Some(reason) = &copied.no_snapshot {
@@ -224,7 +224,7 @@ impl WatchSession<'_> {
                     why = error.to_string();
                 }
             }
-            if self.has_new_url(&self.cx.board.discovered_endpoints.borrow()) {
+            if self.has_new_url(&self.cx.control.discovered_endpoints.borrow()) {
                 return Break(Stop::Reconnect);
             }
             tracing::warn!(
@@ -246,7 +246,7 @@ impl WatchSession<'_> {
 fn new_history(evidence: &impl ToMessage) -> Stop {
     Stop::NewHistory(NewHistory {
         evidence: evidence.to_message().to_string(),
-        halt: Halt::new(Exit::Halted, evidence),
+        halt: Halt::new(Cause::Halted, evidence),
         needs_restart: false,
     })
 }

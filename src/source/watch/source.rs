@@ -16,10 +16,9 @@ use crate::etcd::backoff::Backoff;
 use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
-use crate::source::context::with_discovered;
+use crate::source::Event;
 use crate::source::{Context, Environment, Primary, Session, Source, Stop};
 use crate::standby::EtcdStandby;
-use crate::status::Phase;
 use crate::text::ToMessage as _;
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -40,7 +39,7 @@ impl WatchSource {
         primary: &ClusterConfig,
         settings: WatchSettings,
     ) -> Self {
-        let member_poll = tokio::spawn(follow_members(primary.clone(), Arc::clone(&env.board)));
+        let member_poll = tokio::spawn(follow_members(primary.clone(), Arc::clone(&env.control)));
         Self {
             primary: primary.clone(),
             settings,
@@ -52,10 +51,10 @@ impl WatchSource {
     /// Retries until the primary responds and permits reading.
     async fn connect_with_retry(&self, cx: &Context) -> WatchedPrimary {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
-        let phase = Phase::Joining("contacting the primary".into());
-        cx.board.phase.send_replace(phase);
+        let what = "contacting the primary";
+        cx.control.report(Event::WaitsForPrimary(what.into()));
         loop {
-            let client = with_discovered(self.primary.clone(), &cx.board);
+            let client = cx.control.with_discovered(self.primary.clone());
             match WatchedPrimary::discover(&client, &cx.config.replica.scope).await {
                 Ok(primary) => return primary,
                 Err(error) => cx.cannot_join(&error.to_message()),

@@ -43,10 +43,8 @@ impl WatchSession<'_> {
                 self.flush.notify_waiters();
             }
             board.source.send_replace(view);
-            board
-                .replica
-                .primary_revision
-                .send_replace(progress.borrow().head);
+            let head = progress.borrow().head;
+            self.cx.control.replica.primary_revision.send_replace(head);
             tokio::time::sleep(PUBLISH_EVERY).await;
         }
     }

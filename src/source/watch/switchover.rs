@@ -15,7 +15,7 @@ use crate::client::log_if_slow;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::{AuthState, Change, Rules};
 use crate::pipeline::scope::Scope;
 use crate::replica::{self, LedgerParts, Replica};
@@ -82,7 +82,7 @@ impl LastPoll {
             // Record the primary's real index: the standby's raft index is raised beyond it later.
             (update.position.index, update.frozen) = (update.position.index.max(index), frozen);
             let applied = Box::pin(replica.apply(update)).await;
-            applied.map_err(|error| Fatal::new(error.exit(), error))?;
+            applied.map_err(|error| Fatal::new(error.cause(), error))?;
         }
         let warning = self
             .users
@@ -117,7 +117,7 @@ impl LastPoll {
              standby has {ours} at revision {revision}",
             pluralize(theirs, "key")
         );
-        Err(Fatal::new(Exit::Failed, message))
+        Err(Fatal::new(Cause::Failed, message))
     }
 
     async fn poll(&mut self, replica: &Replica<EtcdStandby>) -> Result<Change, Failure> {
@@ -141,9 +141,9 @@ pub(crate) async fn install_saved(
     snapshot: &Path,
 ) -> Result<(), Fatal> {
     let target = target(snapshot, replica.checkpoint().index)
-        .map_err(|error| Fatal::new(Exit::Failed, format!("cannot read the snapshot: {error}")))?;
+        .map_err(|error| Fatal::new(Cause::Failed, format!("cannot read the snapshot: {error}")))?;
     let installed = Box::pin(replica.install(target, Rules::newest())).await;
-    installed.map_err(|error| Fatal::new(error.halt().exit, error))
+    installed.map_err(|error| Fatal::new(error.halt().cause, error))
 }
 
 /// The step that reports leases whose TTL the watch may not have read before the primary was lost.

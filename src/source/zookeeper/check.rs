@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::read_queue::ReadQueue;
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
 use crate::zookeeper::codec::{NodePart, ReadOutcome};
@@ -72,7 +72,10 @@ pub struct Comparison {
 
 impl From<Disconnect> for Fatal {
     fn from(reason: Disconnect) -> Self {
-        Self::new(Exit::CannotTell, format!("cannot read ZooKeeper: {reason}"))
+        Self::new(
+            Cause::CannotTell,
+            format!("cannot read ZooKeeper: {reason}"),
+        )
     }
 }
 
@@ -89,7 +92,7 @@ pub async fn compare(
         Copies::of(stream.unwrap_or_default()),
     );
     let session = ensemble.connect(roots, 0).await;
-    let mut session = session.map_err(|reason| Fatal::new(Exit::CannotTell, reason))?;
+    let mut session = session.map_err(|reason| Fatal::new(Cause::CannotTell, reason))?;
     let mut tree = read(&mut session, roots, Some(scope)).await?;
     let (nodes, mut findings) = (tree.len(), BTreeMap::new());
     let scan = copies.scan(

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client::{Cluster, Failure, RetryTimer};
 use crate::etcd::ids::LeaseId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::{Mode, Scope};
@@ -43,11 +43,11 @@ pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, 
             Some(Ok(found)) if name == stream => {
                 return Scope::new(found.scope)
                     .map(Some)
-                    .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error.to_string()));
+                    .map_err(|error| Fatal::new(Cause::ForeignCheckpoint, error.to_string()));
             }
             Some(Ok(_)) => others.push(name),
             Some(Err(error)) if name == stream => {
-                return Err(Fatal::new(Exit::ForeignCheckpoint, error.to_string()));
+                return Err(Fatal::new(Cause::ForeignCheckpoint, error.to_string()));
             }
             Some(Err(_)) | None => {}
         }
@@ -59,7 +59,7 @@ pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, 
         "the standby has no ZooKeeper stream {stream:?}; hint: pass --stream {}",
         others.join(" or ")
     );
-    Err(Fatal::new(Exit::Failed, message))
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 fn prefix(stream: &str) -> String {
@@ -91,7 +91,7 @@ impl Request {
                 "no instance is running for stream {stream:?}; hint: start etcd-syncer for this \
                  stream first"
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         let (key, lease) = (self.key(stream), LeaseId(fastrand::i64(1..)));
         for granted in standby.grant(&[(lease, TTL_SECONDS)]).await {
@@ -118,7 +118,7 @@ impl Request {
         standby.revoke(&[lease]).await?;
         let silent = "the active instance did not respond, so the request was withdrawn; hint: \
                       check `etcd-syncer status`";
-        let answer = answer.ok_or_else(|| Fatal::new(Exit::Failed, silent))?;
+        let answer = answer.ok_or_else(|| Fatal::new(Cause::Failed, silent))?;
         Ok(String::from_utf8_lossy(&answer.value).into_owned())
     }
 

@@ -1,7 +1,7 @@
 //! Detects a ZooKeeper stream and an etcd stream that have the same name in one standby. IO.
 
 use crate::config::Config;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
@@ -29,5 +29,5 @@ pub async fn name_clash(config: &Config) -> Option<Fatal> {
         "stream {stream:?} already replicates from {source}; hint: choose another name with \
              --stream"
     );
-    Some(Fatal::new(Exit::ForeignCheckpoint, message))
+    Some(Fatal::new(Cause::ForeignCheckpoint, message))
 }

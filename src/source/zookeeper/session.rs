@@ -12,10 +12,11 @@ use crate::exit::Halt;
 use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
+use crate::source::Event;
 use crate::source::{Context, Primary, Session, Source, Stop};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::KeySample;
-use crate::status::{Phase, SourceView};
+use crate::status::SourceView;
 use crate::zookeeper::CLUSTER;
 
 pub(in crate::source) struct ZooKeeperSource {
@@ -67,13 +68,13 @@ impl Session for ReplicationSession<'_> {
                 copied.cancel();
             }
         };
-        cx.board.phase.send_replace(Phase::Streaming);
+        cx.control.report(Event::Streams);
         let Err(error) = tokio::select! {
             () = cx.stop.cancelled() => return Stop::Cancelled,
             failed = Box::pin(follow(self.settings, replica, &publish)) => failed,
             never = Box::pin(log_leftovers(cx, &copied)), if !was_copied => match never {},
         };
-        Stop::Halt(Halt::new(error.exit(), &error))
+        Stop::Halt(Halt::new(error.cause(), &error))
     }
 }
 

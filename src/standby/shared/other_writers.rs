@@ -40,6 +40,11 @@ pub struct KeySample {
 
 impl KeySample {
     pub fn of<'a>(keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Self {
+        Self::naming(NAMES_SHOWN, keys)
+    }
+
+    /// Counts `keys`, and keeps the first `shown` names.
+    pub fn naming<'a>(shown: usize, keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Self {
         let name = |key: &Bytes| {
             let name = String::from_utf8_lossy(key).escaped();
             match name.char_indices().nth(NAME_CHARS_SHOWN) {
@@ -49,7 +54,7 @@ impl KeySample {
         };
         Self {
             count: keys.len() as u64,
-            names: keys.take(NAMES_SHOWN).map(name).collect(),
+            names: keys.take(shown).map(name).collect(),
         }
     }
 }
@@ -59,7 +64,7 @@ impl fmt::Display for KeySample {
         let (keys, names) = (pluralize(self.count, "key"), self.names.join(", "));
         match self.count {
             0 => f.write_str(&keys),
-            count if count > NAMES_SHOWN as u64 => write!(f, "{keys} ({names}, ..)"),
+            count if count > self.names.len() as u64 => write!(f, "{keys} ({names}, ..)"),
             _ => write!(f, "{keys} ({names})"),
         }
     }

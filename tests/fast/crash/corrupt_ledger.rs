@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use etcd_syncer::exit::{Exit, Fatal};
+use etcd_syncer::exit::{Cause, Fatal};
 use etcd_syncer::ledger::checkpoint::{Checkpoint, LedgerExtent, Phase};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::replica::Replica;
@@ -197,7 +197,7 @@ fn assert_exact(found: &Replica<FakeStandby>, expected: &Replica<FakeStandby>, w
 
 /// Checks that a corrupt checkpoint is rejected rather than misread.
 fn assert_refused(error: &Fatal, what: &str) {
-    assert_eq!(error.exit, Exit::ForeignCheckpoint, "{what}: {error}");
+    assert_eq!(error.cause, Cause::ForeignCheckpoint, "{what}: {error}");
     assert!(
         error.to_string().contains("read the checkpoint"),
         "{what}: {error}"

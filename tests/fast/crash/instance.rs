@@ -15,8 +15,8 @@ use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::pipeline::{ApplyRules, CommittedEntry, HistoryPolicy};
 use etcd_syncer::replica::install::SnapshotFile;
 use etcd_syncer::replica::{
-    Claimable, FILES_REPLAY_LIMIT, FollowEnd, Input, ReplayLimit, Replica, ReplicaOptions,
-    ReplicaStatus, RevisionMode,
+    Claimable, FILES_REPLAY_LIMIT, FollowEnd, Input, ReplayLimit, Replica, ReplicaControl,
+    ReplicaOptions, ReplicaStatus, RevisionMode,
 };
 use etcd_syncer::standby::{Auth, Leases, Standby};
 use tokio::sync::{mpsc, watch};
@@ -44,6 +44,7 @@ pub(crate) struct Process<S = FaultyConnection> {
     setup: Setup,
     pub(crate) replica: Replica<S>,
     pub(crate) shown: ReplicaStatus,
+    pub(crate) control: ReplicaControl,
 }
 
 pub(crate) fn rules() -> Rules {
@@ -61,24 +62,14 @@ pub(crate) fn settings(digest_key: DigestKey, voters: usize) -> ResolverSettings
 
 /// Claims the standby as a starting instance does, and returns the `Replica`.
 pub(crate) async fn claim_standby<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
-    take_with(
-        standby,
-        options(RevisionMode::Any),
-        ReplicaStatus::default(),
-    )
-    .await
+    take_with(standby, options(RevisionMode::Any), Default::default()).await
 }
 
 /// Like `take`, but keeps an aligned standby aligned, as a promotion does.
 pub(crate) async fn claim_keeping_alignment<S: Standby + Leases>(
     standby: S,
 ) -> Result<Replica<S>, Fatal> {
-    take_with(
-        standby,
-        options(RevisionMode::Same),
-        ReplicaStatus::default(),
-    )
-    .await
+    take_with(standby, options(RevisionMode::Same), Default::default()).await
 }
 
 fn options(revisions: RevisionMode) -> ReplicaOptions {
@@ -102,11 +93,12 @@ fn options(revisions: RevisionMode) -> ReplicaOptions {
 async fn take_with<S: Standby + Leases>(
     standby: S,
     options: ReplicaOptions,
-    shown: ReplicaStatus,
+    (shown, control): (ReplicaStatus, ReplicaControl),
 ) -> Result<Replica<S>, Fatal> {
     let stop = CancellationToken::new();
     let searching = Claimable::inspect(standby, options, (PRIMARY, rules()), &stop, |_| {});
     let found = searching.await?.unwrap().of_member(MEMBER);
+    let found = found.controlled_by(control);
     Ok(found.take(shown, &stop).await?.unwrap())
 }
 
@@ -138,8 +130,9 @@ impl<S: Standby + Auth + Leases> Process<S> {
     }
 
     async fn begin_with(standby: S, setup: Setup, options: ReplicaOptions) -> Self {
-        let shown = ReplicaStatus::default();
-        let mut replica = Box::pin(take_with(standby, options, shown.clone()))
+        let (shown, control) = (ReplicaStatus::default(), ReplicaControl::default());
+        let channels = (shown.clone(), control.clone());
+        let mut replica = Box::pin(take_with(standby, options, channels))
             .await
             .unwrap();
         replica.set_ledger_sizes(setup.sizes);
@@ -147,6 +140,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
             setup,
             replica,
             shown,
+            control,
         }
     }
 

@@ -8,7 +8,7 @@ use etcd_syncer::command::switchover::ClientImpact;
 use etcd_syncer::command::switchover::open_standby::{self, Opened, OutgoingPrimary};
 use etcd_syncer::command::switchover::step_timings::Steps;
 use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::exit::{Exit, Fatal};
+use etcd_syncer::exit::{Cause, Fatal};
 use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::ledger::checkpoint::{Phase, Promotion, PromotionStep, StreamRecord};
 use etcd_syncer::pipeline::reserved;
@@ -139,7 +139,7 @@ async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     let live = async |connection: &FaultyConnection, _| {
         // A lost response makes the command fail, and the operator runs it again.
         while let Err(error) = promote(connection).await {
-            assert_eq!(error.exit, Exit::StandbyRefuses, "{name}: {error}");
+            assert_eq!(error.cause, Cause::StandbyRefuses, "{name}: {error}");
         }
     };
     restart_until_done(&connection, &name, live).await;
@@ -197,7 +197,7 @@ async fn promotion_fences_the_running_instance() {
     let late = instance::claim_standby(connection.clone()).await.unwrap();
     promote(&connection).await.unwrap();
     let refused = late.fence().await.unwrap_err();
-    assert_eq!(Fatal::from(refused).exit, Exit::Fenced);
+    assert_eq!(Fatal::from(refused).cause.exit_code(), 18);
     let again = instance::claim_standby(connection.clone())
         .await
         .unwrap_err();
@@ -223,7 +223,7 @@ async fn promotion_can_be_aborted_until_the_standby_accepts_clients() {
             return;
         }
         while let Err(error) = abort(&connection).await {
-            assert_eq!(error.exit, Exit::StandbyRefuses, "{call}: {error}");
+            assert_eq!(error.cause, Cause::StandbyRefuses, "{call}: {error}");
         }
         let replica = instance::claim_standby(connection.clone()).await.unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{call}");

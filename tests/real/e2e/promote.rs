@@ -130,20 +130,17 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     );
 
     // Of two concurrent promotions, one succeeds and the other reports the conflict.
-    let (one, other) = tokio::join!(
-        report("promote", &standby, &args),
-        report("promote", &standby, &args)
-    );
-    for error in [&one, &other]
-        .into_iter()
-        .filter_map(|done| done.as_ref().err())
-    {
-        let printed = format!("{error:#}");
-        ensure!(printed.contains("another command"), "{printed}");
-    }
+    let args = [&args[..], &["--json"]].concat();
+    let promote = || command("promote", &standby, &args);
+    let mut outputs: [_; 2] = tokio::try_join!(promote(), promote())?.into();
+    outputs.sort_by_key(|output| output.status.code());
     // If one command started much later, it finds the promotion complete and reports fewer steps.
-    let steps = format!("{:?}", [&one, &other]);
-    let done = one.or(other)?;
+    let (codes, steps) = (
+        outputs.each_ref().map(|it| it.status.code()),
+        format!("{outputs:?}"),
+    );
+    ensure!(matches!(codes, [Some(0), Some(0 | 18)]), "{steps}");
+    let done: serde_json::Value = serde_json::from_slice(&outputs[0].stdout)?;
     ensure!(done["revision"].as_i64() == Some(seen), "{done}");
     ensure!(done["leases"]["keys"] == 1, "{done}");
     // On an empty primary, the first checkpoints can put the standby ahead. The lock key then has a

@@ -11,7 +11,7 @@ use super::options::RejoinOptions;
 use crate::client::{Cluster, Role};
 use crate::command::switchover::step_timings::Steps;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
-use crate::exit::{Exit, Fatal, with_causes};
+use crate::exit::{Cause, Fatal, with_causes};
 use crate::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::{Digest, KeyMeta, Lease, PrimaryState};
@@ -180,7 +180,7 @@ impl RejoinOptions {
                  {ROLES_HINT}; hint: separate clusters from one template share their id, and need \
                  different values of --initial-cluster-token"
             );
-            return Err(Fatal::new(Exit::SameCluster, message));
+            return Err(Fatal::new(Cause::SameCluster, message));
         }
         let is_ours = |member: &MemberId| freeze::is_member(*member);
         let alarms = old.alarms().await?;
@@ -189,7 +189,7 @@ impl RejoinOptions {
                 "the old primary has an alarm ({alarm:?} on member {member}); hint: free space if \
                  the member is full, then clear that alarm"
             );
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         Ok(ClusterPair {
             old,
@@ -205,7 +205,8 @@ impl RejoinOptions {
     /// one.
     async fn promotion(&self, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
         let (old, new) = (both.old_id, both.new_id);
-        let failed = |what: String| Fatal::new(Exit::Failed, format!("{what}; hint: {ROLES_HINT}"));
+        let failed =
+            |what: String| Fatal::new(Cause::Failed, format!("{what}; hint: {ROLES_HINT}"));
         let record = self
             .as_standby(&self.primary)
             .promotion(&mut both.new_keys)
@@ -225,7 +226,7 @@ impl RejoinOptions {
         if !record.is_open() {
             let message = "the promotion of the new primary is not finished; hint: finish it first \
                            by repeating the command that started it";
-            return Err(Fatal::new(Exit::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message));
         }
         // The clusters may have swapped roles several times; only the latest promotion counts.
         let reverse = self
@@ -261,9 +262,9 @@ impl RejoinOptions {
                      cluster",
                     both.old_id
                 );
-                Err(Fatal::new(Exit::StandbyNotEmpty, message))
+                Err(Fatal::new(Cause::StandbyNotEmpty, message))
             }
-            Err(error) => Err(Fatal::new(Exit::Failed, error)),
+            Err(error) => Err(Fatal::new(Cause::Failed, error)),
         }
     }
 
@@ -282,7 +283,7 @@ impl RejoinOptions {
         if checkpoint.primary != both.new_id {
             let (old, primary) = (both.old_id, checkpoint.primary);
             let message = format!("the old primary {old} is already the standby of {primary}");
-            return Err(Fatal::new(Exit::ForeignCheckpoint, message));
+            return Err(Fatal::new(Cause::ForeignCheckpoint, message));
         }
         Ok(Some(checkpoint))
     }
@@ -302,7 +303,7 @@ impl RejoinOptions {
                 "cannot read the old primary's database: {}",
                 with_causes(error)
             );
-            Fatal::new(Exit::Failed, message)
+            Fatal::new(Cause::Failed, message)
         };
         let state = tokio::task::block_in_place(|| {
             let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
@@ -329,7 +330,7 @@ impl RejoinOptions {
         let message = format!(
             "cannot write to {directory}: {error}; hint: specify another directory with --dir"
         );
-        Fatal::new(Exit::Failed, message)
+        Fatal::new(Cause::Failed, message)
     }
 
     fn persist_database(&self, file: NamedTempFile, found: &OldPrimary) -> Result<PathBuf, Fatal> {
@@ -345,13 +346,13 @@ fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
     if !promoted_at.scope.rewrite.is_empty() {
         let message =
             "failback is not possible, because the stream renamed keys (--rewrite-prefix)";
-        return Err(Fatal::new(Exit::ForeignCheckpoint, message));
+        return Err(Fatal::new(Cause::ForeignCheckpoint, message));
     }
     if promoted_at.scope.mode.is_shared() {
         let message = "failback is not possible for a shared stream (--shared), because it would \
                        also replicate the keys of other clients; hint: start a new stream into an \
                        empty cluster";
-        return Err(Fatal::new(Exit::ForeignCheckpoint, message));
+        return Err(Fatal::new(Cause::ForeignCheckpoint, message));
     }
     promoted_at.checked_scope()
 }

@@ -190,7 +190,7 @@ impl RejoinOptions {
         let installed = Box::pin(replica.install(target, Rules::newest())).await;
         installed.map_err(|error| {
             let halt = error.halt();
-            Fatal::new(halt.exit, halt.reason)
+            Fatal::new(halt.cause, halt.reason)
         })?;
         let tally = status.install.borrow().as_ref().map(|it| it.tally);
         let tally = tally.unwrap_or_default();

@@ -18,7 +18,7 @@ use super::receive::ReceiveBuffer;
 use super::snapshot_wait::{Reaction, SnapshotWait};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::Message;
-use crate::exit::{Exit, Halt};
+use crate::exit::{Cause, Halt};
 use crate::peer::{Inbound, ReceivedSnapshot, Transport};
 use crate::status::LearnerStatus;
 use crate::text::{Command, ToMessage, message};
@@ -123,8 +123,8 @@ impl LearnerEnd {
     pub fn halt(&self) -> Option<Halt> {
         let exit = match self {
             Self::Stopped | Self::ChannelsClosed => return None,
-            Self::Removed(_) => Exit::Removed,
-            Self::Raft(_) | Self::Unknown { .. } => Exit::Halted,
+            Self::Removed(_) => Cause::Removed,
+            Self::Raft(_) | Self::Unknown { .. } => Cause::Halted,
         };
         Some(Halt::new(exit, self))
     }

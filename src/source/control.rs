@@ -1,0 +1,80 @@
+//! The state through which the tasks of an instance steer each other. It owns the instance's phase,
+//! which the status board can only read.
+
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use tokio::sync::watch;
+
+use super::phase::{self, Event};
+use crate::config::ClusterConfig;
+use crate::etcd::ids::ClusterId;
+use crate::replica::ReplicaControl;
+use crate::status::{Board, Phase};
+
+/// A cluster and the client URLs of its voters.
+#[derive(Clone, Debug)]
+pub struct MemberUrls {
+    pub cluster: ClusterId,
+    pub urls: Vec<String>,
+}
+
+#[derive(Debug)]
+pub struct Control {
+    board: Arc<Board>,
+    phase: watch::Sender<Phase>,
+    pub replica: ReplicaControl,
+    /// Client URLs from the primary's member list, if the configured ones are outdated.
+    pub discovered_endpoints: watch::Sender<Vec<String>>,
+    /// The primary's member list as the watch source last read it. It outlives the lock.
+    pub primary_members: watch::Sender<Option<MemberUrls>>,
+}
+
+impl Control {
+    #[must_use]
+    pub fn new(mut board: Board) -> Arc<Self> {
+        let phase = watch::Sender::new(Phase::starting());
+        board.phase = phase.subscribe();
+        Arc::new(Self {
+            board: Arc::new(board),
+            phase,
+            replica: ReplicaControl::default(),
+            discovered_endpoints: watch::Sender::default(),
+            primary_members: watch::Sender::default(),
+        })
+    }
+
+    #[must_use]
+    pub fn board(&self) -> &Arc<Board> {
+        &self.board
+    }
+
+    /// The only way to change the phase.
+    pub fn report(&self, event: Event) {
+        self.phase.send_if_modified(|phase| {
+            let next = phase::after(phase, event);
+            next.map(|next| *phase = next).is_some()
+        });
+    }
+
+    /// Is notified of each event that applies from now on, even if the phase stays the same.
+    #[must_use]
+    pub fn phase(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
+    }
+
+    /// Forgets the session that has ended.
+    pub fn clear(&self) {
+        self.board.clear();
+        self.replica.clear();
+    }
+
+    /// Puts the client URLs of members that replaced the configured ones before the configured
+    /// URLs.
+    pub(super) fn with_discovered(&self, mut client: ClusterConfig) -> ClusterConfig {
+        let discovered = self.discovered_endpoints.borrow().clone();
+        let endpoints = discovered.into_iter().chain(client.endpoints);
+        client.endpoints = endpoints.unique().collect();
+        client
+    }
+}
