@@ -95,7 +95,10 @@ impl SeedOptions {
                 (source, DatabaseOrigin::of(*cluster))
             }
         };
-        tokio::task::block_in_place(|| self.write(&source, &origin))
+        // Another thread writes, so that the caller can report that the command is still working.
+        let options = self.clone();
+        let writing = tokio::task::spawn_blocking(move || options.write(&source, &origin));
+        writing.await.map_err(|_| Fatal::panicked())?
     }
 
     /// A source without a learner keeps the configured endpoints, because a managed service may

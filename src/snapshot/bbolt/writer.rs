@@ -152,9 +152,13 @@ impl<W: Write + Seek> BucketWriter<'_, W> {
             self.levels.push(PageDraft::default());
         }
         let node = &mut self.levels[level];
-        let least = if level == 0 { 1 } else { 3 };
-        let fits = node.bytes() + ELEMENT_BYTES + key.len() + value.len() <= PAGE_BYTES;
-        if fits || node.elements.len() < least {
+        let allocated = node.bytes().next_multiple_of(PAGE_BYTES);
+        let unused = allocated - node.bytes();
+        let is_too_empty = match level {
+            0 => unused > allocated / UNUSED_SHARE_MAX,
+            _ => node.elements.len() < 3,
+        };
+        if is_too_empty || ELEMENT_BYTES + key.len() + value.len() <= unused {
             node.push(key, value, child);
             return Ok(());
         }
@@ -258,6 +262,8 @@ fn invalid(what: &'static str) -> io::Error {
 }
 
 const PAGE_BYTES: usize = 4096;
+/// A leaf grows into overflow pages until at most its size divided by this number is unused.
+const UNUSED_SHARE_MAX: usize = 10;
 const FREELIST_PAGE: u64 = 2;
 const FREELIST: u16 = 0x10;
 /// bbolt's maximum value size.
@@ -284,6 +290,18 @@ mod tests {
             bucket.finish().unwrap();
         }
         writer.finish().unwrap().into_inner()
+    }
+
+    #[test]
+    fn values_of_any_size_leave_little_space_unused() {
+        for bytes in [256, 1_500, 2_100, 4_200, 9_000] {
+            let pair = |number: u32| (number.to_be_bytes().to_vec(), vec![7; bytes]);
+            let pairs: Pairs = (0..500).map(pair).collect();
+            let file = written(&BTreeMap::from([("key", pairs.clone())]));
+            let needed = 500 * (ELEMENT_BYTES + 4 + bytes) + 8 * PAGE_BYTES;
+            assert!(file.len() <= needed * 9 / 8, "{bytes}: {}", file.len());
+            assert!(read(&file)["key"] == pairs, "{bytes}");
+        }
     }
 
     fn read(file: &[u8]) -> BTreeMap<String, Pairs> {
