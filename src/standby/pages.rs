@@ -37,6 +37,11 @@ impl Pages {
         self.0.seek(key);
     }
 
+    /// See [`Pager::end_next_page`].
+    pub fn end_next_page(&mut self, key_after: impl FnOnce(&KeyRange, usize) -> Option<Bytes>) {
+        self.0.end_next_page(key_after);
+    }
+
     /// The next keys with their values; empty at the end. After a failure, the next call retries
     /// with a smaller page.
     pub async fn next<S: Standby>(&mut self, standby: &mut S) -> Result<Vec<KeyValue>, Failure> {

@@ -108,6 +108,8 @@ pub struct Pager {
     keys_read: usize,
     /// Oldest first. Their spacing grows with their age, so their number is logarithmic.
     marks: Vec<CursorMark>,
+    /// See [`Self::end_next_page`].
+    known_end: Option<Bytes>,
 }
 
 impl Pager {
@@ -126,6 +128,7 @@ impl Pager {
             window_pages: WINDOW_PAGES,
             keys_read: 0,
             marks: Vec::new(),
+            known_end: None,
         }
     }
 
@@ -135,11 +138,20 @@ impl Pager {
         self.rest.as_ref()
     }
 
+    /// Replaces the estimate for the next request, if the caller knows which keys to expect.
+    /// `key_after` gets the unread range and the limit, and returns the first key after the page.
+    pub fn end_next_page(&mut self, key_after: impl FnOnce(&KeyRange, usize) -> Option<Bytes>) {
+        let rest = self.rest.as_ref();
+        self.known_end = rest.and_then(|rest| key_after(rest, self.limit));
+    }
+
     /// The next request; None at the end. Its response may be empty although more keys follow.
     #[must_use]
     pub fn request(&self) -> Option<PageRequest> {
         let rest = self.rest.as_ref()?;
-        let window = self.window(rest.start());
+        let known = self.known_end.clone();
+        let known = known.and_then(|end| KeyRange::between(rest.start().clone(), end));
+        let window = known.or_else(|| self.window(rest.start()));
         let window = window.and_then(|window| window.intersection(rest));
         Some(PageRequest {
             range: window.unwrap_or_else(|| rest.clone()),
@@ -153,6 +165,7 @@ impl Pager {
         // Copy the key, so that no mark keeps a response's buffer alive.
         let last = page.continues_after.map(Bytes::copy_from_slice);
         let (covered, _) = request.range.split_after(last.as_ref());
+        self.known_end = None;
         self.rest = covered.end().and_then(|end| self.rest_from(end));
         self.window_pages = match last {
             Some(_) => WINDOW_PAGES,

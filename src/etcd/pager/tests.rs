@@ -214,3 +214,20 @@ fn extrapolation_carries_and_stays_short() {
     let long = |last| [vec![7; END_BYTES_MAX], vec![last]].concat();
     assert_eq!(end(&long(1), &long(2)), None);
 }
+
+#[test]
+fn known_keys_limit_each_request_to_its_page() {
+    for (name, keys) in distributions(1, 5_000) {
+        let mut model = Model::new(keys);
+        let (mut pager, mut read) = (Pager::new(everything(), PageSize::Keys(LIMIT)), Vec::new());
+        loop {
+            pager.end_next_page(|rest, limit| model.keys_in(rest).get(limit).cloned());
+            let Some((page, _)) = model.serve(&mut pager) else {
+                break;
+            };
+            read.extend(page);
+        }
+        assert_eq!(read, model.keys, "{name}");
+        assert_eq!(model.visited, model.keys.len(), "{name}");
+    }
+}

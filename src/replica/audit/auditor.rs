@@ -271,6 +271,10 @@ impl Auditor {
         };
         let pages = self.pages.take();
         let mut pages = pages.unwrap_or_else(|| Pages::new(range.clone()));
+        pages.end_next_page(|rest, limit| {
+            let (key, _) = state.keys_in(&scope.range_to_primary(rest)?).nth(limit)?;
+            scope.to_standby(&Bytes::copy_from_slice(key))
+        });
         let page = writer.page(&mut pages).await?;
         if checkpoint.is_aligned() {
             let misaligned = page.iter().filter(|kv| is_misaligned(scope, state, kv));
