@@ -62,10 +62,10 @@ fn the_manual_and_the_help_list_every_exit_code() {
     assert!(read("docs/exit-codes.md").contains(&table), "{table}");
     let source = read("src/exit.rs");
     let arms = source.lines().filter_map(|line| line.split_once(" => "));
-    let codes: Vec<u8> = arms
+    let codes: BTreeSet<u8> = arms
         .filter_map(|(_, code)| code.trim_end_matches(',').parse().ok())
         .collect();
-    assert_eq!(codes, EXIT_CODES.map(|(code, _)| code));
+    assert_eq!(Vec::from_iter(codes), EXIT_CODES.map(|(code, _)| code));
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub enum WriteError {
         .key.escaped()
     )]
     Fenced { key: Bytes, found: String },
-    #[error("the standby was promoted, so this stream has ended")]
+    #[error("the standby was promoted or is being promoted, so replication has stopped")]
     Promoted,
     #[error(
         "the standby was emptied: its checkpoint {} is missing, and it has no record of a \

@@ -7,7 +7,7 @@ use crate::text::Message;
 /// Each message is the reason for waiting.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The instance competes for the lock anew.
+    /// The instance competes for the lock again.
     Restarted,
     WaitsForLock(Message),
     WaitsForStandby(Message),

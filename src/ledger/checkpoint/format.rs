@@ -22,6 +22,6 @@ pub enum CheckpointError {
     Phase(u32),
     #[error("the checkpoint has fields that this version of etcd-syncer does not know")]
     Unknown,
-    #[error("the standby was promoted, so this stream has ended")]
+    #[error("the standby was promoted or is being promoted, so replication has stopped")]
     Promoted,
 }

@@ -34,13 +34,12 @@ pub(super) async fn watch(
     transport: Transport,
     control: Arc<Control>,
 ) {
-    let board = control.board();
+    let (board, discovered) = (control.board(), &control.discovered_endpoints);
     let mut members = MemberClients::new(client.endpoints.clone(), &client.session);
     let mut searched: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut history = board.replica.history.subscribe();
-    let mut phase = control.phase();
+    let (mut history, mut phase) = (board.replica.history.subscribe(), control.phase());
     let mut proof = RevisionVerifier::default();
     loop {
         ticks.tick().await;
@@ -63,8 +62,7 @@ pub(super) async fn watch(
         if readings.is_empty() && searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
             searched = Some(Instant::now());
             let found = discover_urls::client_urls(&transport, &client, primary).await;
-            if let Some(urls) = found.filter(|urls| *urls != *control.discovered_endpoints.borrow())
-            {
+            if let Some(urls) = found.filter(|urls| *urls != *discovered.borrow()) {
                 tracing::warn!(
                     event = "primary-endpoints-outdated",
                     members = urls.join(","),
@@ -74,7 +72,7 @@ pub(super) async fn watch(
                 );
                 members =
                     MemberClients::new([&urls[..], &client.endpoints].concat(), &client.session);
-                control.discovered_endpoints.send_replace(urls);
+                discovered.send_replace(urls);
                 continue;
             }
         }
