@@ -7,7 +7,6 @@ use futures_util::future::BoxFuture;
 
 use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
 use crate::etcd::ids::ClusterId;
-use crate::etcd::range::KeyRange;
 use crate::exit::{Cause, Fatal};
 
 /// A cluster's id and revision, from the header of a response.
@@ -132,27 +131,17 @@ impl Cluster {
         .await
     }
 
-    /// Counts the keys in these ranges with serializable reads, so the count may be stale.
-    pub async fn count(&self, ranges: &[KeyRange]) -> Result<u64, Failure> {
-        let mut keys = 0;
-        for range in ranges {
-            let options = GetOptions::new()
-                .with_range(range.request_end())
-                .with_serializable()
-                .with_count_only();
-            let found = self.get(range.start(), options).await?;
-            keys += u64::try_from(found.count()).unwrap_or_default();
-        }
-        Ok(keys)
+    pub async fn revision(&self) -> Result<i64, Fatal> {
+        let header = self.read_header().await;
+        Ok(header.map_err(|it| self.fatal("read", &it))?.revision)
     }
 
-    /// Returns the cluster's revision and its total number of keys.
-    pub async fn revision_and_key_count(&self) -> Result<(i64, i64), Fatal> {
+    /// Counts all keys. The member blocks writes meanwhile.
+    pub async fn key_count(&self) -> Result<i64, Fatal> {
         let everything = GetOptions::new().with_from_key().with_count_only();
         let answer = self.get(b"\0", everything).await;
         let answer = answer.map_err(|failure| self.fatal("count the keys of", &failure))?;
-        let revision = answer.header().map_or(0, ResponseHeader::revision);
-        Ok((revision, answer.count()))
+        Ok(answer.count())
     }
 }
 

@@ -3,18 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::instance::{ActiveInstance, Instance};
 use super::old_primary_guard::Next;
 use super::promotion_watch;
-use crate::client::Role;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::replica::Replica;
 use crate::source::{Event, Outcome, Session, Source, Stop};
 use crate::standby::EtcdStandby;
-use crate::status;
 
 /// How long an instance that has yielded leaves the lock to the others.
 const YIELD_FOR: Duration = Duration::from_secs(1);
@@ -24,9 +21,7 @@ impl Instance {
     pub async fn run(&self) -> Result<Exit, Fatal> {
         let mut is_first = true;
         loop {
-            let counting = self.spawn_key_counter();
             let result = Box::pin(self.compete_for_lock(is_first)).await;
-            drop(counting);
             match Box::pin(self.after_replication(result)).await {
                 Next::Replicate => {
                     // After `switch --back`, the primary may be a rebuilt cluster.
@@ -36,18 +31,6 @@ impl Instance {
                 Next::End(result) => return result,
             }
         }
-    }
-
-    /// Counts the keys of both clusters for the status page, until the set is dropped.
-    fn spawn_key_counter(&self) -> JoinSet<()> {
-        let (config, board) = (&self.env.config, Arc::clone(&self.env.board));
-        let primary = config.primary.as_ref();
-        let primary = primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
-        let standby = config.standby.cluster(Role::STANDBY, Duration::ZERO);
-        let scope = Arc::clone(&config.replica.scope);
-        let mut tasks = JoinSet::new();
-        tasks.spawn(status::count_keys(board, scope, (standby, primary)));
-        tasks
     }
 
     /// Replicates whenever this instance holds the lock. Returns the logged cause of the end, or

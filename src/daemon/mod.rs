@@ -77,6 +77,9 @@ pub async fn run(
         scope = %config.replica.scope.prefixes(),
         "started"
     );
+    for warning in config.replica.scope.prefixes().warnings() {
+        tracing::warn!("{warning}");
+    }
     for tls in config.tls_configs() {
         tokio::spawn(tls.watch());
     }

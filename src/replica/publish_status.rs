@@ -22,8 +22,6 @@ impl<S> Replica<S> {
         let state = self.pipeline.state();
         // A primary that was a standby before has keys of etcd-syncer itself.
         let own_keys = state.keys_in(&crate::pipeline::reserved::range()).count();
-        let mut parts = self.options.scope.parts();
-        let has_scope_keys = parts.any(|(range, _)| state.keys_in(range).next().is_some());
         self.status.follow.send_modify(|view| {
             view.resolved = state.position().index;
             view.durable = self.checkpoint.index;
@@ -36,7 +34,7 @@ impl<S> Replica<S> {
             view.compact_revision = self.checkpoint.compact_revision;
             view.queued = self.pipeline.queued();
             view.keys = state.keys().len() - own_keys;
-            view.has_scope_keys = has_scope_keys;
+            view.scope_keys = state.counted_keys();
             view.leases = state.leases().len();
             view.ledger_bytes = self.ledger.bytes();
             view.is_frozen = self.checkpoint.frozen.is_some();

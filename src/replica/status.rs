@@ -97,8 +97,8 @@ pub struct ReplicationProgress {
     pub queued: usize,
     /// Live keys of the primary.
     pub keys: usize,
-    /// True if at least one live key is in scope.
-    pub has_scope_keys: bool,
+    /// The number of keys in scope in the primary state.
+    pub scope_keys: Option<usize>,
     pub leases: usize,
     pub ledger_bytes: u64,
     /// Whether the primary is frozen at the durable index.

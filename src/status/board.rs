@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use super::events::Events;
 use super::learner::LearnerStatus;
 use super::promotion::PromotionPage;
-use super::scope_keys::KeysPage;
 use super::source::SourceView;
 use super::source_kinds::DEFAULT_SOURCE;
 use super::write_rate::{Sample, WriteRate};
@@ -104,8 +103,6 @@ pub struct Board {
     pub primary_login_error: watch::Sender<Option<String>>,
     /// The status of the guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
-    /// How many keys are in scope.
-    pub(super) scope_keys: watch::Sender<KeysPage>,
     pace: Mutex<WriteRate>,
 }
 
@@ -133,7 +130,6 @@ impl Board {
             proof: watch::Sender::new(None),
             primary_login_error: watch::Sender::default(),
             promotion: watch::Sender::default(),
-            scope_keys: watch::Sender::default(),
             pace: Mutex::default(),
         }
     }

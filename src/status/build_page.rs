@@ -16,6 +16,7 @@ use super::learner::LearnerStatus;
 use super::legacy_leases::LeasesPage;
 use super::members::{MemberPage, members};
 use super::phase_name::PhaseName;
+use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
@@ -101,13 +102,13 @@ impl Page {
         let (name, waiting_for, halted) = phase_fields(phase);
         let last_heard_seconds = board.last_heard().map(|at| age(at, now));
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
-        let (tallies, scope_keys) = (apply.tallies.iter(), *board.scope_keys.borrow());
+        let tallies = apply.tallies.iter();
         let mut page = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             stream: board.stream.clone(),
             source: SourcePage::of(board.source_name, &board.source.borrow()),
             scope: board.scope.clone(),
-            scope_keys: scope_keys.without_stale_zero(apply.has_scope_keys),
+            scope_keys: KeysPage::of(apply.scope_keys, &name),
             phase: name,
             waiting_for,
             waiting_for_id: None,

@@ -45,7 +45,6 @@ mod web;
 mod write_rate;
 
 pub use board::{Board, Joined, Phase, Unwritten};
-pub use empty_scope_warning::count_keys;
 pub use events::{EventPage, Events};
 pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
 pub use learner::{DiscardCounts, LearnerStatus};

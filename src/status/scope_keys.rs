@@ -1,22 +1,27 @@
-//! The section of the status page with the number of keys in scope in each cluster. Pure.
+//! The section of the status page with the number of keys in scope. Pure.
+//!
+//! The number comes from the primary state, because etcd blocks all writes while it counts keys.
 
 use serde::{Deserialize, Serialize};
 
+use super::phase_name::PhaseName;
+
+/// As of the last replicated entry, so both numbers are the same. Only an earlier version counts in
+/// each cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysPage {
-    /// `None` if `--primary-endpoints` is not set, or no member responds there.
     pub primary: Option<u64>,
     pub standby: Option<u64>,
 }
 
 impl KeysPage {
-    /// Drops a stale count of zero, taken before the first key in scope was replicated.
-    #[must_use]
-    pub(super) fn without_stale_zero(self, has_keys: bool) -> Self {
-        let fresh = |count: Option<u64>| count.filter(|keys| *keys > 0 || !has_keys);
+    /// Only while streaming does the primary state describe the standby.
+    pub(super) fn of(keys: Option<usize>, phase: &PhaseName) -> Self {
+        let keys = keys.filter(|_| *phase == PhaseName::Streaming);
+        let keys = keys.map(|keys| keys as u64);
         Self {
-            primary: fresh(self.primary),
-            standby: fresh(self.standby),
+            primary: keys,
+            standby: keys,
         }
     }
 
@@ -32,32 +37,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stale_count_of_zero_is_dropped() {
-        let none = KeysPage {
-            primary: None,
-            standby: Some(0),
-        };
-        assert_eq!(none.without_stale_zero(false), none);
-        assert_eq!(none.without_stale_zero(true), KeysPage::default());
-        let some = KeysPage {
-            primary: Some(2),
-            standby: Some(1),
-        };
-        assert_eq!(some.without_stale_zero(true), some);
-    }
-
-    #[test]
-    fn a_scope_is_empty_if_neither_cluster_has_a_key() {
-        for (primary, standby, expected) in [
-            (Some(0), Some(0), true),
-            (None, Some(0), true),
-            (Some(3), Some(0), false),
-            (Some(0), Some(3), false),
-            (None, None, false),
-            (Some(0), None, false),
-        ] {
-            let keys = KeysPage { primary, standby };
-            assert_eq!(keys.is_empty_scope(), expected, "{keys:?}");
-        }
+    fn a_scope_is_called_empty_only_while_streaming() {
+        let is_empty = |keys, phase| KeysPage::of(keys, &phase).is_empty_scope();
+        assert!(is_empty(Some(0), PhaseName::Streaming));
+        assert!(!is_empty(Some(3), PhaseName::Streaming));
+        assert!(!is_empty(None, PhaseName::Streaming));
+        assert!(!is_empty(Some(0), PhaseName::Installing));
     }
 }

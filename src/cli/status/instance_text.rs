@@ -255,13 +255,7 @@ fn standby(page: &Page) -> Option<String> {
     let cluster = page.standby_cluster_id.as_ref()?;
     let mut parts = Vec::new();
     if let Some(keys) = page.scope_keys.standby {
-        let on_primary = page.scope_keys.primary.map(HumanCount);
-        let on_primary = on_primary.map(|keys| format!(", {keys} on the primary"));
-        parts.push(format!(
-            "{} in scope{} (counted every minute)",
-            pluralize(HumanCount(keys), "key"),
-            on_primary.unwrap_or_default()
-        ));
+        parts.push(format!("{} in scope", pluralize(HumanCount(keys), "key")));
     }
     if page.source.traits().has_revisions && is_replicating(page) {
         parts.push(pluralize(count(page.primary_state.leases), "lease"));

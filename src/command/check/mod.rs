@@ -213,11 +213,7 @@ impl<'a> Comparison<'a> {
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
         // Only for the progress bar. This may fail: the user may lack permission for keys out of
         // scope.
-        let (_, keys) = primary
-            .cluster()
-            .revision_and_key_count()
-            .await
-            .unwrap_or_default();
+        let keys = primary.cluster().key_count().await.unwrap_or_default();
         report.expected = u64::try_from(keys).unwrap_or_default();
         let key = reserved::checkpoint_key(&options.stream);
         let mut pager = Pager::new(KeyRange::single(&key), PAGE_SIZE);

@@ -88,9 +88,7 @@ pub(super) async fn ready_to_switch(
     }
     let primary = require_root(clusters).await?;
     // The checkpoint was read first, so the primary can be behind it only after a restore.
-    let about = primary.read_header().await;
-    let about = about.map_err(|failure| primary.fatal("read", &failure))?;
-    if about.revision < assessment.checkpoint.revision.0 {
+    if primary.revision().await? < assessment.checkpoint.revision.0 {
         return Err(Fatal::new(Cause::Failed, diverged_history_message()));
     }
     let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
@@ -332,8 +330,7 @@ async fn raise_revision(
     if clusters.checkpoint(standby).await?.0.is_aligned() {
         return Ok(None);
     }
-    let header = primary.read_header().await;
-    let revision = header.map_err(|it| primary.fatal("read", &it))?.revision;
+    let revision = primary.revision().await?;
     let padding = reserved::padding_key(&clusters.stream);
     let now = standby.about().await?.revision;
     if revision - now > RAISED_MAX {

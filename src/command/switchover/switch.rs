@@ -190,9 +190,7 @@ impl Switchover {
     }
 
     async fn revision(&self) -> Result<Revision, Fatal> {
-        let header = self.primary.read_header().await;
-        let header = header.map_err(|failure| self.primary.fatal("read", &failure))?;
-        Ok(Revision(header.revision))
+        self.primary.revision().await.map(Revision)
     }
 }
 

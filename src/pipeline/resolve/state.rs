@@ -12,6 +12,7 @@ use super::digest::{Digest, DigestKey};
 use super::version_rules::{Rules, UnknownVersion};
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
+use crate::etcd::range_set::RangeSet;
 use crate::etcd::version::Version;
 
 /// The minimum lease TTL, in seconds, of members that use etcd's default timeouts.
@@ -113,6 +114,8 @@ pub struct PrimaryState {
     pub(super) settings: ResolverSettings,
     pub(super) position: Position,
     keys: BTreeMap<Box<[u8]>, KeyMeta>,
+    /// See [`Self::count_keys_in`].
+    counted: Option<(RangeSet, usize)>,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     reputs: BTreeMap<Revision, BTreeSet<Box<[u8]>>>,
     pub(super) auth: AuthState,
@@ -140,6 +143,7 @@ impl PrimaryState {
             settings,
             position,
             keys: BTreeMap::new(),
+            counted: None,
             leases: BTreeMap::new(),
             reputs: BTreeMap::new(),
             auth: AuthState::default(),
@@ -294,6 +298,17 @@ impl PrimaryState {
             .map(|(key, meta)| (key.as_ref(), meta))
     }
 
+    /// Counts the keys in `ranges`, and keeps [`Self::counted_keys`] current from now on.
+    pub fn count_keys_in(&mut self, ranges: RangeSet) {
+        let count = ranges.iter().map(|it| self.keys_in(it).count()).sum();
+        self.counted = Some((ranges, count));
+    }
+
+    #[must_use]
+    pub fn counted_keys(&self) -> Option<usize> {
+        self.counted.as_ref().map(|(_, count)| *count)
+    }
+
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<&Lease> {
         self.leases.get(&id)
@@ -337,6 +352,9 @@ impl PrimaryState {
             Some(std::mem::replace(slot, meta))
         } else {
             self.keys.insert(key.into(), meta);
+            if let Some((ranges, count)) = &mut self.counted {
+                *count += usize::from(ranges.contains(key));
+            }
             None
         };
         if let Some(old) = old
@@ -356,6 +374,9 @@ impl PrimaryState {
         let (start, end) = range.bounds();
         let bounds = (start.map(Box::from), end.map(Box::from));
         for (key, meta) in self.keys.extract_if::<_, (_, _)>(bounds, |_, _| true) {
+            if let Some((ranges, count)) = &mut self.counted {
+                *count -= usize::from(ranges.contains(&key));
+            }
             if let Some(lease) = self.leases.get_mut(&meta.lease) {
                 lease.keys.remove(&key);
             }

@@ -239,7 +239,7 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
     ),
     metric(
         "scope_keys",
-        "Keys in scope, counted in each cluster; absent while the cluster does not respond.",
+        "Keys in scope as of the last replicated entry; absent unless streaming.",
         Series(&["cluster"], |page| {
             let keys = page.scope_keys;
             let sides = [("primary", keys.primary), ("standby", keys.standby)].into_iter();

@@ -148,10 +148,7 @@ function details(status) {
   }
   const us = members.find((member) => member.is_us);
   if (us?.peer_urls.length > 1) rows.push(["Instances", us.peer_urls.join(", ")]);
-  const number = (keys) => (keys === null || keys === undefined ? "unknown" : digits.format(keys));
-  const sides = `${number(primary)} on the primary, ${number(standby)} on the standby`;
-  const isCounted = status.phase !== "waiting" && !status.promotion;
-  const counts = isCounted ? `: ${sides} (counted every minute)` : "";
+  const counts = standby === null || standby === undefined ? "" : `: ${digits.format(standby)}`;
   rows.push(["Keys in scope", `${status.scope || "all"}${counts}`, isOfNothing ? "busy" : null]);
   rows.push(["Clusters", `primary ${isZooKeeper(status) ? "ZooKeeper" : status.primary_cluster_id ?? "unknown"}, standby `
     + `${status.standby_cluster_id ?? "unknown"}${status.member_id ? `; learner ${status.member_id}` : ""}`]);

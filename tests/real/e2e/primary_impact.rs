@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use etcd_client::{DeleteOptions, GetOptions, ResponseHeader};
 use serde_json::Value;
 
 use super::backlog::received;
@@ -86,4 +87,41 @@ async fn learner_waiting_for_a_snapshot_causes_little_traffic() -> Result<()> {
     let sent = received(&pair.syncer.status().await?);
     ensure!(sent < 2_200_000, "the leader sent {sent} bytes");
     Ok(())
+}
+
+/// etcd blocks writes while it visits the keys of a range, so the status must not ask for a count.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_are_counted_without_a_request_for_all_keys() -> Result<()> {
+    let logs_requests = ["--warning-apply-duration", "1ns"];
+    let primary = Cluster::builder(Version::V3_6).log_level("warn");
+    let pair = Pair::builder(primary.extra_args(logs_requests), Version::V3_6);
+    let mut pair = pair.with_primary_endpoints().start().await?;
+    // Few requests, because etcd samples its log beyond 100 equal messages a second.
+    let mut client = pair.primary.client().await?;
+    for key in ["a/1", "a/2", "b/1", "b/2", "b/2", "b/3", "b/4", "b/5"] {
+        client.put(key, "", None).await?;
+    }
+    let prefix = DeleteOptions::new().with_prefix();
+    let deleted = client.delete("a/", Some(prefix)).await?;
+    let revision = deleted.header().map(ResponseHeader::revision);
+    let is_replicated = |status: &Value| status["revision"]["primary"].as_i64() == revision;
+    let replicating = pair
+        .syncer
+        .wait_status("the deletion", PATIENCE, is_replicated);
+    let status = replicating.await?;
+    ensure!(status["scope_keys"]["standby"] == 5, "{status}");
+    let spanning = || -> Result<usize> {
+        let log = pair.primary.member_logs(0)?;
+        Ok(log.matches(r#"range_end:\"\\000\""#).count())
+    };
+    ensure!(spanning()? == 0, "{}", pair.primary.member_logs(0)?);
+    // Proves that the log would have shown such a request.
+    client
+        .get("\0", Some(GetOptions::new().with_from_key()))
+        .await?;
+    eventually("the request is logged", PATIENCE, async || {
+        ensure!(spanning()? > 0);
+        Ok(())
+    })
+    .await
 }

@@ -511,10 +511,7 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
         status.status.success() && printed.contains("no key is in scope"),
         "{printed}"
     );
-    ensure!(
-        printed.contains("0 keys in scope, 0 on the primary"),
-        "{printed}"
-    );
+    ensure!(printed.contains("0 keys in scope"), "{printed}");
     ensure!(!printed.contains("keep their watches"), "{printed}");
     ensure!(pair.syncer.log()?.contains(" /registry/?"));
 

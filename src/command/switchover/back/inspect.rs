@@ -92,8 +92,8 @@ impl RejoinOptions {
     pub async fn inspect(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<OldPrimary, Fatal> {
         let mut both = Box::pin(self.connect_both()).await?;
         let record = self.promotion(&mut both).await?;
-        let (old_revision, _) = both.old.revision_and_key_count().await?;
-        let (new_revision, _) = both.new.revision_and_key_count().await?;
+        let old_revision = both.old.revision().await?;
+        let new_revision = both.new.revision().await?;
         let mut found = OldPrimary {
             old: both.old_id,
             new: both.new_id,
@@ -134,7 +134,7 @@ impl RejoinOptions {
                     "old-primary-frozen",
                     "froze the old primary: it no longer accepts writes",
                 );
-                found.old_revision = both.old.revision_and_key_count().await?.0;
+                found.old_revision = both.old.revision().await?;
             }
             let (file, old) = Box::pin(self.save(&both.old, &recorded)).await?;
             // Client writes made after an earlier run began the rejoin are not saved.
