@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{Attached, Promoting, RETRY_FOR};
 use crate::client::RetryTimer;
 use crate::etcd::ids::LeaseId;
+use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
@@ -166,6 +167,8 @@ impl<S: Standby + Leases> Promoting<S> {
     /// Attaches keys to their leases, keeping their values. An expired lease is granted again.
     pub async fn attach_keys(&mut self) -> Result<(), WriteError> {
         Box::pin(self.reclaim_keys()).await?;
+        // No key is attached yet, so none was lost.
+        self.kept.take_renewed_late();
         let keys = self.keys_of_leases();
         let step = self.record.step;
         let mut wait = RetryTimer::new(RETRY_FOR);
@@ -193,6 +196,25 @@ impl<S: Standby + Leases> Promoting<S> {
     pub async fn renew_leases(&mut self) -> Result<(), WriteError> {
         let kept = self.kept.clone();
         self.retry(async |this| kept.renew(this.standby()).await)
-            .await
+            .await?;
+        // Once the standby is open, a client may have deleted a key.
+        match self.record.is_open() {
+            true => Ok(()),
+            false => Box::pin(self.find_lost_keys()).await,
+        }
+    }
+
+    /// Looks up the keys of the leases that were renewed too late.
+    async fn find_lost_keys(&mut self) -> Result<(), WriteError> {
+        let late = self.kept.take_renewed_late().into_iter();
+        let keys: Vec<Bytes> = late.flat_map(|lease| self.keys_of(lease)).collect();
+        for key in keys {
+            let range = KeyRange::single(&key);
+            let reading = self.retry(async |this| this.standby().read_revisions(&range, 1).await);
+            if reading.await?.is_empty() {
+                self.missing.insert(key);
+            }
+        }
+        Ok(())
     }
 }

@@ -31,6 +31,9 @@ struct RenewalSchedule {
     kept: BTreeMap<LeaseId, Renewed>,
     /// The leases that ended for lack of a renewal, and were not granted again.
     expired: BTreeSet<LeaseId>,
+    /// The leases that exist, but went without a renewal for their TTL. They may have expired with
+    /// their keys, and been granted again by another stream or command.
+    renewed_late: BTreeSet<LeaseId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +74,12 @@ impl RenewalSchedule {
     fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], [sent, now]: [Instant; 2]) {
         for (lease, ttl) in leases.iter().zip(ttls) {
             match (ttl, self.kept.get_mut(lease)) {
-                (Some(_), Some(renewed)) => renewed.at = Some(sent),
+                (Some(_), Some(renewed)) => {
+                    if renewed.at.is_some_and(|at| at + renewed.ttl <= now) {
+                        self.renewed_late.insert(*lease);
+                    }
+                    renewed.at = Some(sent);
+                }
                 (None, Some(renewed)) => {
                     // A lease that ends within its TTL was revoked by its client.
                     if renewed.at.is_none_or(|at| at + renewed.ttl <= now) {
@@ -105,6 +113,11 @@ impl LeaseKeeper {
 
     pub(super) fn expired(&self) -> BTreeSet<LeaseId> {
         self.schedule().expired.clone()
+    }
+
+    /// The leases that may have lost their keys since the last call.
+    pub(super) fn take_renewed_late(&self) -> BTreeSet<LeaseId> {
+        std::mem::take(&mut self.schedule().renewed_late)
     }
 
     /// Starts keeping existing leases alive, whose last renewal time is unknown.
@@ -246,6 +259,7 @@ mod tests {
         assert_eq!(book.due(at(2)), [strange, short]);
         assert_eq!(book.due(at(20)), [strange, short, long]);
         book.renewed(&[strange, short], &[None, Some(6)], [at(20); 2]);
+        assert_eq!(book.renewed_late, [short].into());
         assert_eq!(book.due(at(21)), [long]);
         assert_eq!(book.due(at(22)), [long, short]);
         book.renewed(&[long, short], &[None, None], [at(22), at(26)]);
