@@ -120,6 +120,14 @@ fn every_set_up_without_faults() {
     }));
 }
 
+/// In about a third of the runs of 7558, one stream grants a lease again that has expired with the
+/// keys of another. In 27720, the standby is unreachable when the guard should begin.
+#[test]
+fn seeds_with_rare_sequences() {
+    let seeds = std::iter::repeat_n(7558, 10).chain([27720]);
+    assert_all_hold(seeds.map(Scenario::of_seed));
+}
+
 /// `ETCD_SYNCER_TEST_SEEDS` is one seed, or a range such as `0..50000`.
 #[test]
 fn random_faults() {

@@ -160,7 +160,7 @@ impl Instance {
             clusters: Clusters::of_standby(standby, self.env.config.replica.stream.clone()),
             session: None,
         };
-        let records = read_first_records(&mut new).await;
+        let records = read_first_records(&mut new, cause).await;
         let is_promoting = |records: &Records| {
             records.promotion().is_some() || (records.has_command && cause.is_fenced())
         };
@@ -341,8 +341,9 @@ impl Instance {
     }
 }
 
-/// Returns `None` if the standby's records cannot be read in time.
-async fn read_first_records(new: &mut NewPrimary) -> Option<Records> {
+/// Returns `None` if the standby rejects the reads, or has rejected this instance and then does not
+/// respond in time.
+async fn read_first_records(new: &mut NewPrimary, cause: Cause) -> Option<Records> {
     let mut wait = RetryTimer::new(FIRST_RESPONSE_WITHIN);
     // A promotion may replace the user between a login and a read.
     let mut refusals_left = 1;
@@ -352,9 +353,15 @@ async fn read_first_records(new: &mut NewPrimary) -> Option<Records> {
             Err(failure) => failure,
         };
         refusals_left -= i32::from(matches!(failure, Failure::Refused(_)));
-        if refusals_left < 0 || !wait.wait_for_retry("the standby", &failure).await {
+        if refusals_left >= 0 && wait.wait_for_retry("the standby", &failure).await {
+            continue;
+        }
+        if !failure.is_retryable() || cause == Cause::StandbyRefuses {
             tracing::debug!(%failure, "cannot determine whether the standby was promoted");
             return None;
         }
+        // Exiting now could leave the old primary without a guard.
+        tracing::warn!(%failure, "cannot determine whether the standby was promoted, retrying");
+        wait = RetryTimer::new(FIRST_RESPONSE_WITHIN);
     }
 }
