@@ -9,6 +9,7 @@ use etcd_syncer::text::Side;
 use tokio::time::Instant;
 
 use crate::clients::{Habit, Lock};
+use crate::network::Cut;
 use crate::operator::Outcome;
 use crate::scenario::{Aftermath, Situation};
 use crate::world::World;
@@ -152,8 +153,11 @@ pub(crate) fn end(world: &World) {
 
 /// False if the instances may have exited, as documented, or have left the simulation.
 fn is_guarded(world: &World) -> bool {
-    let stays = world.scenario.instances_stay || world.scenario.aftermath == Aftermath::Nothing;
-    stays && !world.state().needs_snapshot
+    let state = world.state();
+    // An instance cannot tell a primary that it is cut off from apart from a stopped one.
+    let has_primary = !state.cuts.iter().any(Cut::hides_primary_from_instances);
+    let has_duties = world.scenario.aftermath == Aftermath::Nothing && has_primary;
+    (world.scenario.instances_stay || has_duties) && !state.needs_snapshot
 }
 
 fn is_fenced(world: &World) -> bool {

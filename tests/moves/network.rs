@@ -47,6 +47,12 @@ pub(crate) struct Cut {
     pub(crate) until: Instant,
 }
 
+impl Cut {
+    pub(crate) fn hides_primary_from_instances(&self) -> bool {
+        self.side == Side::Primary && self.role.is_none_or(|role| role == Role::Instance)
+    }
+}
+
 /// The network as one process sees it.
 #[derive(Clone)]
 pub(crate) struct Process {
