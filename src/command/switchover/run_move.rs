@@ -210,14 +210,19 @@ impl Run<'_> {
     /// The hints for a standby that lacks something that the frozen primary has. A switchover that
     /// this command began needs none, because it rolls back.
     fn choices(&self) -> Message {
-        match self.switchover.is_some() && self.assessment.promotion.is_none() {
-            true => Message::default(),
-            false => message![
-                "; hint: return to the primary with ",
-                Command::syncer("switch --abort"),
-                ", or open the standby as it is with ",
-                Command::syncer("promote --accept-loss")
-            ],
+        if self.switchover.is_some() && self.assessment.promotion.is_none() {
+            return Message::default();
         }
+        let accept = Command::syncer("promote --accept-loss");
+        // No stream can be aborted once one of them is open.
+        if !self.clusters.group.promoted.is_empty() {
+            return message!["; hint: open the standby as it is with ", accept];
+        }
+        message![
+            "; hint: return to the primary with ",
+            Command::syncer("switch --abort"),
+            ", or open the standby as it is with ",
+            accept
+        ]
     }
 }
