@@ -2,12 +2,15 @@
 //! cluster's id and revision.
 
 use bytes::Bytes;
-use etcd_client::{GetOptions, GetResponse, ResponseHeader, Txn, TxnResponse};
+use etcd_client::{GetOptions, GetResponse, KeyValue, ResponseHeader, Txn, TxnResponse};
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
 
 use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
+
+const CONCURRENT_READS: usize = 32;
 
 /// A cluster's id and revision, from the header of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,6 +124,24 @@ impl Cluster {
         }))
     }
 
+    /// Reads the keys concurrently, and visits those that exist, in any order.
+    pub fn read_each<'a>(
+        &'a self,
+        keys: Vec<Bytes>,
+        mut visit: impl FnMut(KeyValue) + Send + 'a,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        let read = move |key: Bytes| async move { self.get_large(&key, GetOptions::new()).await };
+        let mut responses = stream::iter(keys)
+            .map(read)
+            .buffer_unordered(CONCURRENT_READS);
+        Box::pin(async move {
+            while let Some(response) = responses.next().await {
+                response?.take_kvs().into_iter().for_each(&mut visit);
+            }
+            Ok(())
+        })
+    }
+
     /// Sends a transaction, with retries. The transaction must be safe to apply twice.
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, Failure> {
         self.call_with_retry(|to| async move {
@@ -134,14 +155,6 @@ impl Cluster {
     pub async fn revision(&self) -> Result<i64, Fatal> {
         let header = self.read_header().await;
         Ok(header.map_err(|it| self.fatal("read", &it))?.revision)
-    }
-
-    /// Counts all keys. The member blocks writes meanwhile.
-    pub async fn key_count(&self) -> Result<i64, Fatal> {
-        let everything = GetOptions::new().with_from_key().with_count_only();
-        let answer = self.get(b"\0", everything).await;
-        let answer = answer.map_err(|failure| self.fatal("count the keys of", &failure))?;
-        Ok(answer.count())
     }
 }
 

@@ -9,8 +9,9 @@
 
 use std::time::Duration;
 
-use etcd_client::GetOptions;
+use etcd_client::{GetOptions, MaintenanceClient};
 use futures_util::future;
+use itertools::Itertools as _;
 
 use super::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
@@ -22,6 +23,8 @@ use crate::pipeline::freeze;
 
 /// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for the first response of a member that has already missed that timeout.
+const RETURN_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct MemberResponse {
@@ -78,12 +81,38 @@ pub struct PrimaryStatus {
 impl PrimaryStatus {
     /// Queries all endpoints concurrently.
     pub async fn query(primary: Option<&ClusterConfig>) -> Self {
+        Self::default().query_again(primary).await
+    }
+
+    /// Like [`Self::query`], but waits less for the members that did not respond this time.
+    pub async fn query_again(&self, primary: Option<&ClusterConfig>) -> Self {
         let Some(primary) = primary else {
             return Self::default();
         };
+        self.query_all(primary, 2 * RESPONSE_TIMEOUT).await
+    }
+
+    async fn query_all(&self, cluster: &ClusterConfig, timeout: Duration) -> Self {
+        let querying = cluster.endpoints.iter().map(|endpoint| async move {
+            let member = cluster.cluster(Role::PRIMARY, Duration::ZERO);
+            let member = member.member(endpoint);
+            let mut earlier = self.members.iter();
+            let first_within = match earlier.any(|it| it.0 == *endpoint && it.1.is_err()) {
+                true => RETURN_TIMEOUT,
+                false => timeout,
+            };
+            let response = within(timeout, Box::pin(query_member(&member, first_within)));
+            (endpoint.clone(), response.await.flatten())
+        });
         Self {
-            members: query_all(primary, 2 * RESPONSE_TIMEOUT).await,
+            members: future::join_all(querying).await,
         }
+    }
+
+    /// The endpoints with the unresponsive ones last, because requests try them in order.
+    pub(crate) fn sorted_endpoints(&self) -> Vec<String> {
+        let members = self.members.iter().sorted_by_key(|it| it.1.is_err());
+        members.map(|(endpoint, _)| endpoint.clone()).collect()
     }
 
     /// Replaces the responses of the members of `cluster` with an error.
@@ -189,57 +218,42 @@ pub async fn require_one_cluster(
     Ok(())
 }
 
-/// Moves unresponsive endpoints to the end, because requests try the endpoints in order.
+/// Moves unresponsive endpoints to the end.
 pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
-    let mut members = query_all(cluster, RESPONSE_TIMEOUT).await;
-    members.sort_by_key(|(_, response)| response.is_err());
-    cluster.endpoints = members.into_iter().map(|(endpoint, _)| endpoint).collect();
+    let unknown = PrimaryStatus::default();
+    let status = unknown.query_all(cluster, RESPONSE_TIMEOUT).await;
+    cluster.endpoints = status.sorted_endpoints();
 }
 
-/// Queries all endpoints concurrently, with `timeout` as the timeout for each.
-async fn query_all(
-    cluster: &ClusterConfig,
-    timeout: Duration,
-) -> Vec<(String, Result<MemberResponse, String>)> {
-    let querying = cluster.endpoints.iter().map(|endpoint| async move {
-        let member = cluster.cluster(Role::PRIMARY, Duration::ZERO);
-        let member = member.member(endpoint);
-        let querying = Box::pin(query_member(&member));
-        let request = tokio::time::timeout(timeout, querying);
-        let response = request
-            .await
-            .unwrap_or_else(|_| Err("no response".to_owned()));
-        (endpoint.clone(), response)
-    });
-    future::join_all(querying).await
+async fn within<T>(timeout: Duration, request: impl Future<Output = T>) -> Result<T, String> {
+    let response = tokio::time::timeout(timeout, request).await;
+    response.map_err(|_| "no response".to_owned())
 }
 
-async fn query_member(member: &Cluster) -> Result<MemberResponse, String> {
+async fn query_member(member: &Cluster, first_within: Duration) -> Result<MemberResponse, String> {
     // Run both concurrently: without a quorum, the login and the read each block until the timeout.
     let has_quorum = async { Ok(has_quorum(member).await) };
-    let querying = future::try_join(status(member), has_quorum);
-    let (status, has_quorum) = querying.await?;
+    let querying = future::try_join(status(member, first_within), has_quorum);
+    let (status, has_quorum) = Box::pin(querying).await?;
     Ok(MemberResponse { status, has_quorum })
 }
 
 /// The member's status, or `None` if the member refuses the login.
-async fn status(member: &Cluster) -> Result<Option<Status>, String> {
+async fn status(member: &Cluster, first_within: Duration) -> Result<Option<Status>, String> {
     let unreachable = |failure: Failure| format!("does not respond: {}", failure.reason());
-    let connection = member
-        .connection_without_login()
-        .await
-        .map_err(unreachable)?;
-    let request = || async {
-        let mut client = connection.client.maintenance_client();
-        member.attempt(client.status()).await
+    let request = async |mut client: MaintenanceClient| member.attempt(client.status()).await;
+    let first = async {
+        let connection = member.connection_without_login().await?;
+        let response = request(connection.client.maintenance_client()).await;
+        Ok((connection, response))
     };
-    let mut response = request().await;
+    let (connection, mut response) = within(first_within, first).await?.map_err(unreachable)?;
     if response.as_ref().is_err_and(Failure::is_access_denied) {
         // A password login needs a quorum.
         if !member.session().has_user() || member.log_in(&connection).await.is_err() {
             return Ok(None);
         }
-        response = request().await;
+        response = request(connection.client.maintenance_client()).await;
     }
     let response = match response {
         Err(failure) if failure.is_access_denied() => {

@@ -113,11 +113,7 @@ pub(crate) enum Goal {
 impl Goal {
     /// The primary's current revision.
     pub(crate) async fn revision_of(primary: &Cluster) -> Result<Self, Fatal> {
-        let about = primary
-            .read_header()
-            .await
-            .map_err(|failure| primary.fatal("query", &failure))?;
-        Ok(Self::Revision(Revision(about.revision)))
+        Ok(Self::Revision(Revision(primary.revision().await?)))
     }
 }
 

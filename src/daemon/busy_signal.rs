@@ -49,12 +49,12 @@ impl ActiveInstance {
     }
 
     fn is_worth_waiting_for(&self) -> bool {
-        match self.cx.board.unwritten() {
+        match self.cx.board().unwritten() {
             None => false,
             Some(Unwritten::Snapshot) => true,
             // A leader that still responds would never stop sending entries.
             Some(Unwritten::Entries) => {
-                let heard = self.cx.board.last_heard();
+                let heard = self.cx.board().last_heard();
                 heard.is_none_or(|heard| heard.elapsed() > CHECK_EVERY)
             }
         }

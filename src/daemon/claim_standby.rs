@@ -82,7 +82,7 @@ impl ActiveInstance {
         found: Claimable<EtcdStandby>,
         primary: &Primary,
     ) -> Result<Replica<EtcdStandby>, Stop> {
-        let (config, board, standby) = (&self.cx.config, &self.cx.board, found.cluster());
+        let (config, board, standby) = (&self.cx.config, self.cx.board(), found.cluster());
         board.standby.send_replace(Some(standby));
         let timeout = match found.is_first() {
             true => FIRST_TIMEOUT,
@@ -107,7 +107,7 @@ impl ActiveInstance {
     /// Counts other writers' keys in a shared scope, for as long as this instance holds the lock.
     fn observe_other_writers(&self) {
         let (standby, options) = (self.cx.standby(), self.cx.config.replica.clone());
-        let neighbours = self.cx.board.replica.other_writers.clone();
+        let neighbours = self.cx.board().replica.other_writers.clone();
         tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(async move {
             let (copies, scope) = (Copies::of(&options.stream), options.scope.standby_ranges());
             neighbours.observe(standby.cluster(), &copies, scope).await

@@ -75,7 +75,7 @@ impl ActiveInstance {
     /// Writes `--dump-state`, unless an unfinished installation has left the state incomplete.
     fn dump(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
         let is_complete = replica.checkpoint().phase == checkpoint::Phase::Streaming
-            && self.cx.board.unwritten() != Some(Unwritten::Snapshot);
+            && self.cx.board().unwritten() != Some(Unwritten::Snapshot);
         match &self.cx.config.dump_state {
             Some(path) if is_complete => dump_state::write(path, replica.state()),
             Some(_) | None => Ok(()),
@@ -111,7 +111,7 @@ impl ActiveInstance {
             tracing::warn!(event, "{}", halt.reason);
             return halt.cause;
         }
-        halt.reason = self.cx.board.connections.complete(&halt.reason);
+        halt.reason = self.cx.board().connections.complete(&halt.reason);
         // The guard finds out whether the cause is a promotion, which is not an error.
         if halt.cause.is_fenced() {
             tracing::info!(event, reason = %halt.reason, "replication has stopped");
@@ -131,7 +131,7 @@ impl ActiveInstance {
     async fn disown(&self) {
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
         if let Err(error) = resync::mark_diverged(&mut standby, stream, &self.holder).await {
-            let connections = &self.cx.board.connections;
+            let connections = &self.cx.board().connections;
             let resync = connections.complete(&Command::syncer("resync"));
             tracing::error!(
                 %error,

@@ -52,7 +52,6 @@ impl Instance {
         ActiveInstance {
             cx: Context {
                 config: Arc::clone(&self.env.config),
-                board: Arc::clone(&self.env.board),
                 control: Arc::clone(&self.env.control),
                 stop: quit.child_token(),
                 standby_endpoint: lock.standby().endpoint().to_owned(),

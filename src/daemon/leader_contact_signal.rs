@@ -1,5 +1,6 @@
 //! Signals in the standby that the primary is alive, so that `promote` refuses even if it does not
-//! know the primary's current URLs. IO.
+//! know the primary's current URLs; or that the primary is lost and nothing is left to write, so
+//! that `promote` need not wait. IO.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -13,23 +14,31 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
 impl ActiveInstance {
-    /// Keeps [`Signal::LeaderContact`] raised while the primary can accept writes.
+    /// Keeps the signal raised that describes the primary's leader, if there is one.
     pub(super) async fn signal_leader_contact(&self, silence_max: Duration) -> Infallible {
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
-        let mut is_raised = false;
-        let mut renewed = tokio::time::Instant::now();
+        let (mut raised, mut renewed) = (None, tokio::time::Instant::now());
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let has_contact = self.has_leader_contact(silence_max);
-            let result = match (has_contact, is_raised) {
-                (false, false) => continue,
-                (true, true) if renewed.elapsed() < RENEW_EVERY => continue,
-                (true, _) => Signal::LeaderContact.keep(&mut standby, stream).await,
-                (false, true) => Signal::LeaderContact.lower(&mut standby, stream).await,
+            let wanted = self.leader_signal(silence_max);
+            if wanted == raised && renewed.elapsed() < RENEW_EVERY {
+                continue;
+            }
+            let mut result = Ok(());
+            if let Some(outdated) = raised.filter(|_| raised != wanted) {
+                result = outdated.lower(&mut standby, stream).await;
+            }
+            let kept = match wanted {
+                // A promotion revokes this signal, which must not reappear among clients' leases.
+                Some(signal @ Signal::Drained) if raised == wanted => {
+                    signal.renew(&mut standby, stream).await.map(drop)
+                }
+                Some(signal) => signal.keep(&mut standby, stream).await,
+                None => Ok(()),
             };
-            // After a failure the signal expires by itself, or is granted by the next renewal.
-            (is_raised, renewed) = (has_contact, tokio::time::Instant::now());
-            if let Err(failure) = result {
+            // After a failure a signal expires by itself, and the contact is granted again.
+            (raised, renewed) = (wanted, tokio::time::Instant::now());
+            if let Err(failure) = result.and(kept) {
                 // The replica reports a failing standby.
                 tracing::debug!(
                     %failure,
@@ -40,10 +49,12 @@ impl ActiveInstance {
         }
     }
 
-    fn has_leader_contact(&self, silence_max: Duration) -> bool {
-        let board = &self.cx.board;
+    fn leader_signal(&self, silence_max: Duration) -> Option<Signal> {
+        let board = self.cx.board();
+        if board.last_heard()?.elapsed() > silence_max {
+            return board.is_drained().then_some(Signal::Drained);
+        }
         let is_frozen = board.replica.follow.borrow().is_frozen || board.source.borrow().is_frozen;
-        let heard = board.last_heard();
-        !is_frozen && heard.is_some_and(|heard| heard.elapsed() <= silence_max)
+        (!is_frozen).then_some(Signal::LeaderContact)
     }
 }

@@ -79,7 +79,7 @@ impl Instance {
         let mut task = tokio::spawn(async move { Box::pin(active.replicate(&*source)).await });
         tokio::select! {
             result = &mut task => result.map_err(|_| Fatal::panicked())?,
-            promoted = Box::pin(promotion_watch::wait(&self.env.config, &self.env.board)) => {
+            promoted = Box::pin(promotion_watch::wait(&self.env.config, self.env.board())) => {
                 quit.cancel();
                 task.await.map_err(|_| Fatal::panicked())?.and(Err(promoted))
             }

@@ -32,7 +32,7 @@ impl Instance {
         source: &dyn Source,
         is_first: bool,
     ) -> Result<Result<Box<Lock<EtcdStandby>>, Outcome>, Fatal> {
-        let (config, board) = (&self.env.config, &self.env.board);
+        let (config, board) = (&self.env.config, self.env.board());
         let request = LockRequest {
             stream: config.replica.stream.clone(),
             replica: self.data_dir.instance_id(),
@@ -171,7 +171,7 @@ impl Instance {
     /// Returns once the primary has been unreachable for two TTLs of the lock, and another instance
     /// could try to reach it.
     async fn until_cut_off(&self, source: &dyn Source) {
-        let (config, board) = (&self.env.config, &self.env.board);
+        let (config, board) = (&self.env.config, self.env.board());
         let (mut since, waiting) = (Instant::now(), Presence::new(config, source.identity()));
         loop {
             sleep(CHECK_EVERY).await;

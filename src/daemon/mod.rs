@@ -14,6 +14,7 @@
 mod busy_signal;
 mod claim_standby;
 mod data_dir;
+mod flush_standby_log;
 mod halt_and_new_history;
 mod instance;
 mod leader_contact_signal;
@@ -47,7 +48,7 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<Exit, Fatal> {
     let (env, registry) = (Environment::new(config, control, shutdown), Registry::new());
-    let (config, board) = (Arc::clone(&env.config), Arc::clone(&env.board));
+    let (config, board) = (Arc::clone(&env.config), Arc::clone(env.board()));
     let instance = Instance::new(env, Box::new(Configured), &registry)?;
     if let Some(primary) = &config.primary
         && let Some(url) = first_shared(&config.standby.endpoints, primary.endpoints.iter())
@@ -83,10 +84,15 @@ pub async fn run(
     for tls in config.tls_configs() {
         tokio::spawn(tls.watch());
     }
+    let standby = config.standby_client(None);
     let result = tokio::select! {
         result = Box::pin(instance.run()) => result,
-        never = return_memory::while_idle(&instance.env.board) => match never {},
+        never = return_memory::while_idle(instance.env.board()) => match never {},
+        never = Box::pin(status::poll_standby_space(&board, standby.cluster())) => match never {},
+        never = Box::pin(flush_standby_log::after_each_installation(&config, &board)) => {
+            match never {}
+        }
         Some(fatal) = Box::pin(zookeeper::name_clash(&instance.env.config)) => Err(fatal),
     };
-    result.map_err(|fatal| fatal.completed(&instance.env.board.connections))
+    result.map_err(|fatal| fatal.completed(&instance.env.board().connections))
 }

@@ -7,6 +7,7 @@ use super::envelope::{self, Kind, RecordError};
 use super::manifest::Ledger;
 use super::{change_codec, group};
 use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::Landmarks;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
@@ -26,6 +27,21 @@ pub struct Loaded {
     /// The primary state at the checkpoint.
     pub state: PrimaryState,
     pub ledger: Ledger,
+    /// Of all keys, including those that were skipped.
+    pub landmarks: Landmarks,
+}
+
+impl Loaded {
+    /// For a ledger without records.
+    #[must_use]
+    pub fn empty(state: PrimaryState, ledger: Ledger) -> Self {
+        let landmarks = Landmarks::default();
+        Self {
+            state,
+            ledger,
+            landmarks,
+        }
+    }
 }
 
 /// Returns the key ranges that a journal deletes.
@@ -49,6 +65,9 @@ pub struct Loader {
     needs_group: bool,
     /// Skip keys that have no lease.
     only_leased: bool,
+    /// The number of puts so far, and a sample of their keys.
+    puts: usize,
+    landmarks: Vec<Bytes>,
 }
 
 impl Loader {
@@ -67,7 +86,36 @@ impl Loader {
             needs_group: place.grouped > 0,
             ledger: Ledger::at_extent(stream, place),
             only_leased: false,
+            puts: 0,
+            landmarks: Vec::new(),
         }
+    }
+
+    /// Skips the records that `earlier` already contains. Ignores `earlier` unless it is this
+    /// ledger at the same or an earlier point, with the same base. Call it before the first record.
+    ///
+    /// The changes of an earlier group are applied again, with its journal. That is harmless,
+    /// because a record has the resulting state.
+    #[must_use]
+    pub fn resuming(mut self, mut earlier: Loaded) -> Self {
+        let (then, now) = (earlier.ledger.extent(), self.ledger.extent());
+        let base = |it: &LedgerExtent| (it.digest_key, it.generation, it.first_journal);
+        let (settings, position) = (self.state.settings(), self.state.position());
+        let can_resume = base(then) == base(now)
+            && then.base_chunks == now.base_chunks
+            && (then.next_journal, then.grouped) <= (now.next_journal, now.grouped)
+            && earlier.state.position().index <= position.index;
+        if can_resume {
+            (self.chunks, self.journals) = (then.base_chunks, then.next_journal);
+            earlier.state.restore_settings(settings.clone());
+            earlier.state.restore_position(position);
+            self.state = earlier.state;
+            self.landmarks = earlier.landmarks.keys().to_vec();
+            self.ledger.base_bytes = earlier.ledger.base_bytes;
+            self.ledger.journal_bytes = earlier.ledger.journal_bytes;
+            self.ledger.unreplicated_passwords = earlier.ledger.unreplicated_passwords;
+        }
+        self
     }
 
     /// Loads only keys with a lease, which are usually a small minority.
@@ -105,6 +153,12 @@ impl Loader {
         }
         let change = self.decode(record);
         let mut change = change.map_err(|error| LedgerDamage::Record(key.clone(), error))?;
+        for key in change.puts.keys() {
+            self.puts += 1;
+            if self.puts.is_multiple_of(Landmarks::SPACING) {
+                self.landmarks.push(Bytes::copy_from_slice(key));
+            }
+        }
         if self.only_leased {
             let others = change
                 .puts
@@ -153,6 +207,7 @@ impl Loader {
         Ok(Loaded {
             state: self.state,
             ledger: self.ledger,
+            landmarks: self.landmarks.into_iter().collect(),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Tests that a ledger written while the state keeps changing loads as exactly that state.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -56,6 +57,8 @@ struct World {
     durable: RaftIndex,
     /// Changes that are resolved but not yet written.
     queue: Vec<(RaftIndex, Change)>,
+    /// The last load of `assert_loads`, which the next one resumes.
+    earlier: Cell<Option<Loaded>>,
 }
 
 impl World {
@@ -69,6 +72,7 @@ impl World {
             revision: 3,
             durable: position(3).index,
             queue: Vec::new(),
+            earlier: Cell::default(),
         }
     }
 
@@ -226,8 +230,13 @@ impl World {
     }
 
     fn load(&self) -> Result<Loaded, LedgerDamage> {
+        self.load_after(None)
+    }
+
+    fn load_after(&self, earlier: Option<Loaded>) -> Result<Loaded, LedgerDamage> {
         let place = self.ledger.extent().clone();
-        let mut loader = Loader::new(STREAM, place, settings(), self.state.position());
+        let loader = Loader::new(STREAM, place, settings(), self.state.position());
+        let mut loader = earlier.into_iter().fold(loader, Loader::resuming);
         while let Some(key) = loader.next_key() {
             let record = self.records.get(&key).cloned();
             loader.read(&key, &record.ok_or(LedgerDamage::Missing(key.clone()))?)?;
@@ -236,10 +245,12 @@ impl World {
     }
 
     fn assert_loads(&self) {
-        let loaded = self.load().unwrap();
-        assert_same(&loaded.state, &self.state);
-        assert_eq!(loaded.ledger.extent(), self.ledger.extent());
-        assert_eq!(loaded.ledger.bytes(), self.ledger.bytes());
+        for loaded in [self.load(), self.load_after(self.earlier.take())].map(Result::unwrap) {
+            assert_same(&loaded.state, &self.state);
+            assert_eq!(loaded.ledger.extent(), self.ledger.extent());
+            assert_eq!(loaded.ledger.bytes(), self.ledger.bytes());
+            self.earlier.set(Some(loaded));
+        }
     }
 }
 

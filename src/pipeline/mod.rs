@@ -107,12 +107,11 @@ enum Next {
 impl Pipeline {
     #[must_use]
     pub fn new(
-        mut state: PrimaryState,
+        state: PrimaryState,
         scope: Arc<Scope>,
         limits: BatchLimits,
         policy: HistoryPolicy,
     ) -> Self {
-        state.count_keys_in(scope.parts().map(|(part, _)| part.clone()).collect());
         Self {
             resolver: Resolver::new(Arc::clone(&scope)),
             updates: VecDeque::new(),

@@ -18,7 +18,8 @@ use super::legacy::revoke_leases::LegacyLeases;
 use super::query_primary::ttl_checks::TtlChecks;
 use super::stray::{self, StrayRepair};
 use super::{
-    AuthReconciler, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus, RevisionMode, pipeline,
+    AuthReconciler, LedgerCache, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus,
+    RevisionMode, pipeline,
 };
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Fatal;
@@ -46,9 +47,22 @@ impl<S: Standby> Claimable<S> {
     /// Checks that the stream may write to the standby, and loads its state. Retries while the
     /// standby is unavailable, and passes the reason to `show`. `None` if cancelled.
     pub async fn inspect(
+        standby: S,
+        options: ReplicaOptions,
+        primary: (ClusterId, Rules),
+        stop: &CancellationToken,
+        show: impl FnMut(Message),
+    ) -> Result<Option<Self>, Fatal> {
+        let empty = LedgerCache::default();
+        Self::inspect_cached(standby, options, primary, &empty, stop, show).await
+    }
+
+    /// Like [`Self::inspect`], but takes the ledger from `cache`, and reads only newer records.
+    pub async fn inspect_cached(
         mut standby: S,
         options: ReplicaOptions,
         (primary, rules): (ClusterId, Rules),
+        cache: &LedgerCache,
         stop: &CancellationToken,
         mut show: impl FnMut(Message),
     ) -> Result<Option<Self>, Fatal> {
@@ -57,6 +71,7 @@ impl<S: Standby> Claimable<S> {
             primary,
             scope: &options.scope,
         };
+        let earlier = cache.take().await;
         let contact = contact(&mut standby, &claim, stop, &mut show);
         let Some(mut contact) = Box::pin(contact).await? else {
             return Ok(None);
@@ -75,6 +90,7 @@ impl<S: Standby> Claimable<S> {
                     &claim,
                     &contact,
                     rules,
+                    earlier,
                     stop,
                 ))
                 .await?
@@ -190,10 +206,9 @@ impl<S: Standby + Leases> Claimable<S> {
         let Some((at, checkpoint, stored)) = Box::pin(finishing).await? else {
             return Ok(None);
         };
-        let ledger::Loaded { state, ledger } = stored;
+        let ledger::Loaded { state, ledger, .. } = stored;
         let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
-        let (view, write_error) = (status.auth.clone(), status.write_error.clone());
-        let auth = AuthReconciler::new(&options.user, options.access, passwords, view, write_error);
+        let auth = auth_reconciler(&options, passwords, &status);
         let (client, strays) = (writer.standby().client(), status.strays.clone());
         let stray_repair = Box::new(StrayRepair::new(client, &options, verified, strays));
         let mut replica = Replica {
@@ -214,11 +229,21 @@ impl<S: Standby + Leases> Claimable<S> {
             control,
             status,
         };
+        replica.count_keys_in_scope();
         let detaching = Box::pin(replica.detach_keys());
         let detached = stop.run_until_cancelled(detaching).await.transpose();
         let detached = detached.map_err(|error| Fatal::new(error.cause(), error))?;
         Ok(detached.map(|()| replica))
     }
+}
+
+fn auth_reconciler(
+    options: &ReplicaOptions,
+    passwords: KnownPasswords,
+    status: &ReplicaStatus,
+) -> AuthReconciler {
+    let (view, write_error) = (status.auth.clone(), status.write_error.clone());
+    AuthReconciler::new(&options.user, options.access, passwords, view, write_error)
 }
 
 /// The first checkpoint to write. If a resync is only requested, the stored checkpoint continues to

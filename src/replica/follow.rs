@@ -246,6 +246,12 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = at(self.ttl_checks.due()), if checks_ttls => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
+            // A failover must not lose a lease that has no key yet.
+            () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.has_deferred_leases() => {
+                if self.is_hurried().await {
+                    self.pipeline.request_flush();
+                }
+            }
             // Entries are blocked, for example by a member of unknown version. A promotion must
             // report them as lost.
             () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.pipeline.queued() > 0 => {

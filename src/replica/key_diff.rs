@@ -6,6 +6,7 @@ use itertools::EitherOrBoth::{Both, Left, Right};
 use itertools::Itertools as _;
 
 use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::Landmarks;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{KeyMeta, PrimaryState};
 use crate::pipeline::scope::Scope;
@@ -34,6 +35,11 @@ pub enum KeyMismatch {
     OtherValue,
     /// The key has the right value, but is attached to a lease, which would delete it on expiry.
     Leased(Bytes),
+}
+
+/// The landmarks of a standby that has the keys of `state`.
+pub fn landmarks(scope: &Scope, state: &PrimaryState) -> Landmarks {
+    Landmarks::of(state.keys().map(|(key, _)| key)).renamed(|key| scope.to_standby(key))
 }
 
 /// Compares the ledger with `page`, which must contain all standby keys in `seen`. That range must

@@ -9,11 +9,11 @@ use crate::standby::{Failure, Leases};
 
 /// A signal's TTL in seconds.
 const TTL: i64 = 5;
-/// The TTL of [`Signal::LeaderContact`]. Shorter, because a promotion may have to wait for it to
-/// expire.
+/// The TTL of the signals about the leader. Shorter, because a promotion may have to wait for one
+/// to expire.
 const CONTACT_TTL: i64 = 2;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// From `promote` or `switch`: write the backlog now, even if that merges revisions.
     Hurry,
@@ -27,6 +27,8 @@ pub enum Signal {
     /// From an instance, while it has contact with the primary's leader and the primary is not
     /// frozen.
     LeaderContact,
+    /// From an instance that has lost the leader, and has written every committed entry.
+    Drained,
     /// From `promote` or `switch` while the command is running. `run` must not exit meanwhile.
     Promoting,
     /// From the single instance that is freezing the old primary.
@@ -46,6 +48,7 @@ impl Signal {
             Self::Poll => format!("{stream}\0poll"),
             Self::Busy => format!("{stream}\0busy"),
             Self::LeaderContact => format!("{stream}\0leader-contact"),
+            Self::Drained => format!("{stream}\0drained"),
             Self::Promoting => format!("{stream}\0promoting"),
             Self::Freezing => format!("{stream}\0freezing"),
             Self::Guard => format!("{stream}\0guard"),
@@ -69,7 +72,7 @@ impl Signal {
     /// Raises the signal unless it is already raised. True if this call raised it.
     pub async fn claim(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
         let ttl = match self {
-            Self::LeaderContact => CONTACT_TTL,
+            Self::LeaderContact | Self::Drained => CONTACT_TTL,
             Self::Hurry
             | Self::Busy
             | Self::Watching

@@ -84,6 +84,7 @@ pub use control::ReplicaControl;
 pub use exactly_once_writer::{StreamWriter, WriteError, Written};
 pub use follow::Input;
 pub use follow_end::FollowEnd;
+pub use inspect::ledger_cache::LedgerCache;
 pub use inspect::read_checkpoint::{decode_active_checkpoint, read_guard_policy, read_record};
 pub use inspect::read_ledger_unclaimed::{RecordedState, read_recorded_state, state_at};
 pub use inspect::{
@@ -94,7 +95,7 @@ pub use lease_signals::Signal;
 pub use metrics::Metrics;
 pub use promotion::lease_keeper::LeaseKeeper;
 pub use promotion::rejoin::Rejoining;
-pub use promotion::switchover_precheck::{client_impact, leases_of};
+pub use promotion::switchover_precheck::client_impact;
 pub use promotion::{
     Attached, PADDING_MAX, Promoting, is_replaceable, promoted_user, restore_stream_user,
 };
@@ -277,6 +278,16 @@ impl<S: Standby> Replica<S> {
     /// Replaces the primary state, and drops queued entries.
     fn set_state(&mut self, state: PrimaryState) {
         self.pipeline = pipeline(&self.options, self.txn_ops_max, state);
+        self.count_keys_in_scope();
+    }
+
+    /// Counts for the status page, which only an instance has: a command would spend the time while
+    /// clients wait.
+    fn count_keys_in_scope(&mut self) {
+        if self.checkpoint.holder.is_some() {
+            let parts = self.options.scope.parts().map(|(part, _)| part.clone());
+            self.pipeline.state_mut().count_keys_in(parts.collect());
+        }
     }
 
     /// Restarts the compactor: the standby revision of the last write corresponds to the

@@ -18,6 +18,12 @@ impl<S> Replica<S> {
         }
     }
 
+    /// True if grants or revocations of leases wait for the next revision.
+    pub(super) fn has_deferred_leases(&self) -> bool {
+        let mut deferred = self.pipeline.open_updates().iter();
+        deferred.any(|update| !update.change.leases.is_empty())
+    }
+
     pub(super) fn publish_progress(&self) {
         let state = self.pipeline.state();
         // A primary that was a standby before has keys of etcd-syncer itself.
@@ -35,6 +41,8 @@ impl<S> Replica<S> {
             view.queued = self.pipeline.queued();
             view.keys = state.keys().len() - own_keys;
             view.scope_keys = state.counted_keys();
+            view.leased_keys = state.leased_keys();
+            view.has_deferred_leases = self.has_deferred_leases();
             view.leases = state.leases().len();
             view.ledger_bytes = self.ledger.bytes();
             view.is_frozen = self.checkpoint.frozen.is_some();

@@ -99,6 +99,8 @@ pub struct ReplicationProgress {
     pub keys: usize,
     /// The number of keys in scope in the primary state.
     pub scope_keys: Option<usize>,
+    pub leased_keys: usize,
+    pub has_deferred_leases: bool,
     pub leases: usize,
     pub ledger_bytes: u64,
     /// Whether the primary is frozen at the durable index.

@@ -16,7 +16,6 @@ use crate::text::Message;
 #[derive(Clone)]
 pub struct Environment {
     pub config: Arc<Config>,
-    pub board: Arc<Board>,
     pub control: Arc<Control>,
     /// Cancelled when the process must exit.
     pub shutdown: CancellationToken,
@@ -25,7 +24,6 @@ pub struct Environment {
 /// Available while the instance holds the lock.
 pub struct Context {
     pub config: Arc<Config>,
-    pub board: Arc<Board>,
     pub control: Arc<Control>,
     /// Cancelled on shutdown, after a promotion, and when the lock is lost or yielded.
     pub stop: CancellationToken,
@@ -34,6 +32,11 @@ pub struct Context {
 }
 
 impl Context {
+    #[must_use]
+    pub fn board(&self) -> &Arc<Board> {
+        self.control.board()
+    }
+
     #[must_use]
     pub fn standby(&self) -> EtcdStandby {
         self.config.standby_client(Some(&self.standby_endpoint))
@@ -53,7 +56,7 @@ impl Context {
 
     /// Publishes why the primary cannot be joined yet, and logs the reason if it is new.
     pub fn cannot_join(&self, reason: &Message) {
-        if *self.board.phase.borrow() != Phase::Joining(reason.clone()) {
+        if *self.board().phase.borrow() != Phase::Joining(reason.clone()) {
             tracing::warn!("{reason}");
         }
         self.control.report(Event::WaitsForPrimary(reason.clone()));
@@ -70,10 +73,14 @@ impl Context {
 
 impl Environment {
     #[must_use]
+    pub fn board(&self) -> &Arc<Board> {
+        self.control.board()
+    }
+
+    #[must_use]
     pub fn new(config: Config, control: Arc<Control>, shutdown: CancellationToken) -> Self {
         Self {
             config: Arc::new(config),
-            board: Arc::clone(control.board()),
             control,
             shutdown,
         }

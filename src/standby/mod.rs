@@ -14,7 +14,9 @@ mod ordered;
 mod pages;
 pub(crate) mod request;
 pub mod shared;
+mod space;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 
 use bytes::Bytes;
@@ -25,6 +27,7 @@ pub use lease_ids::{lock_lease_id, thaw_lease_id};
 pub use leases::Leases;
 pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
 pub use pages::{Pages, read_all_revisions};
+pub use space::Space;
 
 use crate::client::Cluster;
 pub use crate::client::{ClusterHeader, Failure, GrantedLease, StoredValue};
@@ -162,6 +165,21 @@ pub trait Standby: Send {
         range: &KeyRange,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<(Bytes, KeyRevisions)>, Failure>> + Send;
+
+    /// The lease of each of these keys that exists.
+    fn leases_of(
+        &mut self,
+        keys: Vec<Bytes>,
+    ) -> impl Future<Output = Result<BTreeMap<Bytes, LeaseId>, Failure>> + Send {
+        async move {
+            let mut leases = BTreeMap::new();
+            for key in keys {
+                let found = self.read_range(&KeyRange::single(&key), 1).await?;
+                leases.extend(found.into_iter().map(|kv| (kv.key, kv.lease)));
+            }
+            Ok(leases)
+        }
+    }
 
     /// Reads the cluster id and revision. The read is linearizable, so success also shows that the
     /// cluster has a quorum.

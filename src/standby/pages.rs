@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Failure, KeyRevisions, KeyValue, Standby};
-use crate::etcd::pager::{PageSize, PageSummary, Pager};
+use crate::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 
 /// Starts with small pages, because ledger values are large.
@@ -74,10 +74,11 @@ impl Pages {
 pub async fn read_all_revisions<S: Standby>(
     standby: &mut S,
     ranges: &[KeyRange],
+    landmarks: &Landmarks,
     mut each: impl FnMut(Bytes, KeyRevisions),
 ) -> Result<(), Failure> {
     for range in ranges {
-        let mut pager = Pager::new(range.clone(), REVISIONS);
+        let mut pager = Pager::new(range.clone(), REVISIONS).guided_by(landmarks.clone());
         while let Some(request) = pager.request() {
             let page = standby
                 .read_revisions(&request.range, request.limit)

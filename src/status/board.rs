@@ -12,6 +12,7 @@ use super::learner::LearnerStatus;
 use super::promotion::PromotionPage;
 use super::source::SourceView;
 use super::source_kinds::DEFAULT_SOURCE;
+use super::standby_space::SpacePage;
 use super::write_rate::{Sample, WriteRate};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -91,6 +92,7 @@ pub struct Board {
     pub joined: watch::Sender<Option<Joined>>,
     /// The standby's cluster id, once known.
     pub standby: watch::Sender<Option<ClusterId>>,
+    pub standby_space: watch::Sender<Option<SpacePage>>,
     pub source_name: &'static str,
     /// The status of a source other than raft.
     pub source: watch::Sender<SourceView>,
@@ -123,6 +125,7 @@ impl Board {
             takeover_blocker: watch::Sender::new(None),
             joined: watch::Sender::new(None),
             standby: watch::Sender::new(None),
+            standby_space: watch::Sender::default(),
             source_name: DEFAULT_SOURCE,
             source: watch::Sender::default(),
             learner: watch::Sender::default(),
@@ -174,6 +177,17 @@ impl Board {
         has_entries.then_some(Unwritten::Entries)
     }
 
+    /// True if the standby is current up to the last commit index that a leader has sent.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        let committed = self.learner.borrow().leader_commit;
+        let covered = *self.replica.covered.borrow();
+        let progress = self.replica.follow.borrow().clone();
+        let is_idle = *self.phase.borrow() == Phase::Streaming && !*self.replica.is_busy.borrow();
+        let is_current = covered.max(progress.durable) >= committed;
+        is_idle && committed.0 > 0 && is_current && !progress.has_deferred_leases
+    }
+
     pub(super) fn pace(&self) -> MutexGuard<'_, WriteRate> {
         // A panic under this lock cannot leave the data inconsistent.
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
@@ -193,6 +207,7 @@ impl Board {
     pub fn clear(&self) {
         self.joined.send_replace(None);
         self.standby.send_replace(None);
+        self.standby_space.send_replace(None);
         self.source.send_replace(SourceView::default());
         self.learner.send_replace(LearnerStatus::default());
         self.proof

@@ -134,6 +134,7 @@ impl Page {
             lag: None,
             loss: LossPage::default(),
             headroom: None,
+            standby_space: board.standby_space.borrow().clone(),
             revision: RevisionPage::of(&apply),
             batches: BatchesPage::of(&apply),
             entries: tallies.map(|(kind, t)| ((*kind).to_owned(), *t)).collect(),

@@ -14,6 +14,7 @@ use super::promotion::PromotionPage;
 use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
+use super::standby_space::SpacePage;
 use super::users::UsersPage;
 use crate::pipeline::Tally;
 use crate::standby::OrderedStatus;
@@ -86,6 +87,9 @@ pub struct Page {
     /// How long this instance could be down without needing a snapshot; `None` if unknown.
     #[serde(default)]
     pub headroom: Option<HeadroomPage>,
+    /// `None` if the quota is disabled or unknown.
+    #[serde(default)]
+    pub standby_space: Option<SpacePage>,
     pub revision: RevisionPage,
     pub batches: BatchesPage,
     pub entries: BTreeMap<String, Tally>,

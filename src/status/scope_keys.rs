@@ -44,4 +44,20 @@ mod tests {
         assert!(!is_empty(None, PhaseName::Streaming));
         assert!(!is_empty(Some(0), PhaseName::Installing));
     }
+
+    /// An instance of an earlier version reports two separate counts.
+    #[test]
+    fn a_scope_is_empty_if_neither_cluster_has_a_key() {
+        for (primary, standby, expected) in [
+            (Some(0), Some(0), true),
+            (None, Some(0), true),
+            (Some(3), Some(0), false),
+            (Some(0), Some(3), false),
+            (None, None, false),
+            (Some(0), None, false),
+        ] {
+            let keys = KeysPage { primary, standby };
+            assert_eq!(keys.is_empty_scope(), expected, "{keys:?}");
+        }
+    }
 }

@@ -178,6 +178,14 @@ impl Cluster {
             .with_context(|| format!("member {i} returned no status"))
     }
 
+    /// The sum of a member's metrics whose names have this prefix.
+    pub async fn metric(&self, i: usize, name: &str) -> Result<f64> {
+        let metrics = super::http_get(&self.client_address(i)?, "/metrics").await?;
+        let lines = metrics.body.lines().filter(|line| line.starts_with(name));
+        let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+        Ok(values.sum())
+    }
+
     /// The cluster id, as reported in every response header.
     pub async fn cluster_id(&self) -> Result<u64> {
         let list = self.client().await?.member_list().await;

@@ -112,11 +112,12 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
 }
 
 /// Like [`read_leases`], but omits the leases that etcd-syncer uses for stream `test`: the lock,
-/// the leader contact signal, and its replies to probes of whether the stream has caught up.
+/// the signals about the leader, and its replies to probes of whether the stream has caught up.
 pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     let mut leases = read_leases(client).await?;
     leases.remove(&lock_lease_id("test").0);
     leases.remove(&Signal::LeaderContact.lease("test").0);
+    leases.remove(&Signal::Drained.lease("test").0);
     let first_reply = liveness_probe::ack_lease(liveness_probe::member(0)).0;
     leases.retain(|id, _| id >> 32 != first_reply >> 32);
     Ok(leases)

@@ -29,6 +29,7 @@ mod client;
 mod cluster;
 mod cluster_builder;
 mod compare;
+mod fill;
 mod grpc_proxy;
 mod haproxy;
 mod http;
@@ -72,6 +73,7 @@ pub use compare::{
     damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
     read_leases, read_standby_leases, wait_same, wait_same_keys_and_values,
 };
+pub use fill::fill;
 pub use grpc_proxy::GrpcProxy;
 pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};

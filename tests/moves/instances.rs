@@ -80,7 +80,7 @@ async fn run(process: &Process, mut config: Config) {
     };
     let control = Control::new(Board::new(&config.replica.stream, String::new(), vec![]));
     let env = Environment::new(config, control, CancellationToken::new());
-    let board = Arc::clone(&env.board);
+    let board = Arc::clone(env.board());
     // Ends the tasks of a killed instance.
     let _shutdown = env.shutdown.clone().drop_guard();
     let instance = Instance::new(env, source, &prometheus::Registry::new()).unwrap();

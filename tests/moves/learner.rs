@@ -111,7 +111,7 @@ impl LearnerSession<'_> {
             changed.mark_unchanged();
             if let Some(entries) = self.entries_after(last) {
                 last = RaftIndex(last.0 + entries.len() as u64);
-                self.cx.board.learner.send_modify(|learner| {
+                self.cx.board().learner.send_modify(|learner| {
                     (learner.last_heard, learner.leader_commit) = (Some(Instant::now()), last);
                 });
                 self.cx.control.replica.current_from.send_replace(last);

@@ -319,6 +319,7 @@ fn warnings(page: &Page) -> Vec<String> {
             .clone()
             .filter(|_| page.not_in_sync.is_none()),
     );
+    warnings.extend(page.standby_space.iter().flat_map(|it| it.warning.clone()));
     let ordered = page.ordered_writes.as_ref();
     if let Some(why) = ordered.and_then(|it| it.fallback.as_ref()) {
         warnings.push(format!(

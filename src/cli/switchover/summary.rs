@@ -45,6 +45,10 @@ impl Summary<'_> {
             self.print_recovery(out)?;
         }
         self.print_clients(out)?;
+        if let Some(seconds) = self.forecast.pause_seconds {
+            let text = format!("roughly {seconds:.1} s without writes, judging by the leased keys");
+            row(out, "Pause", text)?;
+        }
         if let Some(hook) = &self.handover.on_open {
             row(out, "On open", printable(&hook.command))?;
         }

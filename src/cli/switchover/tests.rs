@@ -141,6 +141,7 @@ impl Input {
                 missing_about: self.assessment.backlog(),
                 caveats: self.caveats,
                 is_primary_checked: self.assessment.primary.has_response(),
+                pause_seconds: None,
             },
             locked_out: &self.locked_out,
             recovery: &self.recovery,

@@ -18,6 +18,7 @@ use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
+use crate::standby::Space;
 use crate::text::{Command, Escape as _, message};
 
 pub(super) async fn check(
@@ -226,18 +227,27 @@ fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut 
     let (Some(least), Some(used)) = (least, used_bytes) else {
         return;
     };
-    if used.saturating_add(used / 4) <= least.quota_bytes {
+    let quota = least.quota_bytes;
+    let space = Space { used, quota };
+    // An aligned standby also needs more space than the primary for its history.
+    if space.has_room_for(used) {
         return;
     }
     let found = format!(
-        "the primary's database uses {}, but {} of the standby has a quota of {}",
+        "the primary's database uses {}, but member {} of the standby has a quota of {}",
         size(used),
-        least.name.escaped(),
+        least.name.in_quotes(),
         size(least.quota_bytes)
     );
-    let quota = used.saturating_mul(2).max(QUOTA_BYTES);
+    let quota = used.saturating_mul(4).max(QUOTA_BYTES);
     let remedy = format!("start the standby's members with --quota-backend-bytes={quota}");
-    report.error("limits", found, Some(remedy.into()));
+    match space.is_nearly_full() {
+        true => report.error("limits", found, Some(remedy.into())),
+        false => {
+            let found = found + ", which may not be enough for its history and for a promotion";
+            report.warning("limits", found, Some(remedy.into()));
+        }
+    }
 }
 
 async fn check_requests(

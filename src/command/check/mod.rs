@@ -32,7 +32,7 @@ use crate::command::primary_status::require_one_cluster;
 use crate::command::switchover::assessment::diverged_history_message;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::Pager;
+use crate::etcd::pager::{Landmarks, Pager};
 use crate::etcd::range::KeyRange;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
@@ -57,7 +57,7 @@ pub struct CheckOptions {
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct CheckReport {
     pub keys: u64,
-    /// The approximate total for the progress bar: the number of all keys in the primary.
+    /// The approximate total for the progress bar.
     #[serde(skip)]
     pub expected: u64,
     pub bytes: u64,
@@ -137,8 +137,15 @@ impl CheckOptions {
         let mut report = CheckReport::default();
         let mut both = Box::pin(Comparison::open(self, &mut report)).await?;
         let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
+        let landmarks = both.ledger.as_ref().map(|known| &known.landmarks);
+        both.primary.landmarks = landmarks.cloned().unwrap_or_default();
+        let landmarks = both
+            .primary
+            .landmarks
+            .renamed(|key| both.scope.to_standby(key));
+        report.expected = (landmarks.keys().len() * Landmarks::SPACING) as u64;
         for part in parts {
-            let mut pager = Pager::new(part, PAGE_SIZE);
+            let mut pager = Pager::new(part, PAGE_SIZE).guided_by(landmarks.clone());
             while pager.rest().is_some() {
                 if self.quick {
                     Box::pin(both.compare_quick(&mut pager, &mut report)).await?;
@@ -211,10 +218,6 @@ impl<'a> Comparison<'a> {
         let most = options.bytes_per_second_max;
         let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
-        // Only for the progress bar. This may fail: the user may lack permission for keys out of
-        // scope.
-        let keys = primary.cluster().key_count().await.unwrap_or_default();
-        report.expected = u64::try_from(keys).unwrap_or_default();
         let key = reserved::checkpoint_key(&options.stream);
         let mut pager = Pager::new(KeyRange::single(&key), PAGE_SIZE);
         let read = standby.page_with(&mut pager, &key).await?;

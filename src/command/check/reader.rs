@@ -11,7 +11,7 @@ use super::difference::PrimaryKey;
 use crate::client::{Cluster, Failure, RetryTimer, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pager::{PageRequest, PageSize, PageSummary, Pager};
+use crate::etcd::pager::{Landmarks, PageRequest, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
@@ -30,6 +30,8 @@ pub(super) struct Reader {
     pub(super) copies: Option<Copies>,
     /// The cluster's revision in the last response.
     pub(super) latest: Revision,
+    /// For [`Self::rows`].
+    pub(super) landmarks: Landmarks,
 }
 
 pub(super) enum PageError {
@@ -62,6 +64,7 @@ impl Reader {
             },
             latest: Revision(0),
             copies: None,
+            landmarks: Landmarks::default(),
         })
     }
 
@@ -159,7 +162,8 @@ impl Reader {
             return Ok(rows);
         };
         // One request, unless the standby is missing keys.
-        let mut pager = Pager::new(range, PageSize::adaptive(page.limit));
+        let pager = Pager::new(range, PageSize::adaptive(page.limit));
+        let mut pager = pager.guided_by(self.landmarks.clone());
         loop {
             let asked = self.request_page(&mut pager, async |cluster, start, mut options| {
                 if !has_values {

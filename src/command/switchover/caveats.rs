@@ -19,7 +19,7 @@ const RESTORED: &str = "the primary has a different history, as after a restore:
 
 #[derive(Debug, serde::Serialize)]
 pub struct Caveat {
-    /// `primary`, `keys`, `scope`, `streams` or `users`.
+    /// `primary`, `keys`, `scope`, `space`, `streams` or `users`.
     pub subject: &'static str,
     pub text: String,
     /// True if keys of the primary will not be in the promoted standby.

@@ -13,7 +13,9 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::Rules;
-use crate::replica::{self, Claimable, ReplicaStatus, promoted_user, unreadable_checkpoint_hint};
+use crate::replica::{
+    self, Claimable, LedgerCache, ReplicaStatus, promoted_user, unreadable_checkpoint_hint,
+};
 use crate::standby::{EtcdStandby, Failure, Guard};
 use crate::text::{Command, Message, Side, message};
 use etcd_client::AlarmType;
@@ -171,6 +173,11 @@ impl Clusters {
         wait_for_stream::checkpoint(standby, &self.stream).await
     }
 
+    /// The stream's ledger, as this command last read it.
+    pub(super) fn ledger(&self) -> LedgerCache {
+        self.group.ledger(&self.stream)
+    }
+
     /// Takes over the stream from its current writer.
     pub(super) async fn take_over_stream(
         &self,
@@ -181,7 +188,8 @@ impl Clusters {
         let options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
         let stop = CancellationToken::new();
         let primary = (checkpoint.primary, Rules::newest());
-        let searching = Claimable::inspect(standby, options, primary, &stop, |_| {});
+        let cache = self.ledger();
+        let searching = Claimable::inspect_cached(standby, options, primary, &cache, &stop, |_| {});
         let stopped = || Fatal::new(Cause::Failed, "stopped");
         let found = Box::pin(searching).await?.ok_or_else(stopped)?;
         let taking = timeout(

@@ -8,7 +8,6 @@ use super::clusters::Clusters;
 use crate::exit::Fatal;
 use crate::pipeline::plan::auth::{ROOT, StandbyLogin};
 use crate::pipeline::resolve::AuthState;
-use crate::replica::{LedgerParts, read_recorded_state};
 use crate::standby::Auth as _;
 use crate::text::Escape as _;
 
@@ -59,7 +58,8 @@ pub(super) async fn elevated_user(
     if !standby.is_auth_enabled().await? {
         return Ok(None);
     }
-    let recorded = read_recorded_state(&mut standby, &clusters.stream, LedgerParts::Leases).await?;
+    let ledger = clusters.ledger();
+    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
     let primary = recorded.state.auth();
     Ok(ElevatedUser::find(primary, &config.user, config.access))
 }

@@ -13,6 +13,7 @@ use tokio::sync::{MutexGuard, OnceCell, watch};
 
 use super::step::Step;
 use crate::etcd::auth_session::AuthSession;
+use crate::replica::LedgerCache;
 
 #[derive(Debug, Default)]
 struct State {
@@ -32,6 +33,7 @@ pub struct Group {
     turn: tokio::sync::Mutex<()>,
     sessions: Mutex<BTreeMap<String, AuthSession>>,
     writers: Mutex<BTreeSet<u64>>,
+    ledgers: Mutex<BTreeMap<String, LedgerCache>>,
     /// Distinguishes this command's freeze from others.
     pub(super) nonce: u16,
     /// Set once the primary is frozen.
@@ -68,6 +70,16 @@ impl Group {
     #[must_use]
     pub fn is_all_streams(&self) -> bool {
         !self.names.is_empty()
+    }
+
+    /// False once any stream is open: the primary must then stay frozen.
+    pub(super) fn can_abort(&self) -> bool {
+        self.promoted.is_empty()
+    }
+
+    pub(super) fn ledger(&self, stream: &str) -> LedgerCache {
+        let mut ledgers = self.ledgers.lock().unwrap_or_else(PoisonError::into_inner);
+        ledgers.entry(stream.to_owned()).or_default().clone()
     }
 
     /// True if the stream does the steps that are needed only once.

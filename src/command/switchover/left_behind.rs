@@ -68,7 +68,11 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let member = member.member(endpoint);
     let (mut count, mut first) = (0, Vec::new());
-    for range in outside.iter() {
+    // The ledger of a promoted stream cannot be read this way, but its primary is out of use.
+    let ledger = clusters.ledger();
+    let recorded = ledger.read(&mut standby, &clusters.stream).await;
+    let landmarks = recorded.map(|it| it.landmarks.clone()).unwrap_or_default();
+    for range in outside.iter().flat_map(|it| landmarks.split(it)) {
         let options = GetOptions::new().with_range(range.request_end());
         let options = options.with_serializable().with_keys_only().with_limit(3);
         let failed = |failure: Failure| member.fatal("read", &failure);

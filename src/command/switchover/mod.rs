@@ -21,6 +21,7 @@ mod group;
 mod hold_leases;
 mod hook;
 mod inspect;
+mod leased_size;
 mod left_behind;
 mod move_clients;
 pub mod open_standby;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::abort::abort_promotion;
 use super::assessment::Assessment;
@@ -11,6 +12,7 @@ use super::beyond_primary::failover_impact;
 use super::caveats::{Caveat, caveats};
 use super::clusters::Clusters;
 use super::elevated_user::elevated_user;
+use super::leased_size::{LeasedSize, SAMPLE_KEYS};
 use super::left_behind;
 use super::preflight::assess;
 use super::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
@@ -21,8 +23,11 @@ use super::run_move::run_move;
 use super::step::MoveKind;
 use super::step_timings::{FinishedStep, Steps};
 use super::streams::{Streams, Wanted, naming};
+use super::take_over::preload_ledger;
 use crate::client::log_if_slow;
+use crate::command::primary_status::sort_endpoints;
 use crate::exit::Fatal;
+use crate::standby::Space;
 
 /// The subject of the caveat about keys that no stream replicates.
 const LEFT_BEHIND: &str = "scope";
@@ -33,6 +38,7 @@ pub struct Move {
     pub streams: Streams,
     /// One for each selected stream.
     pub checks: Vec<Preflight>,
+    _preloading: Vec<AbortOnDropHandle<()>>,
 }
 
 /// The results of one stream's preflight checks.
@@ -48,12 +54,24 @@ impl Move {
     /// Runs the preflight checks of the stream in `options`, or of all streams.
     pub async fn check(options: Clusters, kind: MoveKind, is_all: bool) -> Result<Self, Fatal> {
         let selecting = Box::pin(select(options, kind, is_all));
-        let streams = log_if_slow("querying both clusters", selecting).await?;
+        let mut streams = log_if_slow("querying both clusters", selecting).await?;
+        // A switchover needs the ledger for its checks, and loads it there.
+        let lost = streams
+            .selected
+            .iter()
+            .filter(|_| kind == MoveKind::Failover);
+        let _preloading = lost.map(preload_ledger).collect();
         let checks = Box::pin(preflight(&streams, kind)).await?;
+        for (clusters, check) in streams.selected.iter_mut().zip(&checks) {
+            if let Some(primary) = &mut clusters.primary {
+                primary.endpoints = check.assessment.primary.sorted_endpoints();
+            }
+        }
         Ok(Self {
             kind,
             streams,
             checks,
+            _preloading,
         })
     }
 
@@ -125,7 +143,11 @@ impl Move {
 }
 
 async fn select(mut options: Clusters, kind: MoveKind, is_all: bool) -> Result<Streams, Fatal> {
-    options.order_endpoints().await;
+    match kind {
+        // The preflight checks query the primary anyway, and each query can take seconds.
+        MoveKind::Failover => sort_endpoints(&mut options.standby).await,
+        MoveKind::Switchover => options.order_endpoints().await,
+    }
     let wanted = match kind {
         _ if !is_all => Wanted::One,
         MoveKind::Failover => Wanted::All,
@@ -166,12 +188,57 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             check.forecast.caveats.push(caveat);
         }
     }
+    let estimating = Box::pin(check_leased_keys(streams, &mut checks, kind));
+    log_if_slow("checking the standby's space", estimating).await?;
     let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
     if let Some(Preflight { assessment, .. }) = unfinished.filter(|_| is_switchover) {
         let checking = streams.require_none_left_behind(assessment);
         log_if_slow("checking the other streams", Box::pin(checking)).await?;
     }
     Ok(checks)
+}
+
+/// Forecasts the pause of a switchover, and refuses one that may fill the standby. A failover has
+/// nowhere else to go, so it only warns.
+async fn check_leased_keys(
+    streams: &Streams,
+    checks: &mut [Preflight],
+    kind: MoveKind,
+) -> Result<(), Fatal> {
+    let is_new = |check: &Preflight| check.assessment.promotion.is_none();
+    let all = streams.selected.iter().zip(&*checks);
+    let new: Vec<_> = all.filter(|it| is_new(it.1)).map(|it| it.0).collect();
+    let Some(first) = new.first() else {
+        return Ok(());
+    };
+    let mut size = LeasedSize::default();
+    let checking = async {
+        let (standby, _) = first.standby().await?;
+        let status = standby.cluster().status().await?;
+        let space = Space::of(standby.cluster(), &status).await;
+        let is_scarce = space.is_some_and(|it| !it.has_room_for(it.used));
+        let reads_max = match (kind, is_scarce) {
+            (MoveKind::Failover, false) => return Ok(Ok(())),
+            // A refusal must not depend on a sample.
+            (MoveKind::Switchover, true) => usize::MAX,
+            (MoveKind::Failover, true) | (MoveKind::Switchover, false) => SAMPLE_KEYS,
+        };
+        for clusters in &new {
+            size.add(clusters, reads_max).await?;
+        }
+        Ok::<_, Fatal>(space.map_or(Ok(()), |space| size.require_fit(space)))
+    };
+    let warning = match (kind, checking.await) {
+        (MoveKind::Switchover, fit) => fit?.map(|()| None)?,
+        (MoveKind::Failover, Ok(fit)) => fit.err().map(|why| why.to_string()),
+        (MoveKind::Failover, Err(why)) => Some(format!("could not check for free space: {why}")),
+    };
+    for Preflight { forecast, .. } in checks.iter_mut().filter(|it| is_new(it)) {
+        let caveat = warning.clone().map(|text| Caveat::new("space", text));
+        forecast.caveats.extend(caveat);
+        forecast.pause_seconds = (kind == MoveKind::Switchover).then(|| size.pause().as_secs_f64());
+    }
+    Ok(())
 }
 
 /// Determines the caveats, the missing entries and the impact on clients, and lists the users that
@@ -195,6 +262,7 @@ async fn forecast(
         missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,
         is_primary_checked: assessment.primary.has_response(),
+        pause_seconds: None,
     };
     Ok((forecast, locked_out.unwrap_or_default()))
 }

@@ -1,7 +1,7 @@
 //! The steps of `switch` before the freeze: checks that the primary can be frozen, waits until the
 //! standby follows closely, and does all the slow work while clients can still write.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_client::AlarmType;
@@ -20,7 +20,7 @@ use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::{freeze, liveness_probe, reserved};
-use crate::replica::{LeaseKeeper, Watermark, client_impact, leases_of};
+use crate::replica::{LeaseKeeper, Watermark, client_impact};
 use crate::standby::{EtcdStandby, Standby as _};
 use crate::text::{Command, Side, message};
 
@@ -153,11 +153,7 @@ async fn falls_behind(
     let (began, mut before) = (Instant::now(), None);
     loop {
         let replicated = clusters.checkpoint(standby).await?.0.revision.0;
-        let about = primary.read_header().await;
-        let gap = about
-            .map_err(|failure| primary.fatal("query", &failure))?
-            .revision
-            - replicated;
+        let gap = primary.revision().await? - replicated;
         let is_late = began.elapsed() > EXACT_WITHIN;
         if before.is_some_and(|(then, was)| {
             replicated > then && gap > GAP_MIN && (gap >= was || is_late)
@@ -247,7 +243,9 @@ pub(super) async fn switchover_impact(
     mode: CatchUpMode,
 ) -> Result<(ClientImpact, BTreeSet<String>), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let found = client_impact(&mut standby, &clusters.stream).await?;
+    let (ledger, stream) = (clusters.ledger(), &clusters.stream);
+    let recorded = ledger.read(&mut standby, stream).await?;
+    let found = client_impact(&mut standby, stream, &recorded).await?;
     let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
     let impact = match found.misaligned_leased_keys {
         Some(strayed) => {
@@ -296,7 +294,12 @@ async fn prepare_at(
 ) -> Result<(), Fatal> {
     let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
     let (mut standby, _) = clusters.standby().await?;
-    let leases = leases_of(&mut standby, &clusters.stream).await?;
+    let leases: BTreeMap<_, _> = {
+        let ledger = clusters.ledger();
+        let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+        let leases = recorded.state.leases();
+        leases.map(|(id, lease)| (id, lease.ttl())).collect()
+    };
     let granting = keeper.grant(&mut standby, &leases);
     log_if_slow("granting leases", granting).await?;
     steps.detail(

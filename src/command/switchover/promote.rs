@@ -94,7 +94,8 @@ pub(super) async fn secure_primary(
         steps.detail("freeze-not-shared", what);
     }
     let is_relied_on = promoting.record().checkpoint.frozen.is_some();
-    Ok((is_relied_on || !clusters.force).then(|| PrimaryQuery::start(clusters)))
+    let query = || PrimaryQuery::start(clusters, &assessment.primary);
+    Ok((is_relied_on || !clusters.force).then(query))
 }
 
 /// Raises this command's alarms. A failover never waits for the primary, so the caller only reports

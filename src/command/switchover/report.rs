@@ -100,4 +100,6 @@ pub struct Forecast {
     pub missing_about: Option<u64>,
     pub caveats: Vec<Caveat>,
     pub is_primary_checked: bool,
+    /// An estimate of `seconds_without_writes`. None unless a switchover will freeze the primary.
+    pub pause_seconds: Option<f64>,
 }

@@ -209,7 +209,10 @@ impl FailedMove<'_> {
         if self.error.message.commands().any(Command::is_promotion) {
             return Message::default();
         }
-        let abort = Command::syncer("switch --abort");
-        message!["; hint: run the same command again, or abort with ", abort]
+        let again = "; hint: run the same command again";
+        match self.clusters.group.can_abort() {
+            true => message![again, ", or abort with ", Command::syncer("switch --abort")],
+            false => again.into(),
+        }
     }
 }

@@ -214,8 +214,7 @@ impl Run<'_> {
             return Message::default();
         }
         let accept = Command::syncer("promote --accept-loss");
-        // No stream can be aborted once one of them is open.
-        if !self.clusters.group.promoted.is_empty() {
+        if !self.clusters.group.can_abort() {
             return message!["; hint: open the standby as it is with ", accept];
         }
         message![

@@ -204,9 +204,10 @@ async fn prepare_last_poll(
     let Some(primary) = primary.filter(|_| source.polls_users_and_leases) else {
         return Ok(None);
     };
-    LastPoll::prepare(primary, standby, &clusters.stream)
-        .await
-        .map(Some)
+    let ledger = clusters.ledger();
+    let recorded = ledger.read(standby, &clusters.stream).await?;
+    let preparing = LastPoll::prepare(primary, &recorded);
+    preparing.await.map(Some)
 }
 
 /// True if the standby's last entry is the one that froze the primary, for one of these member ids.

@@ -1,6 +1,8 @@
 //! Makes a command the only writer of a stream: takes over from the instance or from an earlier
 //! command, and replaces the user that their delayed requests would carry.
 
+use tokio_util::task::AbortOnDropHandle;
+
 use super::assessment::{HALF_INSTALLED_WARNING, half_installed};
 use super::clusters::Clusters;
 use super::step_timings::Steps;
@@ -10,6 +12,21 @@ use crate::ledger::checkpoint::Promotion;
 use crate::replica::{Promoting, Replica, ReplicaStatus, resync};
 use crate::standby::{EtcdStandby, Guard};
 use crate::text::Escape as _;
+
+/// Loads the ledger in the background, while a failover waits for the primary and the instance.
+pub(super) fn preload_ledger(clusters: &Clusters) -> AbortOnDropHandle<()> {
+    let clusters = clusters.clone();
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        let loading = async {
+            let ((mut standby, _), ledger) = (clusters.standby().await?, clusters.ledger());
+            ledger.read(&mut standby, &clusters.stream).await.map(drop)
+        };
+        // The takeover loads the ledger itself then, and reports a lasting failure.
+        if let Err(error) = loading.await {
+            tracing::debug!(%error, "cannot load the ledger in advance");
+        }
+    }))
+}
 
 /// Takes over the stream and loads the ledger. Fails for a half-installed snapshot, unless the
 /// operator accepts the loss.

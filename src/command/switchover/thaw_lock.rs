@@ -90,9 +90,9 @@ pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
 pub(super) struct PrimaryQuery(AbortOnDropHandle<PrimaryStatus>);
 
 impl PrimaryQuery {
-    pub(super) fn start(clusters: &Clusters) -> Self {
-        let primary = clusters.primary.clone();
-        let querying = tokio::spawn(async move { PrimaryStatus::query(primary.as_ref()).await });
+    pub(super) fn start(clusters: &Clusters, earlier: &PrimaryStatus) -> Self {
+        let (primary, earlier) = (clusters.primary.clone(), earlier.clone());
+        let querying = tokio::spawn(async move { earlier.query_again(primary.as_ref()).await });
         Self(AbortOnDropHandle::new(querying))
     }
 

@@ -10,7 +10,7 @@ use crate::command::wait_for_stream::checkpoint;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
-use crate::standby::EtcdStandby;
+use crate::standby::{EtcdStandby, Leases as _, lock_lease_id};
 
 /// A checkpoint that has not changed for this long includes everything that the instance buffered.
 const IDLE_FOR: Duration = Duration::from_secs(1);
@@ -26,8 +26,8 @@ const BUSY_MAX: Duration = Duration::from_secs(60);
 /// The time limit for writing the backlog of a lost primary.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Asks the instance to merge its backlog, and waits until the checkpoint stops changing. Returns
-/// the checkpoint's index.
+/// Asks the instance to merge its backlog, and waits until the instance has finished or the
+/// checkpoint stops changing. Returns the checkpoint's index.
 pub(super) async fn wait_until_idle(
     standby: &mut EtcdStandby,
     stream: &str,
@@ -43,12 +43,13 @@ pub(super) async fn wait_until_idle(
         if request_merging(standby, stream).await {
             (busy, idle_polls) = (Instant::now(), 0);
         }
+        let is_drained = is_drained(standby, stream).await;
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
         if revision != written {
             (written, moved, idle_polls) = (revision, Instant::now(), 0);
         }
         let is_idle = moved.max(busy).elapsed() >= IDLE_FOR && idle_polls >= IDLE_POLLS;
-        if is_idle || (force && started.elapsed() >= PROGRESS_MAX) {
+        if is_drained || is_idle || (force && started.elapsed() >= PROGRESS_MAX) {
             return Ok(checkpoint.index);
         }
         if moved.elapsed() >= BUSY_MAX {
@@ -68,6 +69,14 @@ pub(super) async fn wait_until_idle(
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
+}
+
+/// True if no instance holds the lock, or the holder signals that it has written everything. After
+/// a failure, the caller judges by the checkpoint alone.
+async fn is_drained(standby: &mut EtcdStandby, stream: &str) -> bool {
+    let leases = [lock_lease_id(stream), Signal::Drained.lease(stream)];
+    let found = standby.query_leases(&leases).await;
+    matches!(found.as_deref(), Ok([None, _] | [_, Some(_)]))
 }
 
 /// True if a running instance is finishing the half-installed snapshot, or has just finished it.

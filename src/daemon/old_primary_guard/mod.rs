@@ -148,7 +148,7 @@ impl Instance {
         let following = Box::pin(self.follow_promotion(cause, ended));
         let next = self.env.shutdown.run_until_cancelled(following).await;
         self.env
-            .board
+            .board()
             .promotion
             .send_replace(PromotionPage::default());
         next.unwrap_or(Next::End(Ok(Exit::Ok)))
@@ -217,7 +217,7 @@ impl Instance {
         loop {
             let read = new.read().await;
             let error = read.as_ref().err().map(ToString::to_string);
-            self.env.board.promotion.send_modify(|page| {
+            self.env.board().promotion.send_modify(|page| {
                 if let Some(error) = error.as_ref().filter(|_| page.error.is_none()) {
                     tracing::info!(error, "cannot read the state of the promotion, retrying");
                 }
@@ -233,7 +233,7 @@ impl Instance {
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
                         if self.env.config.after_promotion == AfterPromotion::Exit {
                             tracing::warn!(
-                                reason = %self.env.board.connections.complete(&why),
+                                reason = %self.env.board().connections.complete(&why),
                                 "cannot guard the old primary"
                             );
                             return None;
@@ -265,10 +265,10 @@ impl Instance {
             new_id: *new_id,
             last: &promotion.checkpoint,
             stream: &self.env.config.replica.stream,
-            page: &self.env.board.promotion,
+            page: &self.env.board().promotion,
             duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };
-        self.env.board.standby.send_replace(Some(context.new_id));
+        self.env.board().standby.send_replace(Some(context.new_id));
         tokio::select! {
             end = Box::pin(self.supervise(new, &context, records)) => end,
             never = Box::pin(self.run_duties(&context)) => match never {},

@@ -2,9 +2,10 @@
 //!
 //! etcd counts every key up to the end of the requested range, whatever the limit. Always
 //! requesting the next page of the whole remaining range therefore takes the server quadratic time.
-//! The pager ends each request only a few pages ahead of the cursor.
+//! The pager ends each request only a few pages ahead of the cursor: at a key that the caller
+//! knows, or else at an estimate, which the first pages do not have.
 //!
-//! # Algorithm
+//! # The estimate
 //! Keys are treated as fractions in base 256. A request extends as far ahead of the cursor as the
 //! last four pages extended behind it, so nothing is assumed about the alphabet or the prefixes.
 //! After a short page, the next request looks back four times as far, and so on until the history
@@ -13,11 +14,13 @@
 //!
 //! The estimate affects only the cost: the cursor never skips keys that no response has covered.
 
+mod landmarks;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 
+pub use self::landmarks::Landmarks;
 use super::range::KeyRange;
 
 /// How many pages a request should span, and the factor by which that grows after a short page.
@@ -110,6 +113,7 @@ pub struct Pager {
     marks: Vec<CursorMark>,
     /// See [`Self::end_next_page`].
     known_end: Option<Bytes>,
+    landmarks: Landmarks,
 }
 
 impl Pager {
@@ -129,7 +133,14 @@ impl Pager {
             keys_read: 0,
             marks: Vec::new(),
             known_end: None,
+            landmarks: Landmarks::default(),
         }
+    }
+
+    /// Ends each request at a landmark, so that even the first one is bounded.
+    #[must_use]
+    pub fn guided_by(self, landmarks: Landmarks) -> Self {
+        Self { landmarks, ..self }
     }
 
     /// The unread part of the range; None at the end.
@@ -151,6 +162,7 @@ impl Pager {
         let rest = self.rest.as_ref()?;
         let known = self.known_end.clone();
         let known = known.and_then(|end| KeyRange::between(rest.start().clone(), end));
+        let known = known.or_else(|| self.landmarks.head(rest, self.limit));
         let window = known.or_else(|| self.window(rest.start()));
         let window = window.and_then(|window| window.intersection(rest));
         Some(PageRequest {

@@ -116,6 +116,7 @@ pub struct PrimaryState {
     keys: BTreeMap<Box<[u8]>, KeyMeta>,
     /// See [`Self::count_keys_in`].
     counted: Option<(RangeSet, usize)>,
+    leased_keys: usize,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     reputs: BTreeMap<Revision, BTreeSet<Box<[u8]>>>,
     pub(super) auth: AuthState,
@@ -144,6 +145,7 @@ impl PrimaryState {
             position,
             keys: BTreeMap::new(),
             counted: None,
+            leased_keys: 0,
             leases: BTreeMap::new(),
             reputs: BTreeMap::new(),
             auth: AuthState::default(),
@@ -211,6 +213,11 @@ impl PrimaryState {
     /// Adds an alarm that was active at the state's position.
     pub fn restore_alarm(&mut self, member: MemberId, kind: i32) {
         self.alarms.restore(member, kind);
+    }
+
+    /// Sets the settings at the state's position, which must have the same digest key.
+    pub fn restore_settings(&mut self, settings: ResolverSettings) {
+        self.settings = settings;
     }
 
     /// Sets the position. The caller must already have applied the changes up to it.
@@ -309,6 +316,12 @@ impl PrimaryState {
         self.counted.as_ref().map(|(_, count)| *count)
     }
 
+    /// The number of keys with a lease id.
+    #[must_use]
+    pub fn leased_keys(&self) -> usize {
+        self.leased_keys
+    }
+
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<&Lease> {
         self.leases.get(&id)
@@ -357,6 +370,8 @@ impl PrimaryState {
             }
             None
         };
+        self.leased_keys += usize::from(meta.lease != LeaseId(0));
+        self.leased_keys -= usize::from(old.is_some_and(|old| old.lease != LeaseId(0)));
         if let Some(old) = old
             && old.lease != meta.lease
         {
@@ -374,6 +389,7 @@ impl PrimaryState {
         let (start, end) = range.bounds();
         let bounds = (start.map(Box::from), end.map(Box::from));
         for (key, meta) in self.keys.extract_if::<_, (_, _)>(bounds, |_, _| true) {
+            self.leased_keys -= usize::from(meta.lease != LeaseId(0));
             if let Some((ranges, count)) = &mut self.counted {
                 *count -= usize::from(ranges.contains(&key));
             }

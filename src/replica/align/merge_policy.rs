@@ -126,7 +126,7 @@ impl MergePolicy {
         match limit {
             ReplayLimit::Auto => self.decide_auto(backlog),
             ReplayLimit::Fixed(Duration::ZERO) if backlog.received > UNMERGED_ENTRIES_MAX => {
-                Decision::Merged
+                self.merge(backlog, Duration::ZERO)
             }
             ReplayLimit::Fixed(Duration::ZERO) => Decision::Exact,
             ReplayLimit::Fixed(limit) => self.decide_fixed(backlog, limit),
@@ -144,10 +144,7 @@ impl MergePolicy {
         let is_unfinished = matches!(self.stage, Stage::Merging)
             && self.exact.time_for(now, received) > Some(LAG_AFTER_MERGE_MAX);
         if backlog.is_owing || is_unfinished {
-            return match self.merged.time_for(now, received) {
-                Some(time) if time > limit => Decision::MergedFully,
-                Some(_) | None => Decision::Merged,
-            };
+            return self.merge(backlog, limit);
         }
         let limit = match self.stage {
             Stage::Merging => {
@@ -171,11 +168,11 @@ impl MergePolicy {
     fn decide_fixed(&mut self, backlog: BacklogSample, limit: Duration) -> Decision {
         let BacklogSample { now, is_owing, .. } = backlog;
         match (self.stage, backlog.received > UNMERGED_ENTRIES_MAX) {
-            (Stage::Merging, true) => return Decision::Merged,
+            (Stage::Merging, true) => return self.merge(backlog, limit),
             (Stage::Merging, false) => self.stage = Stage::Merged(now),
             (Stage::Merged(then), true) if is_owing || now - then < SAME_BURST => {
                 self.begin();
-                return Decision::Merged;
+                return self.merge(backlog, limit);
             }
             (Stage::Merged(_), false) if is_owing => self.stage = Stage::Merged(now),
             (Stage::Merged(then), false) if now - then < SAME_BURST => {}
@@ -191,6 +188,15 @@ impl MergePolicy {
             }
         }
         Decision::Exact
+    }
+
+    /// Merges fully if merged batches would take longer than `limit` too: they may be slower than
+    /// the primary, and never end.
+    fn merge(&mut self, backlog: BacklogSample, limit: Duration) -> Decision {
+        match self.merged.time_for(backlog.now, backlog.received) {
+            Some(time) if time > limit.max(LIVE_LAG_MAX) => Decision::MergedFully,
+            Some(_) | None => Decision::Merged,
+        }
     }
 
     /// The estimated duration of exact replay. `None` if it is unknown, or was estimated recently.
@@ -277,6 +283,15 @@ mod tests {
     fn by_default_create_revisions_are_given_up_if_merging_is_too_slow() {
         let steps = [(0, 5_000, true, Merged), (1, 5_001, true, MergedFully)];
         play(ReplayLimit::Auto, 0, steps);
+    }
+
+    #[test]
+    fn a_fixed_limit_also_applies_to_merged_batches() {
+        let steps = [
+            (201, 150_000, true, Merged),
+            (202, 150_100, true, MergedFully),
+        ];
+        play(FIXED, 0, ABSENCE.into_iter().chain(steps));
     }
 
     #[test]

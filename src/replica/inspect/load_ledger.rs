@@ -11,7 +11,7 @@ use super::first_start_checks::Contact;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase};
+use crate::ledger::checkpoint::{Checkpoint, LedgerExtent, Numbering, Phase};
 use crate::ledger::{Ledger, LedgerDamage, Loaded, Loader};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
@@ -34,14 +34,21 @@ pub enum LedgerParts {
     Leases,
 }
 
-/// Loads the ledger at a checkpoint that is no longer advancing, in one attempt.
+/// Loads the ledger at a checkpoint that is no longer advancing, in one attempt. Here and below,
+/// `earlier` is the result of an earlier load of the same parts, whose records are not read again.
 pub(in crate::replica) async fn load_ledger<S: Standby>(
     standby: &mut S,
     stream: &str,
     checkpoint: &Checkpoint,
     wanted: LedgerParts,
+    earlier: Option<Loaded>,
 ) -> Result<Loaded, Fatal> {
-    let loaded = load_once(standby, stream, checkpoint, Rules::newest(), wanted).await;
+    let loader = loader(stream, checkpoint, Rules::newest(), earlier);
+    let loader = match wanted {
+        LedgerParts::Everything => loader,
+        LedgerParts::Leases => loader.leased_keys_only(),
+    };
+    let loaded = load_once(standby, stream, &checkpoint.ledger, loader).await;
     loaded.map_err(|error| match error {
         LoadError::Standby(failure) => failure.into(),
         LoadError::Damaged(damaged) => Fatal::new(Cause::LedgerDamaged, damaged.to_string()),
@@ -54,12 +61,13 @@ pub(in crate::replica) async fn load<S: Standby>(
     claim: &Claim<'_>,
     contact: &Contact,
     rules: Rules,
+    earlier: Option<Loaded>,
     stop: &CancellationToken,
 ) -> Result<Option<(Checkpoint, Loaded)>, Fatal> {
     let Some(checkpoint) = &contact.checkpoint else {
         return Ok(Some(begin(claim, contact, rules)));
     };
-    load_existing(standby, claim.stream, checkpoint, rules, stop).await
+    load_existing(standby, claim.stream, checkpoint, rules, earlier, stop).await
 }
 
 /// Like [`load`], for an existing checkpoint.
@@ -68,6 +76,7 @@ async fn load_existing<S: Standby>(
     stream: &str,
     checkpoint: &Checkpoint,
     rules: Rules,
+    mut earlier: Option<Loaded>,
     stop: &CancellationToken,
 ) -> Result<Option<(Checkpoint, Loaded)>, Fatal> {
     if checkpoint.is_by_content() {
@@ -76,7 +85,8 @@ async fn load_existing<S: Standby>(
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     let started = Instant::now();
     loop {
-        let loading = load_once(standby, stream, checkpoint, rules, LedgerParts::Everything);
+        let loader = loader(stream, checkpoint, rules, earlier.take());
+        let loading = load_once(standby, stream, &checkpoint.ledger, loader);
         let Some(loaded) = stop.run_until_cancelled(loading).await else {
             return Ok(None);
         };
@@ -132,7 +142,7 @@ pub(in crate::replica) async fn load_again<S: Standby>(
     }
     let rules = before.state.settings().rules;
     drop(before);
-    load_existing(standby, stream, &checkpoint, rules, stop).await
+    load_existing(standby, stream, &checkpoint, rules, None, stop).await
 }
 
 fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loaded) {
@@ -147,7 +157,7 @@ fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loa
     let ledger = Ledger::new(claim.stream, None, &digest_key);
     // The log starts with the entries that add the initial members.
     let state = PrimaryState::new(settings(digest_key, rules, 1), Position::START);
-    (checkpoint, Loaded { state, ledger })
+    (checkpoint, Loaded::empty(state, ledger))
 }
 
 /// Discards the ledger, so that the next snapshot is compared with the standby's keys.
@@ -164,7 +174,7 @@ pub(in crate::replica) fn without_ledger(
     checkpoint.resync = false;
     let voters = checkpoint.voters.len().max(1);
     let state = PrimaryState::new(settings(digest_key, rules, voters), Position::START);
-    (checkpoint, Loaded { state, ledger })
+    (checkpoint, Loaded::empty(state, ledger))
 }
 
 fn new_digest_key() -> DigestKey {
@@ -180,13 +190,7 @@ fn settings(digest_key: DigestKey, rules: Rules, voters: usize) -> ResolverSetti
     }
 }
 
-async fn load_once<S: Standby>(
-    standby: &mut S,
-    stream: &str,
-    checkpoint: &Checkpoint,
-    rules: Rules,
-    wanted: LedgerParts,
-) -> Result<Loaded, LoadError> {
+fn loader(stream: &str, checkpoint: &Checkpoint, rules: Rules, earlier: Option<Loaded>) -> Loader {
     // The members may have run a different etcd version when the state was recorded.
     let before = checkpoint.etcd_versions.map(|versions| versions.lowest);
     let rules = before
@@ -200,17 +204,27 @@ async fn load_once<S: Standby>(
         revision: checkpoint.revision,
         compact_revision: checkpoint.compact_revision,
     };
+    let loader = Loader::new(stream, place, settings, position);
+    earlier.into_iter().fold(loader, Loader::resuming)
+}
+
+async fn load_once<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+    place: &LedgerExtent,
+    mut loader: Loader,
+) -> Result<Loaded, LoadError> {
     let base = reserved::ledger_base(stream, place.generation);
     let journals = KeyRange::between(
         reserved::ledger_journal(stream, place.first_journal),
         reserved::ledger_journal(stream, place.next_journal),
     );
     let group = KeyRange::single(&reserved::ledger_group(stream, place.next_journal));
-    let mut loader = Loader::new(stream, place, settings, position);
-    if wanted == LedgerParts::Leases {
-        loader = loader.leased_keys_only();
-    }
     for range in [Some(base), journals, Some(group)].into_iter().flatten() {
+        let unread = loader.next_key().map(KeyRange::from);
+        let Some(range) = unread.and_then(|unread| unread.intersection(&range)) else {
+            continue;
+        };
         let mut pages = Pages::new(range.clone());
         // The base's range may contain stale chunks if the base was written twice.
         while loader.next_key().is_some_and(|key| range.contains(&key)) {

@@ -4,6 +4,7 @@
 
 mod error;
 mod first_start_checks;
+pub(super) mod ledger_cache;
 pub(super) mod load_ledger;
 mod overlap;
 pub(super) mod read_checkpoint;

@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{LedgerParts, load_ledger};
+use crate::etcd::pager::Landmarks;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::{Ledger, Loaded};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::replica::decode_active_checkpoint;
@@ -22,8 +24,25 @@ pub struct RecordedState {
     /// The checkpoint's mod revision. At this standby revision, the keys match `state`.
     pub written_at: i64,
     pub state: PrimaryState,
+    /// Of all keys of the primary, even if `state` has only the leased ones.
+    pub landmarks: Landmarks,
+    ledger: Ledger,
+}
+
+impl RecordedState {
     /// Users whose passwords could not be replicated.
-    pub not_carried: BTreeSet<String>,
+    #[must_use]
+    pub fn not_carried(&self) -> &BTreeSet<String> {
+        self.ledger.unreplicated_passwords()
+    }
+
+    pub(super) fn into_loaded(self) -> Loaded {
+        Loaded {
+            state: self.state,
+            ledger: self.ledger,
+            landmarks: self.landmarks,
+        }
+    }
 }
 
 /// Attempts to read a ledger that is being modified.
@@ -36,7 +55,7 @@ pub async fn state_at<S: Standby>(
     checkpoint: &Checkpoint,
     wanted: LedgerParts,
 ) -> Result<PrimaryState, Fatal> {
-    let loaded = load_ledger(standby, stream, checkpoint, wanted).await?;
+    let loaded = load_ledger(standby, stream, checkpoint, wanted, None).await?;
     Ok(loaded.state)
 }
 
@@ -50,6 +69,15 @@ pub async fn read_recorded_state<S: Standby>(
     stream: &str,
     wanted: LedgerParts,
 ) -> Result<RecordedState, Fatal> {
+    read_since(standby, stream, wanted, None).await
+}
+
+pub(super) async fn read_since<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+    wanted: LedgerParts,
+    mut earlier: Option<Loaded>,
+) -> Result<RecordedState, Fatal> {
     let mut attempts = 0;
     loop {
         attempts += 1;
@@ -62,14 +90,15 @@ pub async fn read_recorded_state<S: Standby>(
         })?;
         let mut checkpoint = decode_active_checkpoint(&stored.value, Cause::CannotTell)?;
         checkpoint.note_committed_at(stored.mod_revision);
-        match load_ledger(standby, stream, &checkpoint, wanted).await {
+        match load_ledger(standby, stream, &checkpoint, wanted, earlier.take()).await {
             Ok(loaded) => {
                 return Ok(RecordedState {
                     checkpoint,
                     record: stored.value,
                     written_at: stored.mod_revision,
                     state: loaded.state,
-                    not_carried: loaded.ledger.unreplicated_passwords().clone(),
+                    landmarks: loaded.landmarks,
+                    ledger: loaded.ledger,
                 });
             }
             // The running instance may have folded ledger records during the read, so retry.

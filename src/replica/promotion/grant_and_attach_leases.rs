@@ -8,7 +8,6 @@ use bytes::Bytes;
 use super::{Attached, Promoting, RETRY_FOR};
 use crate::client::RetryTimer;
 use crate::etcd::ids::LeaseId;
-use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
@@ -172,7 +171,7 @@ impl<S: Standby + Leases> Promoting<S> {
         let keys = self.keys_of_leases();
         let step = self.record.step;
         let mut wait = RetryTimer::new(RETRY_FOR);
-        let mut attaching = LeaseAttacher::new(keys.clone());
+        let mut attaching = LeaseAttacher::new(Box::pin(self.unattached(&keys)).await?);
         while let Some(puts) = attaching.next_puts() {
             let written = self.write_step(step, puts).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
@@ -189,6 +188,31 @@ impl<S: Standby + Leases> Promoting<S> {
         }
         self.missing = attaching.missing.into_iter().collect();
         self.write_step(PromotionStep::Attached, Vec::new()).await
+    }
+
+    /// Leaves out the keys that an earlier command has attached. Each put stores the value again,
+    /// so repeating them could fill the standby.
+    async fn unattached(
+        &mut self,
+        keys: &[(Bytes, LeaseId)],
+    ) -> Result<Vec<(Bytes, LeaseId)>, WriteError> {
+        let mut keys = keys.to_vec();
+        // Attaching a shared key also takes it over from other streams.
+        if self.is_resumed && !self.scope.is_shared() {
+            let names = keys.iter().map(|(key, _)| key.clone()).collect();
+            let found = self.read_leases(names).await?;
+            keys.retain(|(key, lease)| found.get(key) != Some(lease));
+        }
+        Ok(keys)
+    }
+
+    /// The lease of each of these keys that exists.
+    async fn read_leases(
+        &mut self,
+        keys: Vec<Bytes>,
+    ) -> Result<BTreeMap<Bytes, LeaseId>, WriteError> {
+        self.retry(async |this| this.standby().leases_of(keys.clone()).await)
+            .await
     }
 
     /// Renews the leases with a third of their TTL elapsed, so that clients have enough time to
@@ -208,13 +232,9 @@ impl<S: Standby + Leases> Promoting<S> {
     async fn find_lost_keys(&mut self) -> Result<(), WriteError> {
         let late = self.kept.take_renewed_late().into_iter();
         let keys: Vec<Bytes> = late.flat_map(|lease| self.keys_of(lease)).collect();
-        for key in keys {
-            let range = KeyRange::single(&key);
-            let reading = self.retry(async |this| this.standby().read_revisions(&range, 1).await);
-            if reading.await?.is_empty() {
-                self.missing.insert(key);
-            }
-        }
+        let found = self.read_leases(keys.clone()).await?;
+        let lost = keys.into_iter().filter(|key| !found.contains_key(key));
+        self.missing.extend(lost);
         Ok(())
     }
 }

@@ -63,6 +63,8 @@ pub struct Promoting<S> {
     missing: BTreeSet<Bytes>,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
+    /// An earlier command began this promotion.
+    is_resumed: bool,
     /// Set by `--all-streams`.
     has_siblings: bool,
     /// Stray writes up to this point have been repaired or reported.
@@ -120,6 +122,7 @@ impl<S: Standby> Replica<S> {
             missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,
+            is_resumed: false,
             verified: None,
             trouble: self.status.write_error.subscribe(),
         };
@@ -142,7 +145,7 @@ impl<S: Standby> Promoting<S> {
         standby.set_scope(stream, &scope);
         let txn_ops_max = standby.txn_ops_max().await?;
         let (held, wanted) = (&record.checkpoint, LedgerParts::Everything);
-        let loaded = load_ledger(&mut standby, stream, held, wanted).await?;
+        let loaded = load_ledger(&mut standby, stream, held, wanted, None).await?;
         record.checkpoint.writer = writer;
         let key = reserved::checkpoint_key(stream);
         let trouble = watch::Sender::default();
@@ -159,6 +162,7 @@ impl<S: Standby> Promoting<S> {
             missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,
+            is_resumed: true,
             verified: None,
             trouble: receiver,
         };

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::etcd::ids::Revision;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
+use crate::replica::key_diff;
 use crate::standby::{Failure, KeyRevisions, Standby, read_all_revisions};
 
 #[derive(Debug, Default)]
@@ -43,7 +44,8 @@ impl RevisionDiff {
                 moved.with_other_past += u64::from(!is_same);
             }
         };
-        read_all_revisions(standby, scope.standby_ranges(), note).await?;
+        let landmarks = key_diff::landmarks(scope, state);
+        read_all_revisions(standby, scope.standby_ranges(), &landmarks, note).await?;
         Ok(moved)
     }
 }

@@ -1,31 +1,18 @@
 //! The checks that a switchover runs on the standby while replication is still running.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use etcd_client::GetOptions;
 
 use super::revision_diff::RevisionDiff;
-use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
-use crate::replica::inspect::LedgerParts;
-use crate::replica::inspect::read_ledger_unclaimed::{RecordedState, read_recorded_state};
+use crate::replica::inspect::read_ledger_unclaimed::RecordedState;
 use crate::standby::{EtcdStandby, Standby};
 use crate::text::{Command, message};
-
-/// The leases in an active stream's ledger, with their TTLs in seconds.
-pub async fn leases_of<S: Standby>(
-    standby: &mut S,
-    stream: &str,
-) -> Result<BTreeMap<LeaseId, i64>, Fatal> {
-    let state = read_recorded_state(standby, stream, LedgerParts::Leases)
-        .await?
-        .state;
-    let leases = state.leases();
-    Ok(leases.map(|(id, lease)| (id, lease.ttl())).collect())
-}
 
 /// The differences from the primary that clients would notice after moving to the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,11 +27,14 @@ pub struct ClientImpact {
 }
 
 /// Determines what clients would notice if they moved to the standby now.
-pub async fn client_impact(standby: &mut EtcdStandby, stream: &str) -> Result<ClientImpact, Fatal> {
-    let recorded = read_recorded_state(standby, stream, LedgerParts::Everything).await?;
+pub async fn client_impact(
+    standby: &mut EtcdStandby,
+    stream: &str,
+    recorded: &RecordedState,
+) -> Result<ClientImpact, Fatal> {
     let scope = recorded.checkpoint.checked_scope()?;
-    Box::pin(check_count(standby, stream, &recorded, &scope)).await?;
-    let locked_out = recorded.not_carried;
+    Box::pin(check_count(standby, stream, recorded, &scope)).await?;
+    let locked_out = recorded.not_carried().clone();
     if !recorded.checkpoint.is_aligned() {
         return Ok(ClientImpact {
             misaligned_leased_keys: None,
@@ -94,7 +84,12 @@ async fn check_count(
     let at = if is_idle { latest } else { recorded.written_at };
     let keys = recorded.state.keys().filter(|(key, _)| scope.contains(key));
     let mut missing = i64::try_from(keys.count()).unwrap_or(i64::MAX);
-    for range in scope.standby_ranges() {
+    let landmarks = recorded.landmarks.renamed(|key| scope.to_standby(key));
+    for range in scope
+        .standby_ranges()
+        .iter()
+        .flat_map(|it| landmarks.split(it))
+    {
         let options = GetOptions::new().with_range(range.request_end());
         let options = options.with_count_only().with_revision(at);
         match standby.cluster().get(range.start(), options).await {

@@ -245,8 +245,10 @@ impl<'a> History<'a> {
         revision: i64,
         mut each: impl FnMut(Difference),
     ) -> Result<(), Failure> {
+        let landmarks = crate::replica::key_diff::landmarks(self.scope, state);
         for (_, range) in self.scope.parts() {
-            let mut pager = Pager::new(range.clone(), PageSize::adaptive(100));
+            let pager = Pager::new(range.clone(), PageSize::adaptive(100));
+            let mut pager = pager.guided_by(landmarks.clone());
             while let Some(request) = pager.request() {
                 let options = GetOptions::new()
                     .with_range(request.range.request_end())

@@ -80,9 +80,9 @@ impl ActiveLearner<'_> {
             inbox,
             deliveries: deliveries_in,
             durable: durable_out,
-            standby_error: self.cx.board.replica.write_error.subscribe(),
-            covered: self.cx.board.replica.covered.subscribe(),
-            view: self.cx.board.learner.clone(),
+            standby_error: self.cx.board().replica.write_error.subscribe(),
+            covered: self.cx.board().replica.covered.subscribe(),
+            view: self.cx.board().learner.clone(),
         };
         let (limit, transport) = (self.cx.config.receive_bytes_max, self.transport.clone());
         let mut learner = Learner::new(state.member, limit, transport, channels);
@@ -189,7 +189,7 @@ impl ActiveLearner<'_> {
     async fn request_flushes(&self, flush: &Notify) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let learner = self.cx.board.learner.borrow();
+            let learner = self.cx.board().learner.borrow();
             let silent = learner.last_heard.map(|last| last.elapsed());
             if learner.is_waited_for || silent.is_some_and(|silent| silent > SILENT_AFTER) {
                 flush.notify_waiters();
@@ -199,7 +199,7 @@ impl ActiveLearner<'_> {
 
     /// Publishes the primary's commit index to the replica, once that index is known.
     async fn publish_commit_index(&self) -> Infallible {
-        let (board, current_from) = (&self.cx.board, &self.cx.control.replica.current_from);
+        let (board, current_from) = (self.cx.board(), &self.cx.control.replica.current_from);
         loop {
             let is_polled =
                 (board.proof.borrow().as_ref()).is_some_and(|it| it.committed.is_some());

@@ -43,7 +43,7 @@ impl<'a> RaftSession<'a> {
         learner.stay_if_voter(&joined).await?;
         let (primary, member) = (joined.identity.cluster, joined.identity.us);
         tracing::info!(cluster = %primary, %member, "joined the primary");
-        learner.cx.board.joined.send_replace(Some(Joined {
+        learner.cx.board().joined.send_replace(Some(Joined {
             primary,
             member,
             transport: transport.clone(),
@@ -72,10 +72,10 @@ impl<'a> RaftSession<'a> {
             self.release.initial_versions(),
         )));
         transport.join(joined.identity, joined.members.clone(), joined.versions);
-        let unknown = cx.board.replica.unknown_versions.subscribe();
+        let unknown = cx.board().replica.unknown_versions.subscribe();
         let asking = VersionQuery {
             transport: transport.clone(),
-            learner: cx.board.learner.subscribe(),
+            learner: cx.board().learner.subscribe(),
         };
         self.tasks
             .spawn(self.release.follow(asking, unknown, judge_in));

@@ -53,18 +53,18 @@ impl RaftSource {
             ..peer::TransportConfig::default()
         });
         let log_retention_poll = env.config.primary.as_ref().map(|primary| {
-            env.board
+            env.board()
                 .proof
                 .send_replace(Some(RevisionVerifier::default()));
             let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
-            tokio::spawn(status::poll_log_retention(Arc::clone(&env.board), primary))
+            tokio::spawn(status::poll_log_retention(Arc::clone(env.board()), primary))
         });
         let removing = tokio::spawn({
             let (env, transport) = (env.clone(), transport.clone());
             async move {
                 Box::pin(voter_removal::remove_when_voter(
                     &env.config,
-                    &env.board,
+                    env.board(),
                     &transport,
                 ))
                 .await
@@ -97,7 +97,7 @@ impl RaftSource {
             waits = phase.wait_for(is_unknown) => drop(waits),
             voter = is_voter.wait_for(|is_voter| *is_voter) => drop(voter),
         }
-        if is_held(&self.env.board.phase.borrow()) {
+        if is_held(&self.env.board().phase.borrow()) {
             return std::future::pending().await;
         }
         if let Err(error) = self.listener.open(&self.peers, &self.transport) {
@@ -110,7 +110,7 @@ impl RaftSource {
     /// While another instance is active, reports if this one could not take over, for example
     /// because the learner does not have its URL.
     async fn check_could_take_over(&self) -> Infallible {
-        let board = &self.env.board;
+        let board = self.env.board();
         let mut phase = self.env.control.phase();
         loop {
             let waits = phase.wait_for(|phase| matches!(phase, Phase::Waiting(_)));
@@ -149,7 +149,7 @@ impl Source for RaftSource {
     }
 
     fn identity(&self) -> Identity {
-        let joined = self.env.board.joined.borrow();
+        let joined = self.env.board().joined.borrow();
         let is_only_instance = joined.as_ref().is_some_and(|joined| {
             let members = self.transport.members();
             let own = members.iter().find(|member| member.id == joined.member);

@@ -179,7 +179,7 @@ impl ActiveLearner<'_> {
         if !*self.transport.is_voter().borrow() {
             return Ok(());
         }
-        self.cx.board.joined.send_replace(Some(Joined {
+        self.cx.board().joined.send_replace(Some(Joined {
             primary: found.identity.cluster,
             member: found.identity.us,
             transport: self.transport.clone(),

@@ -47,7 +47,7 @@ impl WatchSession<'_> {
     /// Signals the change of source. Returns false once the checkpoint records it.
     async fn announce(&self, standby: &mut EtcdStandby) -> Result<bool, Failure> {
         let stream = &self.cx.config.replica.stream;
-        if self.cx.board.replica.follow.borrow().batches > 0 {
+        if self.cx.board().replica.follow.borrow().batches > 0 {
             return Signal::Watching
                 .lower(standby, stream)
                 .await

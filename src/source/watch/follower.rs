@@ -240,6 +240,8 @@ impl<'a> Follower<'a> {
                 "the standby is {behind} revisions behind, more than --watch-catch-up-max"
             )));
         }
+        let landmarks = self.mirror().keys.landmarks();
+        primary.landmarks.send_replace(landmarks);
         // A few revisions can contain a whole database. A watch would buffer it in memory that the
         // allocator does not return; a copy goes through a file.
         if behind > 0

@@ -9,10 +9,12 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
+use bytes::Bytes;
 use itertools::Itertools as _;
 use prost::encoding::encode_varint;
 
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::pager::Landmarks;
 use crate::etcd::range::KeyRange;
 
 /// A chunk is split when it reaches twice this many entries.
@@ -49,6 +51,11 @@ impl PackedKeys {
 
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(super) fn landmarks(&self) -> Landmarks {
+        let bases = self.chunks.keys().step_by(Landmarks::SPACING / CHUNK_KEYS);
+        bases.map(|base| Bytes::copy_from_slice(base)).collect()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<KeyState> {

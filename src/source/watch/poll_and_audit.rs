@@ -189,6 +189,7 @@ impl Follower<'_> {
     ) -> Result<bool, Interruption> {
         let (revision, ours) = {
             let mirror = self.mirror();
+            primary.landmarks.send_replace(mirror.keys.landmarks());
             (mirror.revision(), mirror.keys.len())
         };
         match primary.count_at(revision).await? {

@@ -14,6 +14,7 @@ use super::{Interruption, Progress};
 use crate::client::{Cluster, Failure, Role, Watch, parse_alarm};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
+use crate::etcd::pager::Landmarks;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
@@ -36,6 +37,8 @@ pub struct WatchedPrimary {
     pub(super) scope: Scope,
     /// All keys, or the smallest range that covers the scope if the user may not read all keys.
     pub(super) range: KeyRange,
+    /// Shared by all clones. Empty until the keys have been copied.
+    pub(super) landmarks: watch::Sender<Landmarks>,
 }
 
 impl WatchedPrimary {
@@ -70,6 +73,7 @@ impl WatchedPrimary {
             client: client.clone(),
             scope: scope.clone(),
             range,
+            landmarks: watch::Sender::default(),
         })
     }
 
@@ -198,21 +202,39 @@ impl WatchedPrimary {
         }
     }
 
-    /// Returns the number of watched keys, or `None` if the revision is compacted.
-    pub async fn count_at(&self, revision: Revision) -> Result<Option<usize>, Failure> {
-        let answer = self
-            .read_at(&self.range, revision, GetOptions::new().with_count_only())
-            .await?;
-        Ok(answer.map(|answer| usize::try_from(answer.count()).unwrap_or_default()))
+    /// Sends the request for each part of `range`. Returns the number of keys in the range, and
+    /// whether any was returned; `None` if the revision is compacted.
+    pub(super) async fn read_parts_at(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        options: GetOptions,
+    ) -> Result<Option<(usize, bool)>, Failure> {
+        let (mut count, mut has_keys) = (0, false);
+        let parts = self.landmarks.borrow().split(range);
+        for part in parts {
+            let Some(response) = self.read_at(&part, revision, options.clone()).await? else {
+                return Ok(None);
+            };
+            count += usize::try_from(response.count()).unwrap_or_default();
+            has_keys |= !response.kvs().is_empty();
+        }
+        Ok(Some((count, has_keys)))
     }
 
-    /// The current number of keys in these ranges.
-    pub async fn count_in(&self, ranges: &[KeyRange]) -> Result<u64, Failure> {
-        let mut keys = 0;
-        for range in ranges {
-            keys += count(&self.cluster, range).await?;
-        }
-        Ok(keys)
+    /// Returns the number of watched keys, or `None` if the revision is compacted.
+    pub async fn count_at(&self, revision: Revision) -> Result<Option<usize>, Failure> {
+        self.count_in(&self.range, revision).await
+    }
+
+    pub(super) async fn count_in(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+    ) -> Result<Option<usize>, Failure> {
+        let options = GetOptions::new().with_count_only();
+        let read = self.read_parts_at(range, revision, options).await?;
+        Ok(read.map(|(count, _)| count))
     }
 
     pub(super) async fn has_revision(&self, revision: Revision) -> Result<bool, Failure> {
@@ -251,17 +273,15 @@ pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
     MemberId(header.map_or(0, ResponseHeader::member_id))
 }
 
-/// Uses a linearizable read: a member may lag, and grpc-proxy serves serializable reads from a
-/// cache that all users share.
-async fn count(cluster: &Cluster, range: &KeyRange) -> Result<u64, Failure> {
-    let options = GetOptions::new()
-        .with_range(range.request_end())
-        .with_count_only();
-    Ok(cluster
-        .get(range.start(), options)
-        .await?
-        .count()
-        .unsigned_abs())
+/// etcd checks the permission first, and then rejects a future revision without walking the range.
+/// The read is linearizable, because grpc-proxy serves others from a cache that all users share.
+async fn try_reading(cluster: &Cluster, range: &KeyRange) -> Result<(), Failure> {
+    let options = GetOptions::new().with_range(range.request_end());
+    let options = options.with_count_only().with_revision(i64::MAX);
+    match cluster.get(range.start(), options).await {
+        Err(failure) if !failure.reason().contains("is a future revision") => Err(failure),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 pub(super) fn all_keys() -> KeyRange {
@@ -269,13 +289,13 @@ pub(super) fn all_keys() -> KeyRange {
 }
 
 async fn readable_range(cluster: &Cluster, scope: &Scope) -> Result<KeyRange, Failure> {
-    let denied = match count(cluster, &all_keys()).await {
+    let denied = match try_reading(cluster, &all_keys()).await {
         Err(failure) if failure.is_permission_denied() => failure,
-        counted => return counted.map(|_| all_keys()),
+        read => return read.map(|()| all_keys()),
     };
     // Use one range: separate watches have no common order, and would split revisions.
     let parts = scope.parts().map(|(part, _)| part.clone());
     let hull = parts.reduce(|hull, part| hull.hull(&part)).ok_or(denied)?;
-    count(cluster, &hull).await?;
+    try_reading(cluster, &hull).await?;
     Ok(hull)
 }

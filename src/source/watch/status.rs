@@ -19,7 +19,7 @@ const FLUSH_AFTER: Duration = Duration::from_secs(4);
 impl WatchSession<'_> {
     /// Also frees the buffer of the revisions that the standby contains.
     pub(super) async fn publish_status(&self) -> Infallible {
-        let (board, progress) = (&self.cx.board, &self.primary.progress);
+        let (board, progress) = (self.cx.board(), &self.primary.progress);
         loop {
             let (durable, may_defer) = {
                 let replica = board.replica.follow.borrow();
@@ -86,7 +86,7 @@ impl WatchSession<'_> {
     }
 
     pub(super) fn lacks_users(&self, progress: &Progress) -> bool {
-        self.cx.board.replica.follow.borrow().durable < progress.users_changed
+        self.cx.board().replica.follow.borrow().durable < progress.users_changed
     }
 
     /// The guarantees that differ from a learner's.

@@ -249,17 +249,17 @@ impl ReaderTask {
             .with_keys_only()
             .with_limit(1)
             .with_min_mod_revision(last.0 + 1);
-        let now = primary.read_at(&primary.range, head, newer).await?;
+        let now = primary.read_parts_at(&primary.range, head, newer).await?;
         let count = match self.counted {
             Some((revision, count)) if revision == last => Some(count),
             Some(_) | None => primary.count_at(last).await?,
         };
-        let Some((now, count)) = now.zip(count) else {
+        let Some(((keys, has_newer), count)) = now.zip(count) else {
             return Err(Interruption::NeedsCopy(format!(
                 "the primary has compacted revision {last}"
             )));
         };
-        let is_unchanged = now.kvs().is_empty() && usize::try_from(now.count()) == Ok(count);
+        let is_unchanged = !has_newer && keys == count;
         self.counted = is_unchanged.then_some((head, count));
         Ok(is_unchanged)
     }

@@ -18,7 +18,7 @@ use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::{AuthState, Change, Rules};
 use crate::pipeline::scope::Scope;
-use crate::replica::{self, LedgerParts, Replica};
+use crate::replica::{RecordedState, Replica};
 use crate::standby::{EtcdStandby, Failure};
 
 /// The final poll of a watched primary. The users are read once before the freeze, so that clients
@@ -32,16 +32,10 @@ pub(crate) struct LastPoll {
 impl LastPoll {
     pub(crate) async fn prepare(
         client: &ClusterConfig,
-        standby: &mut EtcdStandby,
-        stream: &str,
+        recorded: &RecordedState,
     ) -> Result<Self, Fatal> {
         let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
-        let recorded = Box::pin(replica::read_recorded_state(
-            standby,
-            stream,
-            LedgerParts::Leases,
-        ))
-        .await?;
+        primary.landmarks.send_replace(recorded.landmarks.clone());
         let mut users = UserPoller::new(tempfile::env::temp_dir());
         let reading = Box::pin(users.read(&primary, recorded.state.auth()));
         let auth = log_if_slow("reading the primary's users", reading).await;
@@ -103,13 +97,16 @@ impl LastPoll {
             .flat_map(|range| replica.state().keys_in(range))
             .count();
         let (head, cluster) = (self.primary.head().await?, &self.primary.cluster);
-        let theirs = self
-            .primary
-            .count_in(&ranges)
-            .await
-            .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
+        let mut theirs = 0;
+        for range in &ranges {
+            let counted = self.primary.count_in(range, head).await;
+            let counted =
+                counted.map_err(|failure| cluster.fatal("count the keys of", &failure))?;
+            // A frozen primary stays at `head`, so that revision cannot be compacted away.
+            theirs += counted.unwrap_or_default();
+        }
         let revision = replica.checkpoint().revision;
-        if (head, theirs) == (revision, ours as u64) {
+        if (head, theirs) == (revision, ours) {
             return Ok(());
         }
         let message = format!(

@@ -63,7 +63,7 @@ impl Session for ReplicationSession<'_> {
             matches!(&replica.checkpoint().source, RecordedSource::ZooKeeper(it) if it.is_copied);
         let (cx, copied) = (self.cx, CancellationToken::new());
         let publish = |view: &ZooKeeperView| {
-            cx.board.source.send_replace(SourceView::from(view));
+            cx.board().source.send_replace(SourceView::from(view));
             if view.is_copied {
                 copied.cancel();
             }

@@ -3,7 +3,10 @@
 //! raft index.
 
 mod auth;
+mod flush_log;
 mod raise_revision;
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, GetOptions, Txn};
@@ -250,6 +253,23 @@ impl Standby for EtcdStandby {
 
     async fn about(&mut self) -> Result<ClusterHeader, Failure> {
         self.cluster.read_header().await
+    }
+
+    async fn leases_of(&mut self, keys: Vec<Bytes>) -> Result<BTreeMap<Bytes, LeaseId>, Failure> {
+        let stored = |key: &Bytes| self.stored_range(&KeyRange::single(key)).start().clone();
+        let names: BTreeMap<Bytes, Bytes> =
+            keys.into_iter().map(|key| (stored(&key), key)).collect();
+        let mut leases = BTreeMap::new();
+        let note = |kv: etcd_client::KeyValue| {
+            leases.extend(
+                names
+                    .get(kv.key())
+                    .map(|key| (key.clone(), LeaseId(kv.lease()))),
+            );
+        };
+        let stored = names.keys().cloned().collect();
+        self.cluster.read_each(stored, note).await?;
+        Ok(leases)
     }
 
     async fn foreign_keys(&mut self, limit: usize) -> Result<Vec<Bytes>, Failure> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use etcd_syncer::etcd::ids::RaftIndex;
 use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{LedgerParts, RevisionMode, read_recorded_state};
+use etcd_syncer::replica::{LedgerCache, LedgerParts, RevisionMode, read_recorded_state};
 
 use super::connection::{Counted, Event, FaultyConnection};
 use super::instance::{Process, STREAM, Setup};
@@ -74,6 +74,38 @@ async fn a_chain_costs_two_records_and_ends_with_a_journal() {
     let records = state.keys.keys().filter(|key| ledger.contains(key)).count();
     // The fake standby accepts chains of 8 transactions.
     assert!(records <= 2 * 120 / 8 + 2, "{records}");
+}
+
+/// Crashes leave the checkpoint inside groups.
+#[tokio::test(start_paused = true)]
+async fn a_cached_ledger_is_brought_to_the_same_state_as_a_new_one() {
+    let (primary, mut in_groups) = (primary(), 0);
+    let end = primary.log.len() as u64;
+    for call in 2..24 {
+        let crash = [(call, Event::Crash(true))];
+        let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, crash);
+        let (cache, mut standby) = (LedgerCache::default(), connection.keys.clone());
+        let mut compare = async || {
+            let new = read_recorded_state(&mut standby, STREAM, LedgerParts::Everything).await;
+            let (new, cached) = (
+                new.unwrap(),
+                cache.read(&mut standby, STREAM).await.unwrap(),
+            );
+            let [new, cached] = [&new, &cached].map(|it| format!("{:?}", it.state));
+            assert_eq!(new, cached, "call {call}");
+        };
+        let first = connection.for_another_instance();
+        let dead = first.crash_token();
+        dead.run_until_cancelled(replicate(&first, &primary, 100))
+            .await;
+        in_groups += usize::from(checkpoint(&connection.keys).ledger.grouped > 0);
+        compare().await;
+        for up_to in [110, end] {
+            replicate(&connection.for_another_instance(), &primary, up_to).await;
+            compare().await;
+        }
+    }
+    assert!(in_groups > 5, "{in_groups}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -225,6 +225,7 @@ impl Call {
                     raft_index: member.log.len() as u64,
                     raft_applied_index: member.log.len() as u64,
                     raft_term: member.term,
+                    db_size_quota: 2 << 30,
                     errors: member.alarms.iter().map(describe).collect(),
                     ..pb::PbStatusResponse::default()
                 })

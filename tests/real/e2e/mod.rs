@@ -12,6 +12,7 @@ mod emptied_standby;
 mod failback;
 mod haproxy;
 mod in_sync;
+mod large_databases;
 mod leases;
 mod lost_backlog;
 mod many_leases;

@@ -63,9 +63,9 @@ pub(crate) fn differences(
     let mut found = Vec::new();
     keys(&mut found, primary, &standby.keys);
     known(&mut found, primary, &standby.keys);
-    // The stream's signal lease outlives the instance by two seconds.
-    let contact = Signal::LeaderContact.lease("test").0;
-    if standby.leases.keys().any(|lease| *lease != contact) {
+    // The stream's signal leases outlive the instance by two seconds.
+    let signals = [Signal::LeaderContact, Signal::Drained].map(|it| it.lease("test").0);
+    if standby.leases.keys().any(|lease| !signals.contains(lease)) {
         found.push(format!("leases on the standby: {:?}", standby.leases));
     }
     each(&mut found, "user", &users(primary), &users(standby));

@@ -172,7 +172,7 @@ async fn resumes_after_leadership_transfer(version: Version) -> Result<()> {
     .await?;
     eventually("the old leader sends nothing", PATIENCE, async || {
         let name = "etcd_network_snapshot_send_inflights_total{";
-        let sends = super::test_learner::metric(&primary, old, name).await?;
+        let sends = primary.metric(old, name).await?;
         ensure!(sends == 0.0, "{sends} snapshots");
         Ok(())
     })

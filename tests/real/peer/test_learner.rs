@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::fast::peer::learner_task::{Delivered, LearnerTask};
-use crate::harness::{Cluster, PATIENCE, Version, eventually, free_port, http_get};
+use crate::harness::{Cluster, PATIENCE, Version, eventually, free_port};
 
 /// Puts `count` keys under the prefix `name` from concurrent clients, one entry per key. Failed
 /// puts are retried, so there may be more entries.
@@ -39,16 +39,6 @@ pub(crate) async fn put(primary: &Cluster, name: &str, count: usize) -> Result<(
     Ok(())
 }
 
-/// The sum of a member's metrics whose names have this prefix.
-pub(crate) async fn metric(primary: &Cluster, member: usize, name: &str) -> Result<f64> {
-    let address = primary.client_endpoints()[member].replace("http://", "");
-    let metrics = http_get(&address, "/metrics").await?.body;
-    let lines = metrics.lines().filter(|line| line.starts_with(name));
-    Ok(lines
-        .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
-        .sum())
-}
-
 /// The number of snapshots that a member has started to send.
 pub(crate) async fn snapshots_begun(primary: &Cluster, member: usize) -> Result<f64> {
     let mut sum = 0.0;
@@ -57,7 +47,7 @@ pub(crate) async fn snapshots_begun(primary: &Cluster, member: usize) -> Result<
         "etcd_network_snapshot_send_failures{",
         "etcd_network_snapshot_send_inflights_total{",
     ] {
-        sum += metric(primary, member, name).await?;
+        sum += primary.metric(member, name).await?;
     }
     Ok(sum)
 }

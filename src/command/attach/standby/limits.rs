@@ -22,6 +22,7 @@ use crate::etcd::auth_session::AuthSession;
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
 use crate::peer::member_flags::Flags;
+use crate::standby::Space;
 
 /// etcd's `grpcOverheadBytes`: how much a message may exceed `--max-request-bytes`.
 const OVERHEAD_BYTES: u64 = 512 << 10;
@@ -64,7 +65,6 @@ pub(super) async fn of(
 /// A member that responded to a status request.
 struct ReachableMember {
     member: Cluster,
-    /// The quota from the status response, which only newer etcd versions report.
     quota_bytes: Option<u64>,
 }
 
@@ -79,10 +79,10 @@ async fn connect_member(url: &str, session: &AuthSession) -> Option<(MemberId, R
     let member = Cluster::new(options, session.clone());
     let asked = member.try_status();
     let status = Box::pin(asked).await.ok()?;
-    let quota = u64::try_from(status.db_size_quota()).ok();
+    let space = Space::of(&member, &status).await;
     let greeted = ReachableMember {
         member,
-        quota_bytes: quota.filter(|quota| *quota > 0),
+        quota_bytes: space.map(|space| space.quota),
     };
     Some((MemberId(status.header()?.member_id()), greeted))
 }
@@ -92,12 +92,10 @@ async fn query_limits(greeted: &ReachableMember, name: &str) -> Option<RequestLi
     let flags = Flags::fetch(member.session().tls(), member.endpoint(), RESPONSE_TIMEOUT).await;
     let flags = flags.unwrap_or_default();
     let told = flags.number("max-request-bytes").unwrap_or(REQUEST_BYTES);
-    let quota = flags.number("quota-backend-bytes");
-    let quota = quota.filter(|quota| *quota > 0).unwrap_or(QUOTA_BYTES);
     Some(RequestLimits {
         name: name.to_owned(),
         request_bytes: probe_request_limit(member, told).await?,
-        quota_bytes: greeted.quota_bytes.unwrap_or(quota),
+        quota_bytes: greeted.quota_bytes.unwrap_or(QUOTA_BYTES),
     })
 }
 

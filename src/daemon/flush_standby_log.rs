@@ -1,0 +1,43 @@
+//! Frees the standby's memory after a large snapshot installation. IO.
+//!
+//! A member keeps its latest raft entries in memory, whatever their size. After a first copy these
+//! hold the whole database, until as many later entries have replaced them.
+
+use std::convert::Infallible;
+
+use crate::client::Role;
+use crate::config::Config;
+use crate::exit::Fatal;
+use crate::standby::EtcdStandby;
+use crate::status::Board;
+
+/// Less is not worth the entries.
+const INSTALLED_BYTES_MIN: u64 = 64 << 20;
+
+pub(super) async fn after_each_installation(config: &Config, board: &Board) -> Infallible {
+    let (mut install, mut flushed) = (board.replica.install.subscribe(), None);
+    // The board keeps the sender alive.
+    while install.changed().await.is_ok() {
+        let progress = install.borrow_and_update().clone();
+        let large = progress.filter(|it| it.tally.value_bytes >= INSTALLED_BYTES_MIN);
+        let finished = large.and_then(|it| it.finished);
+        if finished > flushed {
+            flushed = finished;
+            if let Err(error) = flush(config).await {
+                tracing::warn!(%error, "the standby keeps the snapshot in memory until later writes");
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// Uses the client API, and leaves the peer port to the replica.
+async fn flush(config: &Config) -> Result<(), Fatal> {
+    let cluster = config.standby.connect(Role::STANDBY).await?;
+    EtcdStandby::new(cluster).flush_log().await?;
+    tracing::info!(
+        event = "standby-log-flushed",
+        "wrote entries without an effect, so that the standby drops the snapshot from its memory"
+    );
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! A sparse sample of a cluster's keys, which bounds the number of keys in a request's range. Pure.
+//!
+//! etcd walks every key in the range, whatever the limit, and applies no write meanwhile. A range
+//! can be narrow and still contain all keys, so only known keys can bound it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::etcd::range::KeyRange;
+
+/// etcd counts this many keys within a few milliseconds.
+const PART_KEYS: usize = 10_000;
+
+/// Sorted. They affect only the cost of a read, so they may be outdated or missing.
+#[derive(Clone, Debug, Default)]
+pub struct Landmarks(Arc<[Bytes]>);
+
+/// Takes keys that are about [`Landmarks::SPACING`] apart, in any order.
+impl FromIterator<Bytes> for Landmarks {
+    fn from_iter<I: IntoIterator<Item = Bytes>>(keys: I) -> Self {
+        let mut keys = Vec::from_iter(keys);
+        keys.sort_unstable();
+        keys.dedup();
+        Self(keys.into())
+    }
+}
+
+impl Landmarks {
+    /// The usual number of keys from one landmark to the next.
+    pub const SPACING: usize = 500;
+
+    /// Samples all keys of a cluster.
+    pub fn of<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Self {
+        let chosen = keys.step_by(Self::SPACING);
+        chosen.map(Bytes::copy_from_slice).collect()
+    }
+
+    #[must_use]
+    pub fn keys(&self) -> &[Bytes] {
+        &self.0
+    }
+
+    /// Renames the landmarks, and drops those without a new name.
+    #[must_use]
+    pub fn renamed(&self, rename: impl Fn(&Bytes) -> Option<Bytes>) -> Self {
+        self.0.iter().filter_map(rename).collect()
+    }
+
+    /// The start of `range` with a little more than `keys` keys. `None` if the range has fewer.
+    pub(super) fn head(&self, range: &KeyRange, keys: usize) -> Option<KeyRange> {
+        let next = self.0.partition_point(|key| key <= range.start());
+        let end = self.0.get(next + keys.div_ceil(Self::SPACING))?;
+        KeyRange::between(range.start().clone(), end.clone()).filter(|_| range.contains(end))
+    }
+
+    /// Divides `range` into parts that can each be counted in one request.
+    #[must_use]
+    pub fn split(&self, range: &KeyRange) -> Vec<KeyRange> {
+        let (mut parts, mut rest) = (Vec::new(), range.clone());
+        while let Some(head) = self.head(&rest, PART_KEYS)
+            && let Some(tail) = rest.without(&head).pop()
+        {
+            parts.push(head);
+            rest = tail;
+        }
+        parts.push(rest);
+        parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{PageSize, PageSummary, Pager};
+    use super::*;
+
+    /// Nearly all keys share a long prefix, which no estimate from the first keys can foresee.
+    fn keys() -> Vec<Bytes> {
+        let pods = (0..50_000).map(|it| format!("/registry/pods/default/{it:06}"));
+        let all = ["/a".to_owned()].into_iter().chain(pods);
+        all.chain(["z".to_owned()]).map(Bytes::from).collect()
+    }
+
+    fn within<'a>(keys: &'a [Bytes], range: &KeyRange) -> &'a [Bytes] {
+        let keys = &keys[keys.partition_point(|key| key < range.start())..];
+        &keys[..keys.partition_point(|key| range.contains(key))]
+    }
+
+    #[test]
+    fn the_parts_of_a_range_are_small_and_have_each_key_once() {
+        let keys = keys();
+        let landmarks = Landmarks::of(keys.iter().map(AsRef::as_ref));
+        for range in [
+            KeyRange::from("\0".into()),
+            KeyRange::prefix(&"/registry/pods/default/01".into()),
+            KeyRange::between(keys[500].clone(), keys[11_000].clone()).unwrap(),
+            KeyRange::single(&keys[500]),
+        ] {
+            let parts = landmarks.split(&range);
+            let parts: Vec<_> = parts.iter().map(|part| within(&keys, part)).collect();
+            assert_eq!(parts.concat(), within(&keys, &range));
+            assert!(parts.iter().all(|part| part.len() <= 10_500), "{range:?}");
+            assert_eq!(Landmarks::default().split(&range), [range]);
+        }
+    }
+
+    #[test]
+    fn no_request_of_a_guided_pager_spans_many_pages() {
+        let (keys, mut read) = (keys(), Vec::new());
+        let landmarks = Landmarks::of(keys.iter().map(AsRef::as_ref));
+        let pager = Pager::new(KeyRange::from("\0".into()), PageSize::Keys(1_000));
+        let mut pager = pager.guided_by(landmarks);
+        while let Some(request) = pager.request() {
+            let walked = within(&keys, &request.range);
+            assert!(walked.len() <= 1_500, "{request:?}");
+            let page = walked.iter().take(request.limit);
+            let page: Vec<_> = page.map(|key| (key.clone(), ())).collect();
+            pager.advance(&request, PageSummary::of_keys(&request, &page));
+            read.extend(page.into_iter().map(|(key, ())| key));
+        }
+        assert_eq!(read, keys);
+    }
+}

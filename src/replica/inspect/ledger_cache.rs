@@ -1,0 +1,36 @@
+//! Keeps a stream's ledger in memory between the steps of a command. Only the first read takes time
+//! in proportion to the number of keys; later ones apply the journals that were written since.
+
+use std::sync::Arc;
+
+use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
+
+use super::LedgerParts;
+use super::read_ledger_unclaimed::{RecordedState, read_since};
+use crate::exit::Fatal;
+use crate::ledger::Loaded;
+use crate::standby::Standby;
+
+/// Clones share the ledger. A read that fails or is cancelled leaves the cache empty.
+#[derive(Clone, Debug, Default)]
+pub struct LedgerCache(Arc<Mutex<Option<RecordedState>>>);
+
+impl LedgerCache {
+    /// The state at the current checkpoint. Other calls wait until the result is dropped.
+    pub async fn read<S: Standby>(
+        &self,
+        standby: &mut S,
+        stream: &str,
+    ) -> Result<MappedMutexGuard<'_, RecordedState>, Fatal> {
+        let mut cached = self.0.lock().await;
+        let earlier = cached.take().map(RecordedState::into_loaded);
+        let reading = read_since(standby, stream, LedgerParts::Everything, earlier);
+        let current = Box::pin(reading).await?;
+        Ok(MutexGuard::map(cached, |cached| cached.insert(current)))
+    }
+
+    /// Empties the cache, after any read that is in progress.
+    pub(in crate::replica) async fn take(&self) -> Option<Loaded> {
+        self.0.lock().await.take().map(RecordedState::into_loaded)
+    }
+}

@@ -1,0 +1,216 @@
+//! Tests that the cost of a request and the pause of a move do not grow with the database, and that
+//! a move does not fill the standby.
+
+use anyhow::{Context as _, Result, ensure};
+use etcd_client::GetOptions;
+use etcd_syncer::replica::Signal;
+use serde_json::Value;
+
+use super::mvcc_history::wait_signal;
+use crate::harness::{
+    Cluster, ClusterBuilder, PATIENCE, Pair, Source, Syncer, Version, as_strs, attach_within,
+    clusters, command, error_id, eventually, fill, primary_args, run_until_step, seed,
+};
+
+const KEYS: u64 = 25_000;
+
+fn logging_requests() -> ClusterBuilder {
+    let cluster = Cluster::builder(Version::V3_6).log_level("warn");
+    cluster.extra_args(["--warning-apply-duration", "1ns"])
+}
+
+/// The logged requests that make a member walk all keys of `fill`.
+fn spanning_requests(cluster: &Cluster) -> Result<Vec<String>> {
+    let spans_all = |line: &&str| {
+        let range = line
+            .split_once(r#"\" range_end:\""#)
+            .and_then(|(before, after)| {
+                let start = before.rsplit_once(r#"key:\""#)?.1;
+                Some((start, after.split_once(r#"\""#)?.0))
+            });
+        range.is_some_and(|(start, end)| start < "k/01" && (end == r"\\000" || end > "k/ff"))
+    };
+    let log = cluster.member_logs(0)?;
+    Ok(log.lines().filter(spans_all).map(str::to_owned).collect())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_walks_all_keys_while_clients_write() -> Result<()> {
+    for source in [Source::Raft, Source::Watch] {
+        let pair = Pair::builder(logging_requests(), logging_requests()).source(source);
+        let mut pair = pair.with_primary_endpoints().start().await?;
+        fill(&pair.primary, KEYS, |_| (1, 0)).await?;
+        pair.wait_in_sync().await?;
+        let earlier = [&pair.primary, &pair.standby].map(spanning_requests);
+        let checked = primary_args(&pair.primary)?;
+        for more in [&[][..], &["--quick"]] {
+            let args = [&as_strs(&checked), more].concat();
+            let output = command("check", &pair.standby, &args).await?;
+            ensure!(output.status.success(), "{output:?}");
+        }
+        pair.run_move("switch", &["--dry-run"]).await?;
+        for (cluster, earlier) in [&pair.primary, &pair.standby].into_iter().zip(earlier) {
+            let mut new = spanning_requests(cluster)?.split_off(earlier?.len());
+            // etcd rejects this probe of the permissions without reading a key.
+            new.retain(|line| !line.contains("is a future revision"));
+            ensure!(new.is_empty(), "{source:?}: {new:?}");
+        }
+        // Proves that the log would have shown such a request.
+        let earlier = spanning_requests(&pair.primary)?.len();
+        eventually("the request is logged", PATIENCE, async || {
+            let all = GetOptions::new().with_from_key().with_count_only();
+            pair.primary.client().await?.get("\0", Some(all)).await?;
+            ensure!(spanning_requests(&pair.primary)?.len() > earlier);
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    fill(&primary, KEYS, |_| (1, 0)).await?;
+    seed(&primary, &mut standby, &[]).await?;
+    // The freeze causes the instance's first write, which also records the primary's version.
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
+    let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    pair.wait_in_sync().await?;
+    let sent = || {
+        pair.standby
+            .metric(0, "etcd_network_client_grpc_sent_bytes_total")
+    };
+    let (at_start, args) = (sent().await?, pair.move_args(&[])?);
+    let args = as_strs(&args);
+    let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
+    let at_freeze = sent().await?;
+    let (is_success, stderr) = switch.finish().await?;
+    ensure!(is_success && stderr.contains("roughly 0.1 s"), "{stderr}");
+    let (before, during) = (at_freeze - at_start, sent().await? - at_freeze);
+    ensure!(during < before / 4.0, "{before} bytes, then {during}");
+    Ok(())
+}
+
+/// A standby of 3.5 exports its quota only as a metric.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_that_may_fill_the_standby_is_refused() -> Result<()> {
+    for version in [Version::V3_5, Version::V3_6] {
+        let standby = Cluster::builder(version).extra_args(["--quota-backend-bytes=9000000"]);
+        let mut pair = Pair::start(version, standby).await?;
+        let mut client = pair.primary.client().await?;
+        let lease = client.lease_grant(3_600, None).await?.id();
+        fill(&pair.primary, 3_000, |_| (1_500, lease)).await?;
+        pair.wait_same().await?;
+        let refused = pair.try_move("switch", &[]).await?;
+        let stderr = String::from_utf8(refused.stderr)?;
+        ensure!(error_id(&stderr) == Some("standby-too-small"), "{stderr}");
+        client.put("writable", "", None).await?;
+        let forecast = pair.run_move("promote", &["--force", "--dry-run"]).await?;
+        ensure!(forecast["caveats"][0]["subject"] == "space", "{forecast}");
+
+        let (_, hint) = stderr
+            .split_once("--quota-backend-bytes=")
+            .context("no hint")?;
+        let quota = hint.split_whitespace().next().context("no quota")?;
+        pair.standby
+            .add_arg(&format!("--quota-backend-bytes={quota}"));
+        pair.standby.stop(0).await?;
+        pair.standby.restart(0).await?;
+        pair.wait_same().await?;
+        let args = pair.move_args(&[])?;
+        let args = as_strs(&args);
+        drop(run_until_step("switch", &pair.standby, &args, "keys-attached").await?);
+        let mut standby = pair.standby.client().await?;
+        let mut version = async || -> Result<i64> {
+            let first = standby.get("k/00000000", None).await?;
+            Ok(first.kvs().first().context("no key")?.version())
+        };
+        let attached = version().await?;
+        pair.run_move("switch", &[]).await?;
+        ensure!(version().await? == attached, "the keys were stored again");
+        pair.standby.client().await?.put("open", "", None).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_warns_before_a_promotion_would_fill_the_standby() -> Result<()> {
+    let standby = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=12000000"]);
+    let mut pair = Pair::start(Version::V3_6, standby).await?;
+    let has_space = |status: &Value| status["standby_space"]["quota_bytes"] == 12_000_000;
+    let status = pair.syncer.wait_status("the quota", PATIENCE, has_space);
+    ensure!(status.await?["standby_space"]["warning"].is_null());
+    let mut client = pair.primary.client().await?;
+    let lease = client.lease_grant(3_600, None).await?.id();
+    fill(&pair.primary, 3_000, |_| (1_500, lease)).await?;
+    pair.wait_same().await?;
+    // A new process polls at once.
+    pair.syncer.terminate()?;
+    pair.syncer.wait_exit(PATIENCE).await?;
+    pair.syncer.respawn()?;
+    let logged = pair.syncer.wait_logged("standby-space-low").await?;
+    ensure!(logged.contains("3000 leased keys"), "{logged}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_standby_drops_a_large_first_copy_from_its_raft_log() -> Result<()> {
+    let keeping = |entries| {
+        let cluster = Cluster::builder(Version::V3_6).snapshot_count(entries);
+        cluster.catch_up_entries(entries / 2)
+    };
+    let (primary, standby) = clusters(keeping(10), keeping(1_000)).await?;
+    fill(&primary, 9_000, |_| (8_000, 0)).await?;
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
+    let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
+    syncer.wait_logged("standby-log-flushed").await?;
+    let index = standby.status(0).await?.raft_index();
+    ensure!(index > 1_500, "{index}");
+    Ok(())
+}
+
+/// A lease grant creates no revision, so the instance of an aligned standby defers it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_keeps_a_lease_that_has_no_key_yet() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft);
+    let mut pair = pair.seeded().start().await?;
+    pair.wait_same().await?;
+    let mut client = pair.primary.client().await?;
+    let lease = client.lease_grant(999, None).await?.id();
+    let index = pair.primary.status(0).await?.raft_index();
+    let is_covered = |status: &Value| status["raft"]["covered"].as_u64() >= Some(index);
+    pair.syncer
+        .wait_status("the grant", PATIENCE, is_covered)
+        .await?;
+    pair.primary.kill(0)?;
+    pair.run_move("promote", &[]).await?;
+    let mut standby = pair.standby.client().await?;
+    ensure!(standby.lease_time_to_live(lease, None).await?.ttl() > 0);
+    Ok(())
+}
+
+/// `promote` skips its wait for the instance when it sees this signal.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_signals_that_it_has_written_everything_of_a_lost_primary() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft);
+    let mut pair = pair.start().await?;
+    pair.wait_same().await?;
+    let mut standby = pair.standby.client().await?;
+    let mut is_drained = async || -> Result<bool> {
+        let lease = standby.lease_time_to_live(Signal::Drained.lease("test").0, None);
+        Ok(lease.await?.ttl() >= 0)
+    };
+    pair.primary.pause(0)?;
+    wait_signal(&pair.standby, Signal::Drained).await?;
+    ensure!(is_drained().await?);
+    pair.primary.resume(0)?;
+    wait_signal(&pair.standby, Signal::LeaderContact).await?;
+    ensure!(!is_drained().await?);
+    Ok(())
+}
