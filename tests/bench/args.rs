@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Parser, ValueEnum};
 
 use crate::follow::Load;
+use crate::large::Shape;
 use crate::tool::Kind;
 
 /// Compares the modes of etcd-syncer with etcdctl make-mirror on this machine.
@@ -14,7 +15,11 @@ pub(crate) struct Args {
     /// Version of etcd, from 3.4 to 3.7. [default: the newest]
     #[arg(long, value_name = "X.Y")]
     pub(crate) etcd: Option<String>,
-    #[arg(long, value_delimiter = ',', default_value = "copy,follow,recover")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "copy,follow,recover,large"
+    )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced")]
     pub(crate) loads: Vec<Load>,
@@ -24,6 +29,9 @@ pub(crate) struct Args {
         default_value = "ordered,any,client-api,watch,mirror"
     )]
     pub(crate) modes: Vec<Kind>,
+    /// The databases of the part `large`, which needs 12 GB of memory and 10 GB of disk.
+    #[arg(long, value_delimiter = ',', default_value = "few,many,kubernetes")]
+    pub(crate) shapes: Vec<Shape>,
     /// Seconds of each load, and of the outage before a promotion.
     #[arg(long, default_value_t = 60)]
     pub(crate) seconds: u64,
@@ -55,4 +63,5 @@ pub(crate) enum Part {
     Copy,
     Follow,
     Recover,
+    Large,
 }

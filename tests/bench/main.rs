@@ -6,6 +6,8 @@
 //!    is a new key, so no tool can save work by skipping overwritten values.
 //! 3. **Recover** (`recover`). The exact replay of a backlog, compared with 64 ordinary clients of
 //!    the same standby, and the duration of a promotion.
+//! 4. **Large** (`large`). The slowest put and the pause of a switchover, by the size of the
+//!    database.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -17,6 +19,7 @@ mod harness;
 mod args;
 mod copy;
 mod follow;
+mod large;
 mod load;
 mod markers;
 mod recover;
@@ -75,11 +78,18 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::Recover) {
         recover = Some(Box::pin(recover::run(&setup)).await?);
     }
+    let mut large = Vec::new();
+    if args.parts.contains(&Part::Large) {
+        for shape in &args.shapes {
+            large.push(Box::pin(large::run(&setup, *shape)).await?);
+        }
+    }
     let figures = Figures {
         conditions: setup.conditions,
         copy,
         follow,
         recover,
+        large,
     };
     println!("{}", report::tables(&figures));
     if let Some(path) = &args.json {

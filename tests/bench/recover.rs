@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::follow::RATE;
-use crate::harness::{Cluster, Syncer, as_strs, attach_within, report, wait_in_sync};
+use crate::harness::{Cluster, Syncer, as_strs, attach_within, primary_args, report, wait_in_sync};
 use crate::load::{self, Until};
 use crate::results::Recover;
 use crate::setup::{Log, Setup};
@@ -26,7 +26,9 @@ pub(crate) async fn run(setup: &Setup) -> Result<Recover> {
         client_writes_per_second: clients,
         outage_writes,
         promotion_after_outage_seconds: promotion,
-        small_promotion_seconds: Box::pin(small_promotion(setup)).await?,
+        small_promotion_seconds: Box::pin(small_promotion(setup, Loss::Unchecked)).await?,
+        refused_promotion_seconds: Box::pin(small_promotion(setup, Loss::Refuses)).await?,
+        silent_promotion_seconds: Box::pin(small_promotion(setup, Loss::Silent)).await?,
     })
 }
 
@@ -87,7 +89,7 @@ async fn promotion_after_outage(setup: &Setup) -> Result<(u64, f64)> {
         .wait_status("the backlog", WITHIN, is_received)
         .await?;
     primary.kill(0)?;
-    let (report, _) = promote(&standby).await?;
+    let (report, _) = promote(&standby, Vec::new()).await?;
     let copied = load::count(&standby.client().await?, PREFIX).await?;
     ensure!(copied == backlog.keys, "{copied} keys: {report}");
     let mut seconds = 0.0;
@@ -100,16 +102,31 @@ async fn promotion_after_outage(setup: &Setup) -> Result<(u64, f64)> {
     anyhow::bail!("the standby was not opened: {report}")
 }
 
-async fn small_promotion(setup: &Setup) -> Result<f64> {
+/// What `promote` finds at the primary's endpoints.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    Unchecked,
+    Refuses,
+    Silent,
+}
+
+async fn small_promotion(setup: &Setup, loss: Loss) -> Result<f64> {
     let (mut primary, standby, mut syncer) = Box::pin(in_sync(setup, Log::Default)).await?;
     setup.write(&primary, PREFIX, Until::Keys(1_000)).await?;
     wait_in_sync(&mut syncer, &primary).await?;
-    primary.kill(0)?;
-    Ok(promote(&standby).await?.1.as_secs_f64())
+    let args = match loss {
+        Loss::Unchecked => Vec::new(),
+        Loss::Refuses | Loss::Silent => primary_args(&primary)?,
+    };
+    match loss {
+        Loss::Unchecked | Loss::Refuses => primary.kill(0)?,
+        Loss::Silent => primary.pause(0)?,
+    }
+    Ok(promote(&standby, args).await?.1.as_secs_f64())
 }
 
-async fn promote(standby: &Cluster) -> Result<(Value, Duration)> {
-    let mut args = standby.ordered_args()?;
+async fn promote(standby: &Cluster, mut args: Vec<String>) -> Result<(Value, Duration)> {
+    args.extend(standby.ordered_args()?);
     args.push("--yes".to_owned());
     let started = Instant::now();
     let report = report("promote", standby, &as_strs(&args)).await?;

@@ -1,7 +1,7 @@
 //! Formats the benchmark's results as Markdown tables.
 
 use crate::follow::{Load, RATE};
-use crate::results::{Conditions, Copy, Figures, Follow, Recover};
+use crate::results::{Conditions, Copy, Figures, Follow, Large, Recover};
 use crate::tool::Kind;
 
 pub(crate) fn tables(figures: &Figures) -> String {
@@ -17,6 +17,11 @@ pub(crate) fn tables(figures: &Figures) -> String {
         parts.push(table(head, rows.map(|row| follow(row, &figures.follow))));
     }
     parts.extend(figures.recover.as_ref().map(recover));
+    if !figures.large.is_empty() {
+        let head = "keys | slowest put alone | with etcd-syncer | `check` | pause forecast | \
+                    pause | attaching";
+        parts.push(table(head, figures.large.iter().map(large)));
+    }
     parts.join("\n\n")
 }
 
@@ -86,6 +91,19 @@ fn follow(row: &Follow, all: &[Follow]) -> String {
     )
 }
 
+fn large(row: &Large) -> String {
+    format!(
+        "{} | {:.0} ms | {:.0} ms | {:.1} s | {:.2} s | {:.2} s | {:.2} s",
+        row.keys,
+        row.slowest_put_alone_seconds * 1e3,
+        row.slowest_put_seconds * 1e3,
+        row.check_seconds,
+        row.forecast_seconds,
+        row.pause_seconds,
+        row.attach_seconds
+    )
+}
+
 fn recover(figures: &Recover) -> String {
     let (replayed, clients) = (
         figures.replayed_revisions_per_second,
@@ -102,6 +120,14 @@ fn recover(figures: &Recover) -> String {
         format!(
             "promotion with 1,000 keys, whole command | {:.2} s",
             figures.small_promotion_seconds
+        ),
+        format!(
+            "the same, querying a primary that refuses connections | {:.2} s",
+            figures.refused_promotion_seconds
+        ),
+        format!(
+            "the same, querying a silent primary | {:.2} s",
+            figures.silent_promotion_seconds
         ),
     ];
     table("recovery with ordered writes | result", rows.into_iter())

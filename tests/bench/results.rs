@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::follow::Load;
+use crate::large::Shape;
 use crate::markers::Lag;
 use crate::tool::{Kind, Usage};
 
@@ -12,6 +13,7 @@ pub(crate) struct Figures {
     pub(crate) copy: Vec<Copy>,
     pub(crate) follow: Vec<Follow>,
     pub(crate) recover: Option<Recover>,
+    pub(crate) large: Vec<Large>,
 }
 
 #[derive(Debug, Serialize)]
@@ -68,4 +70,24 @@ pub(crate) struct Recover {
     pub(crate) promotion_after_outage_seconds: f64,
     /// The duration of the whole command, for a standby that is in sync and has 1,000 keys.
     pub(crate) small_promotion_seconds: f64,
+    /// The same with `--primary-endpoints`, for a primary that refuses connections and a silent
+    /// one.
+    pub(crate) refused_promotion_seconds: f64,
+    pub(crate) silent_promotion_seconds: f64,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Large {
+    pub(crate) shape: Shape,
+    pub(crate) keys: u64,
+    /// Before etcd-syncer starts.
+    pub(crate) slowest_put_alone_seconds: f64,
+    /// While an instance starts and audits, and `check` runs.
+    pub(crate) slowest_put_seconds: f64,
+    pub(crate) check_seconds: f64,
+    /// The pause of a switchover as its dry run forecasts it, as it was, and the part of it that
+    /// attached keys to leases.
+    pub(crate) forecast_seconds: f64,
+    pub(crate) pause_seconds: f64,
+    pub(crate) attach_seconds: f64,
 }
