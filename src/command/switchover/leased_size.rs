@@ -65,8 +65,8 @@ impl LeasedSize {
         }
         let needed = Space::taken_by(bytes);
         let message = format!(
-            "the standby may run out of space: attaching {} to leases may take {}, but only {} \
-             of its quota of {} is free; hint: restart the standby's members with \
+            "the standby may exceed its quota: attaching {} to leases may take {}, but only {} \
+             of {} is free; hint: restart the standby's members with \
              --quota-backend-bytes={}",
             pluralize(self.keys, "key"),
             HumanBytes(needed),
