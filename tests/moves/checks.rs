@@ -59,9 +59,9 @@ pub(crate) fn statements(world: &World, outcome: &Outcome, was_alone: bool) {
 /// After one fault, a failed switchover returns to the primary within 30 s, unless it cannot reach
 /// the primary or may have opened the standby.
 fn clients_wait_briefly(world: &World) {
-    let state = world.state();
+    let (is_open, state) = (world.open_streams() > 0, world.state());
     let has_primary = state.cuts.iter().all(|cut| cut.side == Side::Standby);
-    let may_be_open = ["leases-renewed", "standby-opened"].contains(&state.last_step);
+    let may_be_open = is_open || state.last_step == "leases-renewed";
     let applies = (state.faults, state.commands.0) == (1, 1) && has_primary && !may_be_open;
     let (Some(began), ended) = state.pause else {
         return;
