@@ -3,7 +3,7 @@
 
 use super::group::Group;
 use crate::client::{Cluster, Role};
-use crate::command::freeze_alarms::frozen_by;
+use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
 use crate::command::primary_status::sort_endpoints;
 use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
@@ -87,6 +87,8 @@ pub struct RecoveryOptions {
 pub(super) struct EarlierFreezes {
     /// The member ids that have both alarms.
     pub(super) whole: Vec<MemberId>,
+    /// The member ids with only the second alarm, which arrived after their command's rollback.
+    pub(super) late: Vec<MemberId>,
     /// Also true if a command was interrupted between its two alarms. Clients may be waiting then.
     pub(super) has_any: bool,
 }
@@ -273,11 +275,13 @@ impl Clusters {
         if !whole.iter().all(is_ours) {
             return Err(Self::frozen_for_another());
         }
-        let is_first_of_ours = |(member, kind): &_| is_ours(member) && *kind == AlarmType::Nospace;
-        let is_begun = !alarms.is_empty() && alarms.iter().all(is_first_of_ours);
+        let is_begun = !alarms.is_empty() && alarms.iter().all(|(member, _)| is_ours(member));
+        let mut late = half_frozen_by(&alarms);
+        late.retain(|member| is_ours(member) && !alarms.contains(&(*member, AlarmType::Nospace)));
         Ok(EarlierFreezes {
             has_any: is_begun || !whole.is_empty(),
             whole,
+            late,
         })
     }
 

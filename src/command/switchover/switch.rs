@@ -107,8 +107,12 @@ impl Switchover {
     ) -> Result<(), Fatal> {
         self.frozen_at = (!self.earlier.has_any).then(Instant::now);
         let once = &clusters.group.freeze;
-        once.get_or_try_init(|| self.primary.freeze(self.own))
-            .await?;
+        let freezing = async || {
+            // On etcd up to 3.5, a late alarm would keep this command's from taking effect.
+            self.primary.thaw(&self.earlier.late).await?;
+            self.primary.freeze(self.own).await
+        };
+        once.get_or_try_init(freezing).await?;
         steps.progress(
             "primary-frozen",
             "froze the primary: it no longer accepts writes",
