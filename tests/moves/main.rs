@@ -123,10 +123,11 @@ fn every_set_up_without_faults() {
 /// In about a third of the runs of 7558, one stream grants a lease again that has expired with the
 /// keys of another. In 27720, the standby is unreachable when the guard should begin. In
 /// 11575 and 36346, keys of one stream expire after the other streams are open. In 8805, an alarm
-/// arrives after its rollback. In 13350, the standby is lost just after the opening.
+/// arrives after its rollback. In 13350, the standby is lost just after the opening. In 45916,
+/// a repeated switchover is refused while the primary is frozen.
 #[test]
 fn seeds_with_rare_sequences() {
-    let seeds = std::iter::repeat_n(7558, 10).chain([27720, 11575, 36346, 8805, 13350]);
+    let seeds = std::iter::repeat_n(7558, 10).chain([27720, 11575, 36346, 8805, 13350, 45916]);
     assert_all_hold(seeds.map(Scenario::of_seed));
 }
 

@@ -28,6 +28,7 @@ use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
 use crate::exit::Fatal;
 use crate::standby::Space;
+use crate::text::{Command, message};
 
 /// The subject of the caveat about keys that no stream replicates.
 const LEFT_BEHIND: &str = "scope";
@@ -168,7 +169,8 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
         }
         let forecasting = forecast(clusters, &assessment, is_switchover.then_some(mode));
         let forecasting = log_if_slow("checking the effect on clients", Box::pin(forecasting));
-        let (mut forecast, locked_out) = forecasting.await?;
+        let offering = |error| offer_abort(clusters, &assessment, error);
+        let (mut forecast, locked_out) = forecasting.await.map_err(offering)?;
         let others = streams.warning().map(|text| Caveat::new("streams", text));
         forecast.caveats.extend(others);
         Ok(Preflight {
@@ -196,6 +198,20 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
         log_if_slow("checking the other streams", Box::pin(checking)).await?;
     }
     Ok(checks)
+}
+
+/// Adds the way back to a refusal, if an earlier switchover has left the primary frozen.
+fn offer_abort(clusters: &Clusters, assessment: &Assessment, error: Fatal) -> Fatal {
+    let mut freezes = assessment.primary.statuses().flat_map(|it| &it.frozen_by);
+    let is_frozen = freezes.any(|by| clusters.owns_freeze(*by, assessment.cluster));
+    if !is_frozen || assessment.promotion.is_some() || !clusters.group.can_abort() {
+        return error;
+    }
+    let abort = Command::syncer("switch --abort");
+    error.followed_by(message![
+        "; hint: the primary is frozen; unfreeze it with ",
+        abort
+    ])
 }
 
 /// Forecasts the pause of a switchover, and refuses one that may fill the standby. A failover has
