@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, stream};
 
 use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
 use crate::etcd::ids::ClusterId;
+use crate::etcd::pager::BoundedRange;
 use crate::exit::{Cause, Fatal};
 
 const CONCURRENT_READS: usize = 32;
@@ -24,6 +25,13 @@ pub struct ClusterHeader {
 pub struct StoredValue {
     pub value: Bytes,
     pub mod_revision: i64,
+}
+
+/// Extends a read of the first key of `range` to the whole range. No other function gives a read an
+/// end, because etcd applies no write while it walks a request's range, whatever the limit.
+#[must_use]
+pub fn over(range: &BoundedRange, options: GetOptions) -> GetOptions {
+    options.with_range(range.request_end())
 }
 
 impl Cluster {

@@ -41,7 +41,7 @@ use tokio::time::Instant;
 
 pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
 pub use failure::Failure;
-pub use kv::{ClusterHeader, StoredValue};
+pub use kv::{ClusterHeader, StoredValue, over};
 pub use leases::{GrantedLease, RemainingTtl};
 pub use maintenance::parse_alarm;
 pub use per_member::{MemberClients, StatusReading, StatusSample};

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::client::Cluster;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Cause, Fatal};
@@ -108,13 +107,6 @@ pub(crate) enum Goal {
     /// without a revision.
     Entry(MemberId, RaftIndex),
     Revision(Revision),
-}
-
-impl Goal {
-    /// The primary's current revision.
-    pub(crate) async fn revision_of(primary: &Cluster) -> Result<Self, Fatal> {
-        Ok(Self::Revision(Revision(primary.revision().await?)))
-    }
 }
 
 /// Waits until the standby has reached the goal. Returns the reason if that takes too long.

@@ -23,7 +23,7 @@ pub async fn until_safe_to_stop(control: Arc<Control>) {
 /// can send the backlog again.
 async fn until_backlog_is_safe(control: &Control) {
     let (board, signalled) = (control.board(), Instant::now());
-    while board.unwritten().is_some()
+    while (board.unwritten().is_some() || board.has_deferred_changes())
         && board.replica.write_error.borrow().is_none()
         && board.last_heard() < Some(signalled)
     {

@@ -35,7 +35,7 @@ impl Loaded {
     /// For a ledger without records.
     #[must_use]
     pub fn empty(state: PrimaryState, ledger: Ledger) -> Self {
-        let landmarks = Landmarks::default();
+        let landmarks = Landmarks::of(state.keys().map(|(key, _)| key));
         Self {
             state,
             ledger,
@@ -92,27 +92,36 @@ impl Loader {
     }
 
     /// Skips the records that `earlier` already contains. Ignores `earlier` unless it is this
-    /// ledger at the same or an earlier point, with the same base. Call it before the first record.
+    /// ledger at the same or an earlier point, and all later journals still exist. Call it before
+    /// the first record.
     ///
     /// The changes of an earlier group are applied again, with its journal. That is harmless,
     /// because a record has the resulting state.
     #[must_use]
     pub fn resuming(mut self, mut earlier: Loaded) -> Self {
         let (then, now) = (earlier.ledger.extent(), self.ledger.extent());
-        let base = |it: &LedgerExtent| (it.digest_key, it.generation, it.first_journal);
+        let is_same_base = (then.generation, then.base_chunks) == (now.generation, now.base_chunks);
+        // A ledger that starts anew has no base.
+        let is_folded = then.generation + 1 == now.generation && now.base_chunks > 0;
         let (settings, position) = (self.state.settings(), self.state.position());
-        let can_resume = base(then) == base(now)
-            && then.base_chunks == now.base_chunks
+        let can_resume = then.digest_key == now.digest_key
+            && (is_same_base || is_folded)
+            && now.first_journal <= then.next_journal
             && (then.next_journal, then.grouped) <= (now.next_journal, now.grouped)
             && earlier.state.position().index <= position.index;
         if can_resume {
-            (self.chunks, self.journals) = (then.base_chunks, then.next_journal);
+            (self.chunks, self.journals) = (now.base_chunks, then.next_journal);
             earlier.state.restore_settings(settings.clone());
             earlier.state.restore_position(position);
             self.state = earlier.state;
             self.landmarks = earlier.landmarks.keys().to_vec();
             self.ledger.base_bytes = earlier.ledger.base_bytes;
-            self.ledger.journal_bytes = earlier.ledger.journal_bytes;
+            // After a fold, the sizes are estimates. They only determine when the next fold is due.
+            self.ledger.journal_bytes = if is_folded {
+                0
+            } else {
+                earlier.ledger.journal_bytes
+            };
             self.ledger.unreplicated_passwords = earlier.ledger.unreplicated_passwords;
         }
         self

@@ -245,10 +245,11 @@ impl World {
     }
 
     fn assert_loads(&self) {
-        for loaded in [self.load(), self.load_after(self.earlier.take())].map(Result::unwrap) {
+        let [whole, resumed] = [self.load(), self.load_after(self.earlier.take())];
+        assert_eq!(whole.as_ref().unwrap().ledger.bytes(), self.ledger.bytes());
+        for loaded in [whole, resumed].map(Result::unwrap) {
             assert_same(&loaded.state, &self.state);
             assert_eq!(loaded.ledger.extent(), self.ledger.extent());
-            assert_eq!(loaded.ledger.bytes(), self.ledger.bytes());
             self.earlier.set(Some(loaded));
         }
     }
@@ -394,6 +395,26 @@ proptest! {
             world.state.apply(&delta);
         }
     }
+}
+
+#[test]
+fn a_resumed_load_does_not_read_a_new_base() {
+    let mut world = World::new();
+    world.resolve(&Step::Put(1, 0));
+    world.write_all();
+    world.ledger.begin_rebase();
+    let earlier = world.load().unwrap();
+    while world.ledger.has_step() {
+        world.resolve(&Step::Put(2, 0));
+        world.write(1, true);
+    }
+    let bases = reserved::ledger_bases(STREAM);
+    world.records.retain(|key, _| !bases.contains(key));
+    assert!(world.load().is_err());
+    assert_same(
+        &world.load_after(Some(earlier)).unwrap().state,
+        &world.state,
+    );
 }
 
 #[test]

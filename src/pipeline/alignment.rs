@@ -28,8 +28,8 @@ pub enum Alignment {
 pub(super) const BUFFERED_ENTRIES_MAX: usize = 256;
 /// The same limit in bytes, because a leader may resend unacknowledged entries repeatedly.
 pub(super) const BUFFERED_BYTES_MAX: usize = 64 << 10;
-/// The maximum delay of an auth change, which the standby needs if it is promoted.
-pub(super) const AUTH_CHANGE_DELAY_MAX: Duration = Duration::from_secs(1);
+/// The maximum delay of enabling or disabling auth, which a promotion reads from the ledger.
+pub(super) const AUTH_TOGGLE_DELAY_MAX: Duration = Duration::from_secs(1);
 /// How long a revision waits to be merged with the next one while the standby is ahead.
 pub(super) const MERGE_DELAY: Duration = Duration::from_millis(200);
 /// How long the checkpoint is left unchanged while the primary is frozen, although rejected writes
@@ -62,8 +62,10 @@ impl Pipeline {
         let time = if has_keys {
             Some(MERGE_DELAY)
         } else {
-            let changes_users = open.iter().any(|update| update.change.has_auth_changes());
-            changes_users.then_some(AUTH_CHANGE_DELAY_MAX)
+            let mut changes = open.iter().filter_map(|update| update.change.auth.as_ref());
+            changes
+                .any(|it| it.toggles)
+                .then_some(AUTH_TOGGLE_DELAY_MAX)
         };
         (last.position.revision < next && is_small).then_some(time)
     }

@@ -2,9 +2,7 @@
 
 use prost::Message as _;
 
-use super::alignment::{
-    AUTH_CHANGE_DELAY_MAX, BUFFERED_ENTRIES_MAX, FROZEN_CHECKPOINT_DELAY, MERGE_DELAY,
-};
+use super::alignment::{BUFFERED_ENTRIES_MAX, FROZEN_CHECKPOINT_DELAY, MERGE_DELAY};
 use super::*;
 use crate::etcd::ids::{ClusterId, RaftIndex, Term};
 use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
@@ -510,10 +508,10 @@ fn aligned_standby_gets_no_extra_revision() {
 
     pipeline.align(Some(Alignment::Next(Revision(6))));
     pipeline.push([committed(6, add_user("u"))]);
-    assert_eq!(holds(&mut pipeline), Some(AUTH_CHANGE_DELAY_MAX));
+    assert_eq!(holds(&mut pipeline), None);
     let many = 7..5 + BUFFERED_ENTRIES_MAX as u64;
     pipeline.push(many.clone().map(|index| committed(index, authenticate())));
-    assert!(holds(&mut pipeline).is_some());
+    assert_eq!(holds(&mut pipeline), None);
     pipeline.push([committed(many.end, authenticate())]);
     assert_eq!(batch(&mut pipeline).0.len(), BUFFERED_ENTRIES_MAX);
 }

@@ -23,8 +23,9 @@ use tokio::time::Instant;
 
 use super::exactly_once_writer::WriteError;
 use crate::etcd::backoff::Backoff;
+use crate::etcd::ids::RaftIndex;
 use crate::pipeline::plan::auth::{
-    AuthCall, AuthNotReplicated, KnownPasswords, ROOT, ReconcileOptions, StandbyLogin, Store,
+    AuthCall, AuthNotReplicated, KnownPasswords, Plan, ROOT, ReconcileOptions, StandbyLogin, Store,
     reconcile,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey};
@@ -55,6 +56,9 @@ pub struct AuthReconciler {
     late_until: Option<Instant>,
     /// See [`ReconcileOptions::is_outdated`].
     is_outdated: bool,
+    lead: Lead,
+    /// The last deferred entry with an auth change.
+    deferred: Option<RaftIndex>,
     backoff: Backoff,
     view: watch::Sender<Option<AuthSyncStatus>>,
     trouble: watch::Sender<Option<Message>>,
@@ -75,6 +79,19 @@ const VERSION_CHECK_PERIOD: Duration = Duration::from_secs(60);
 
 /// How often to check whether replication has caught up, so that auth may be disabled.
 const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
+
+/// The same while all changes are postponed, when the check sends no auth request.
+const POSTPONED_PERIOD: Duration = Duration::from_millis(100);
+
+/// Whether an earlier instance has applied changes that follow the checkpoint. They must not be
+/// undone while their entries are on their way again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lead {
+    Possible,
+    /// The standby differs from the checkpoint's state.
+    Suspected,
+    None,
+}
 
 struct Failed {
     failure: Failure,
@@ -103,6 +120,8 @@ impl AuthReconciler {
             is_lost: false,
             late_until: None,
             is_outdated: false,
+            lead: Lead::Possible,
+            deferred: None,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
             view,
             trouble,
@@ -120,6 +139,13 @@ impl AuthReconciler {
         digest_key: &DigestKey,
     ) -> Result<(), WriteError> {
         let now = Instant::now();
+        if !self.is_outdated {
+            self.lead = Lead::None;
+        }
+        if self.is_postponed() {
+            self.recheck_at = Some(now + POSTPONED_PERIOD);
+            return Ok(());
+        }
         if self.recheck_at.is_some_and(|at| at <= now) || self.late_until.is_some() {
             self.store = None;
         }
@@ -151,6 +177,22 @@ impl AuthReconciler {
     /// auth.
     pub(super) fn set_outdated(&mut self, is_outdated: bool) {
         self.is_outdated = is_outdated;
+    }
+
+    /// Records that replication has passed any entries that an earlier instance had deferred.
+    pub(super) fn note_advanced(&mut self) {
+        self.lead = Lead::None;
+    }
+
+    /// Records the last deferred entry with an auth change. True if that entry is new.
+    pub(super) fn note_deferred(&mut self, index: RaftIndex) -> bool {
+        self.deferred.replace(index) != Some(index)
+    }
+
+    /// True if the last reconciliation changed nothing, because the standby may be ahead of its
+    /// wanted state.
+    pub(super) fn is_postponed(&self) -> bool {
+        self.lead == Lead::Suspected
     }
 
     /// When to call [`AuthReconciler::reconcile_to`] again even if nothing has changed.
@@ -203,6 +245,13 @@ impl AuthReconciler {
             self.given.adopt(ROOT, may_log_in);
         }
         let mut plan = reconcile(wanted, &self.given, &store, &terms);
+        // The checkpoint does not wait after auth is enabled or disabled.
+        let may_be_ahead = self.lead == Lead::Possible && store.enabled == wanted.is_enabled();
+        if may_be_ahead && !plan.calls.is_empty() {
+            self.lead = Lead::Suspected;
+            self.recheck_at = Some(Instant::now() + POSTPONED_PERIOD);
+            return Ok(());
+        }
         if plan.calls.contains(&AuthCall::Enable) && !is_fresh {
             is_fresh = true;
             store = read(standby).await?;
@@ -214,16 +263,7 @@ impl AuthReconciler {
         for calls in plan.calls.chunk_by(AuthCall::can_run_with) {
             self.change(standby, &mut store, calls).await?;
         }
-        let is_release_short = !store.accepts_hashes && !plan.shortfall.passwords.is_empty();
-        let period = if plan.keeps_auth {
-            CATCH_UP_PERIOD
-        } else if !plan.calls.is_empty() {
-            LATE_AFTER
-        } else if is_release_short {
-            VERSION_CHECK_PERIOD
-        } else {
-            REREAD_PERIOD
-        };
+        let period = recheck_period(&plan, &store);
         self.recheck_at = self.late_until.or(Some(Instant::now() + period));
         let short = plan.shortfall.passwords.iter();
         self.not_carried = short.map(|(user, _)| user.clone()).collect();
@@ -347,6 +387,19 @@ impl AuthReconciler {
             standby.leave_endpoint();
         }
         tokio::time::sleep(wait).await;
+    }
+}
+
+/// The time until the next comparison, once `plan` has been applied.
+fn recheck_period(plan: &Plan, store: &Store) -> Duration {
+    if plan.keeps_auth {
+        CATCH_UP_PERIOD
+    } else if !plan.calls.is_empty() {
+        LATE_AFTER
+    } else if !store.accepts_hashes && !plan.shortfall.passwords.is_empty() {
+        VERSION_CHECK_PERIOD
+    } else {
+        REREAD_PERIOD
     }
 }
 

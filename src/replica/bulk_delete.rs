@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::exactly_once_writer::{LeaseCall, StreamWriter, Written};
 use super::lease_attach::LeaseAttacher;
 use super::{CommitError, Replica, ReplicaOptions, WriteError, unix_now};
-use crate::etcd::pager::{PageSize, PageSummary, Pager};
+use crate::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
 use crate::etcd::range_set::RangeSet;
 use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
 use crate::ledger::deletes_of;
@@ -115,7 +115,11 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
             let Some(hull) = inside.reduce(|hull, range| hull.hull(&range)) else {
                 continue;
             };
-            let mut pager = Pager::new(hull, PageSize::Keys(KEYS_PER_PAGE));
+            let mut pager = Pager::new(
+                hull,
+                PageSize::Keys(KEYS_PER_PAGE),
+                Landmarks::unavailable(),
+            );
             while let Some(request) = pager.request() {
                 let page = self.writer.revisions(&request.range, request.limit).await?;
                 pager.advance(&request, PageSummary::of_keys(&request, &page));

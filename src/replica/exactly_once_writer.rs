@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::LeaseId;
-use crate::etcd::range::KeyRange;
+use crate::etcd::pager::BoundedRange;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
@@ -305,7 +305,7 @@ impl<S: Standby> StreamWriter<S> {
 
     /// Reads a value of any size, retrying like [`StreamWriter::read`].
     pub(super) async fn value(&mut self, key: &Bytes) -> Result<Option<Bytes>, WriteError> {
-        let range = KeyRange::single(key);
+        let range = BoundedRange::single(key);
         loop {
             // With a limit of 1, the client accepts the largest response that etcd can send.
             match self.standby.read_range(&range, 1).await {
@@ -318,12 +318,26 @@ impl<S: Standby> StreamWriter<S> {
     /// Reads keys with their create and mod revisions, retrying like [`StreamWriter::read`].
     pub(super) async fn revisions(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, KeyRevisions)>, WriteError> {
         loop {
             match self.standby.read_revisions(range, limit).await {
                 Ok(found) => return Ok(found),
+                Err(failure) => self.retry_or_fail(failure).await?,
+            }
+        }
+    }
+
+    /// Reads those of `keys` that exist, retrying like [`StreamWriter::read`].
+    pub(super) async fn each(&mut self, keys: &[Bytes]) -> Result<Vec<KeyValue>, WriteError> {
+        loop {
+            let mut found = Vec::new();
+            let reading = self
+                .standby
+                .read_each(keys.to_vec(), |kv, _| found.push(kv));
+            match reading.await {
+                Ok(()) => return Ok(found),
                 Err(failure) => self.retry_or_fail(failure).await?,
             }
         }

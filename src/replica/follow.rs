@@ -4,10 +4,6 @@
 //! One write is in flight at a time. Entries that arrive meanwhile form the next batch, so batches
 //! are small and prompt under low load and large under high load, and no key change waits for a
 //! timer. An aligned standby gets one batch per revision, several of them in a chain.
-//!
-//! A batch with auth changes waits until the standby has them: the checkpoint must not pass data
-//! that exists only in its entries, such as a password hash. Adding a user costs the standby one
-//! password hash (about 60 ms); any other auth change costs one commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +49,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 const FENCE_PERIOD: Duration = Duration::from_millis(500);
 
 /// How long a deferred entry waits for the next revision without [`Input::hurry`].
-const DEFER_MAX: Duration = Duration::from_secs(1);
+pub(super) const DEFER_MAX: Duration = Duration::from_secs(1);
 
 /// The deadlines that apply while no entry arrives.
 struct Deadlines {
@@ -133,11 +129,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = shutdown_timeout(stop) => return Err(FollowEnd::StoppedInFlight),
         }
         self.check_ttls(input.primary.as_ref(), stop).await?;
-        let recheck_at = self.auth.recheck_at();
-        if recheck_at.is_some_and(|at| at <= Instant::now()) {
-            self.reconcile_auth_or_stop(stop).await?;
-            self.record_missing_passwords(stop).await?;
-        }
+        self.recheck_auth(stop).await?;
         self.update_apply_rules(input)?;
         let alignment = self.next_alignment().await;
         let polled = self.poll(alignment);
@@ -166,8 +158,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 self.revoke_legacy_lease_or_stop(stop).await
             }
             Polled::Idle => self.wait(input, due, stop).await,
-            Polled::Hold(time) => {
+            Polled::Hold(mut time) => {
                 if time.is_none() {
+                    time = self.apply_deferred_auth(stop).await?;
+                }
+                if time.is_none() && !self.auth.is_postponed() {
                     self.publish_covered().await;
                 }
                 // A stream counts as started only once the standby has an entry.
@@ -246,8 +241,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = at(self.ttl_checks.due()), if checks_ttls => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
-            // A failover must not lose a lease that has no key yet.
-            () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.has_deferred_leases() => {
+            // A promotion needs every lease and user in the ledger.
+            () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.has_deferred_changes() => {
                 if self.is_hurried().await {
                     self.pipeline.request_flush();
                 }
@@ -266,11 +261,12 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// On shutdown, writes the deferred updates without waiting for the next revision.
+    /// On shutdown, writes the deferred updates, unless that would cost the standby a revision.
     async fn write_deferred(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        // Entries without an effect are received again from the log, and do not justify a revision
-        // that the primary does not have.
-        let is_worth = |update: &Update| !self.checkpoint.is_aligned() || !update.change.is_empty();
+        // The next instance receives the others again. If the primary is lost, `wait` writes them.
+        let is_worth = |update: &Update| {
+            !self.checkpoint.is_aligned() || update.position.revision > self.checkpoint.revision
+        };
         if !self.pipeline.open_updates().iter().any(is_worth) {
             return Ok(());
         }
@@ -343,6 +339,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         alignment: Option<Alignment>,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
+        self.auth.note_advanced();
         if batch.change().has_auth_changes() {
             self.reconcile_auth_or_stop(stop).await?;
         }
@@ -436,34 +433,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             checked = self.check_fence() => Ok(checked?),
             () = stop.cancelled() => Err(FollowEnd::Stopped),
         }
-    }
-
-    /// Applies the auth changes that an earlier instance did not finish, or was unable to make.
-    async fn begin_auth(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        if self.state().auth().is_used() {
-            self.reconcile_auth_or_stop(stop).await?;
-        }
-        self.record_missing_passwords(stop).await
-    }
-
-    /// Makes the standby's users and roles match the primary state.
-    async fn reconcile_auth_or_stop(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        // Safe to cancel: the next instance resumes before the entries that made these changes.
-        tokio::select! {
-            done = self.reconcile_auth() => Ok(done?),
-            () = stop.cancelled() => Err(FollowEnd::Stopped),
-        }
-    }
-
-    /// Records in the ledger whose passwords the standby is missing, if no batch has done so.
-    async fn record_missing_passwords(
-        &mut self,
-        stop: &CancellationToken,
-    ) -> Result<(), FollowEnd> {
-        if self.ledger.needs_journal() {
-            self.commit_or_stop(vec![self.batch(None)], stop).await?;
-        }
-        Ok(())
     }
 }
 

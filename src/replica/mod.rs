@@ -39,6 +39,7 @@ mod control;
 pub mod dump_state;
 mod exactly_once_writer;
 mod follow;
+mod follow_auth;
 mod follow_end;
 mod inspect;
 pub mod install;
@@ -95,7 +96,8 @@ pub use lease_signals::Signal;
 pub use metrics::Metrics;
 pub use promotion::lease_keeper::LeaseKeeper;
 pub use promotion::rejoin::Rejoining;
-pub use promotion::switchover_precheck::client_impact;
+pub use promotion::revision_scan::RevisionScan;
+pub use promotion::switchover_precheck::{ClientImpact, client_impact, scan_revisions};
 pub use promotion::{
     Attached, PADDING_MAX, Promoting, is_replaceable, promoted_user, restore_stream_user,
 };
@@ -263,8 +265,10 @@ impl<S: Standby> Replica<S> {
         let standby = self.writer.standby();
         self.auth.reconcile_to(standby, auth, digest_key).await?;
         // The next journal record lists the users whose passwords could not be replicated.
-        let not_carried = self.auth.not_carried().clone();
-        self.ledger.set_unreplicated_passwords(not_carried);
+        if !self.auth.is_postponed() {
+            let not_carried = self.auth.not_carried().clone();
+            self.ledger.set_unreplicated_passwords(not_carried);
+        }
         Ok(())
     }
 
@@ -277,6 +281,7 @@ impl<S: Standby> Replica<S> {
 
     /// Replaces the primary state, and drops queued entries.
     fn set_state(&mut self, state: PrimaryState) {
+        self.auth.note_advanced();
         self.pipeline = pipeline(&self.options, self.txn_ops_max, state);
         self.count_keys_in_scope();
     }

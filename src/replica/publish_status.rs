@@ -18,10 +18,10 @@ impl<S> Replica<S> {
         }
     }
 
-    /// True if grants or revocations of leases wait for the next revision.
-    pub(super) fn has_deferred_leases(&self) -> bool {
+    /// True if changes of leases, users or roles wait for the next revision to enter the ledger.
+    pub(super) fn has_deferred_changes(&self) -> bool {
         let mut deferred = self.pipeline.open_updates().iter();
-        deferred.any(|update| !update.change.leases.is_empty())
+        deferred.any(|update| !update.change.leases.is_empty() || update.change.has_auth_changes())
     }
 
     pub(super) fn publish_progress(&self) {
@@ -42,7 +42,7 @@ impl<S> Replica<S> {
             view.keys = state.keys().len() - own_keys;
             view.scope_keys = state.counted_keys();
             view.leased_keys = state.leased_keys();
-            view.has_deferred_leases = self.has_deferred_leases();
+            view.has_deferred_changes = self.has_deferred_changes();
             view.leases = state.leases().len();
             view.ledger_bytes = self.ledger.bytes();
             view.is_frozen = self.checkpoint.frozen.is_some();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::lease_attach::LeaseAttacher;
-use super::{CommitError, Replica, WriteError};
+use super::{CommitError, Replica, WriteError, key_diff};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
@@ -62,8 +62,13 @@ impl<S: Standby + Leases> Replica<S> {
         if !scope.is_shared() {
             return Ok(());
         }
+        let landmarks = key_diff::landmarks(&scope, self.state());
         for range in scope.standby_ranges() {
-            let mut pager = Pager::new(range.clone(), PageSize::Keys(KEYS_AT_ONCE));
+            let mut pager = Pager::new(
+                range.clone(),
+                PageSize::Keys(KEYS_AT_ONCE),
+                landmarks.clone(),
+            );
             while let Some(request) = pager.request() {
                 let page = self.writer.revisions(&request.range, request.limit).await?;
                 pager.advance(&request, PageSummary::of_keys(&request, &page));

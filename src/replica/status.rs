@@ -100,7 +100,7 @@ pub struct ReplicationProgress {
     /// The number of keys in scope in the primary state.
     pub scope_keys: Option<usize>,
     pub leased_keys: usize,
-    pub has_deferred_leases: bool,
+    pub has_deferred_changes: bool,
     pub leases: usize,
     pub ledger_bytes: u64,
     /// Whether the primary is frozen at the durable index.

@@ -16,10 +16,10 @@ pub(crate) mod request;
 pub mod shared;
 mod space;
 
-use std::collections::BTreeMap;
 use std::future::Future;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 pub use auth::{Auth, read_store, read_users};
 pub use etcd::EtcdStandby;
@@ -32,7 +32,7 @@ pub use space::Space;
 use crate::client::Cluster;
 pub use crate::client::{ClusterHeader, Failure, GrantedLease, StoredValue};
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::range::KeyRange;
+use crate::etcd::pager::{BoundedRange, Landmarks, PageRequest};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::scope::Scope;
 
@@ -141,7 +141,10 @@ pub trait Standby: Send {
 
     /// Lists the stream's shared keys that are absent or owned by another stream, and lets later
     /// puts take them over.
-    fn reclaim(&mut self) -> impl Future<Output = Result<Vec<Bytes>, Failure>> + Send {
+    fn reclaim(
+        &mut self,
+        _known: &Landmarks,
+    ) -> impl Future<Output = Result<Vec<Bytes>, Failure>> + Send {
         async { Ok(Vec::new()) }
     }
 
@@ -154,30 +157,39 @@ pub trait Standby: Send {
     /// Reads up to `limit` keys of a range with their values, in ascending order, linearizably.
     fn read_range(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<KeyValue>, Failure>> + Send;
+
+    /// Like [`Standby::read_range`], for a read that runs beside the other calls.
+    fn read_in_background(
+        &self,
+        request: PageRequest,
+    ) -> BoxFuture<'static, Result<Vec<KeyValue>, Failure>>;
 
     /// Reads up to `limit` keys of a range with their revisions and versions, in ascending order,
     /// linearizably.
     fn read_revisions(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<(Bytes, KeyRevisions)>, Failure>> + Send;
 
-    /// The lease of each of these keys that exists.
-    fn leases_of(
+    /// Visits those of `keys` that exist, in any order.
+    fn read_each(
         &mut self,
         keys: Vec<Bytes>,
-    ) -> impl Future<Output = Result<BTreeMap<Bytes, LeaseId>, Failure>> + Send {
+        mut visit: impl FnMut(KeyValue, KeyRevisions) + Send,
+    ) -> impl Future<Output = Result<(), Failure>> + Send {
         async move {
-            let mut leases = BTreeMap::new();
-            for key in keys {
-                let found = self.read_range(&KeyRange::single(&key), 1).await?;
-                leases.extend(found.into_iter().map(|kv| (kv.key, kv.lease)));
+            for key in keys.iter().map(BoundedRange::single) {
+                let found = self.read_range(&key, 1).await?.pop();
+                let revisions = self.read_revisions(&key, 1).await?.pop();
+                if let Some((found, (_, revisions))) = found.zip(revisions) {
+                    visit(found, revisions);
+                }
             }
-            Ok(leases)
+            Ok(())
         }
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Failure, KeyRevisions, KeyValue, Standby};
-use crate::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
+use crate::etcd::pager::{Landmarks, PageRequest, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 
 /// Starts with small pages, because ledger values are large.
@@ -16,8 +16,8 @@ pub struct Pages(Pager);
 
 impl Pages {
     #[must_use]
-    pub fn new(range: KeyRange) -> Self {
-        Self(Pager::new(range, VALUES))
+    pub fn new(range: KeyRange, landmarks: Landmarks) -> Self {
+        Self(Pager::new(range, VALUES, landmarks))
     }
 
     /// True once the last key has been read.
@@ -42,26 +42,38 @@ impl Pages {
         self.0.end_next_page(key_after);
     }
 
+    /// The next request; `None` at the end.
+    #[must_use]
+    pub fn request(&self) -> Option<PageRequest> {
+        self.0.request()
+    }
+
+    /// Moves the cursor past the response to `request`, and returns the range that it covers.
+    pub fn advance(&mut self, request: &PageRequest, page: &[KeyValue]) -> KeyRange {
+        let last = page.last().filter(|_| page.len() == request.limit);
+        let summary = PageSummary {
+            keys: page.len(),
+            bytes: page.iter().map(|kv| kv.key.len() + kv.value.len()).sum(),
+            continues_after: last.map(|last| last.key.as_ref()),
+        };
+        self.0.advance(request, summary)
+    }
+
+    /// Makes the next page smaller. True if that is all that `failure` calls for.
+    pub fn shrink_after(&mut self, failure: &Failure) -> bool {
+        self.0.shrink() && matches!(failure, Failure::TooLarge(_))
+    }
+
     /// The next keys with their values; empty at the end. After a failure, the next call retries
     /// with a smaller page.
     pub async fn next<S: Standby>(&mut self, standby: &mut S) -> Result<Vec<KeyValue>, Failure> {
-        while let Some(request) = self.0.request() {
+        while let Some(request) = self.request() {
             let page = match standby.read_range(&request.range, request.limit).await {
                 Ok(page) => page,
-                Err(failure) => {
-                    if self.0.shrink() && matches!(failure, Failure::TooLarge(_)) {
-                        continue;
-                    }
-                    return Err(failure);
-                }
+                Err(failure) if self.shrink_after(&failure) => continue,
+                Err(failure) => return Err(failure),
             };
-            let last = page.last().filter(|_| page.len() == request.limit);
-            let summary = PageSummary {
-                keys: page.len(),
-                bytes: page.iter().map(|kv| kv.key.len() + kv.value.len()).sum(),
-                continues_after: last.map(|last| last.key.as_ref()),
-            };
-            self.0.advance(&request, summary);
+            self.advance(&request, &page);
             if !page.is_empty() {
                 return Ok(page);
             }
@@ -70,23 +82,21 @@ impl Pages {
     }
 }
 
-/// Calls `each` with the revisions of every key in `ranges`, in order.
+/// Calls `each` with the revisions of every key in `range`, in order.
 pub async fn read_all_revisions<S: Standby>(
     standby: &mut S,
-    ranges: &[KeyRange],
+    range: &KeyRange,
     landmarks: &Landmarks,
     mut each: impl FnMut(Bytes, KeyRevisions),
 ) -> Result<(), Failure> {
-    for range in ranges {
-        let mut pager = Pager::new(range.clone(), REVISIONS).guided_by(landmarks.clone());
-        while let Some(request) = pager.request() {
-            let page = standby
-                .read_revisions(&request.range, request.limit)
-                .await?;
-            pager.advance(&request, PageSummary::of_keys(&request, &page));
-            for (key, revisions) in page {
-                each(key, revisions);
-            }
+    let mut pager = Pager::new(range.clone(), REVISIONS, landmarks.clone());
+    while let Some(request) = pager.request() {
+        let page = standby
+            .read_revisions(&request.range, request.limit)
+            .await?;
+        pager.advance(&request, PageSummary::of_keys(&request, &page));
+        for (key, revisions) in page {
+            each(key, revisions);
         }
     }
     Ok(())

@@ -15,7 +15,7 @@ use super::source_kinds::DEFAULT_SOURCE;
 use super::standby_space::SpacePage;
 use super::write_rate::{Sample, WriteRate};
 use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::Halt;
 use crate::peer::Transport;
 use crate::peer::stats::Channel;
@@ -181,11 +181,22 @@ impl Board {
     #[must_use]
     pub fn is_drained(&self) -> bool {
         let committed = self.learner.borrow().leader_commit;
-        let covered = *self.replica.covered.borrow();
-        let progress = self.replica.follow.borrow().clone();
         let is_idle = *self.phase.borrow() == Phase::Streaming && !*self.replica.is_busy.borrow();
-        let is_current = covered.max(progress.durable) >= committed;
-        is_idle && committed.0 > 0 && is_current && !progress.has_deferred_leases
+        is_idle && committed.0 > 0 && self.covered() >= committed && !self.has_deferred_changes()
+    }
+
+    /// True if the ledger lacks leases or users that the instance has received.
+    #[must_use]
+    pub fn has_deferred_changes(&self) -> bool {
+        *self.phase.borrow() == Phase::Streaming
+            && self.replica.follow.borrow().has_deferred_changes
+    }
+
+    /// The index up to which the standby is current. Entries that only wait for the next revision
+    /// count, because no client would miss them.
+    pub(super) fn covered(&self) -> RaftIndex {
+        let durable = self.replica.follow.borrow().durable;
+        durable.max(*self.replica.covered.borrow())
     }
 
     pub(super) fn pace(&self) -> MutexGuard<'_, WriteRate> {

@@ -292,9 +292,7 @@ fn raft(
         leader_commit: learner.leader_commit.0,
         applied: apply.resolved.0.max(apply.durable.0),
         durable,
-        // Buffered entries that only wait for the next revision do not count as lag: no client
-        // would miss them.
-        covered: durable.max(board.replica.covered.borrow().0),
+        covered: durable.max(board.covered().0),
         acknowledged: learner.acknowledged.0,
         term: learner.term.0,
         leader: learner.leader.map(|leader| leader.to_string()),

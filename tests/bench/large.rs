@@ -17,6 +17,8 @@ use crate::tool::{self, Kind};
 
 const WITHIN: Duration = Duration::from_secs(600);
 const PUT_EVERY: Duration = Duration::from_millis(20);
+/// Slower puts are printed, to show what they coincide with.
+const SLOW: Duration = Duration::from_millis(40);
 const LEASES: u64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -65,7 +67,7 @@ pub(crate) async fn run(setup: &Setup, shape: Shape) -> Result<Large> {
     // The first audit begins after a minute.
     let time = 3 * setup.load_for;
     let alone = slowest_put(&primary, async {
-        tokio::time::sleep(setup.load_for).await;
+        tokio::time::sleep(time).await;
         Ok(())
     });
     let ((), slowest_put_alone_seconds) = alone.await?;
@@ -73,14 +75,21 @@ pub(crate) async fn run(setup: &Setup, shape: Shape) -> Result<Large> {
     standby.use_real_margins();
     let mut args = primary_args(&primary)?;
     let following = async {
-        let end = tokio::time::Instant::now() + time;
+        let began = tokio::time::Instant::now();
         let builder = tool::builder(Kind::Ordered, setup, &primary, &standby)?.args(&args);
         let (syncer, _) = Box::pin(attach_within(&primary, builder, WITHIN)).await?;
-        let started = Instant::now();
+        eprintln!("large: `check` starts after {:.1?}", began.elapsed());
+        let (started, before) = (Instant::now(), cpu_seconds(&primary, &standby).await?);
         let checked = command("check", &standby, &as_strs(&args)).await?;
         ensure!(checked.status.success(), "{checked:?}");
         let took = started.elapsed().as_secs_f64();
-        tokio::time::sleep_until(end).await;
+        let after = cpu_seconds(&primary, &standby).await?;
+        let [on_primary, on_standby] = [0, 1].map(|side| after[side] - before[side]);
+        eprintln!(
+            "large: `check` took {took:.1} s, and {on_primary:.1} and {on_standby:.1} CPU seconds \
+             on the primary and the standby"
+        );
+        tokio::time::sleep_until(began + time).await;
         Ok((syncer, took))
     };
     let following = slowest_put(&primary, Box::pin(following));
@@ -111,6 +120,14 @@ pub(crate) async fn run(setup: &Setup, shape: Shape) -> Result<Large> {
     })
 }
 
+async fn cpu_seconds(primary: &Cluster, standby: &Cluster) -> Result<[f64; 2]> {
+    let name = "process_cpu_seconds_total";
+    Ok([
+        primary.metric(0, name).await?,
+        standby.metric(0, name).await?,
+    ])
+}
+
 fn number(value: &Value) -> Result<f64> {
     value.as_f64().context("the report lacks a number")
 }
@@ -121,13 +138,18 @@ async fn slowest_put<T>(
     work: impl Future<Output = Result<T>>,
 ) -> Result<(T, f64)> {
     let (mut client, mut slowest) = (primary.client().await?, Duration::ZERO);
+    let began = Instant::now();
     let putting = async {
         loop {
             let started = Instant::now();
             if let Err(error) = client.put("probe", "", None).await {
                 return error;
             }
-            slowest = slowest.max(started.elapsed());
+            let (took, at) = (started.elapsed(), started - began);
+            if took > SLOW {
+                eprintln!("large: a put took {took:.0?}, after {at:.1?}");
+            }
+            slowest = slowest.max(took);
             tokio::time::sleep(PUT_EVERY).await;
         }
     };

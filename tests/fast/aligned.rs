@@ -184,6 +184,34 @@ async fn repair_can_be_stopped_while_the_standby_is_unresponsive() {
     assert!(matches!(end, FollowEnd::StoppedInFlight), "{end}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_page_of_the_audit_delays_no_write_and_shows_only_true_differences() {
+    let mut connection = faulty(&[]);
+    connection.background_delay = Duration::from_secs(20);
+    let before = ["a", "b", "c"].map(|key| put(key, "1", 0));
+    let during = [put("a", "2", 0), delete("b", ""), put("bb", "", 0)];
+    let mut entries = log(before.into_iter().chain(during));
+    let mut process = Process::begin_checking(connection.clone(), setup()).await;
+    process.stream(entries.drain(..3).collect()).await;
+    connection.keys.state().put(b"cc", b"theirs");
+    ask_for_comparison(&connection);
+    let reading = sleep(Duration::from_secs(5));
+    process.stream_until(Vec::new(), reading).await;
+
+    let began = Instant::now();
+    process.stream(entries).await;
+    assert!(began.elapsed() < Duration::from_secs(1));
+    assert_eq!(process.shown.follow.borrow().last_audit.finished, None);
+    let mut progress = process.shown.follow.subscribe();
+    let audited = async {
+        let finishing = progress.wait_for(|it| it.last_audit.finished.is_some());
+        assert_eq!(finishing.await.unwrap().last_audit.differed, 1);
+    };
+    let following = process.stream_until(Vec::new(), audited);
+    timeout(STUCK, following).await.unwrap();
+    assert!(!connection.keys.state().keys.contains_key(&b"cc"[..]));
+}
+
 /// Another client attached a key to a lease, which expires while the repair is detaching the key.
 #[tokio::test(start_paused = true)]
 async fn key_that_expires_during_a_repair_is_restored() {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer::etcd::pager::{BoundedRange, PageRequest};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry;
@@ -21,6 +21,7 @@ use etcd_syncer::standby::{
     Auth, ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby,
     StoredValue, Transaction, TxnOutcome,
 };
+use futures_util::future::BoxFuture;
 
 use crate::fast::auth_model::StoredPassword;
 use crate::fast::crash::instance::{self, Process, Setup, settings};
@@ -102,16 +103,24 @@ impl Standby for Both {
 
     async fn read_range(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Failure> {
         self.through(async |this| this.keys.read_range(range, limit).await)
             .await
     }
 
+    fn read_in_background(
+        &self,
+        request: PageRequest,
+    ) -> BoxFuture<'static, Result<Vec<KeyValue>, Failure>> {
+        let mut this = self.clone();
+        Box::pin(async move { this.read_range(&request.range, request.limit).await })
+    }
+
     async fn read_revisions(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         self.keys.read_revisions(range, limit).await

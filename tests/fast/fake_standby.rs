@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{ClusterId, LeaseId, Revision};
-use etcd_syncer::etcd::range::KeyRange;
+use etcd_syncer::etcd::pager::{BoundedRange, PageRequest};
 use etcd_syncer::pipeline::plan::{Nested, Put, Write};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::Value;
@@ -18,6 +18,7 @@ use etcd_syncer::standby::{
     ClusterHeader, Failure, Guard, KeyRevisions, KeyValue, Standby, StoredValue, Transaction,
     TxnOutcome,
 };
+use futures_util::future::BoxFuture;
 
 /// A fault injected at one call. On a read, each has the closest effect that makes sense.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -546,7 +547,7 @@ impl Standby for FakeStandby {
 
     async fn read_range(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Failure> {
         self.ask(None, |state| {
@@ -575,9 +576,17 @@ impl Standby for FakeStandby {
         self.ask(None, foreign).await
     }
 
+    fn read_in_background(
+        &self,
+        request: PageRequest,
+    ) -> BoxFuture<'static, Result<Vec<KeyValue>, Failure>> {
+        let mut this = self.clone();
+        Box::pin(async move { this.read_range(&request.range, request.limit).await })
+    }
+
     async fn read_revisions(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         self.ask(None, |state| {

@@ -189,6 +189,54 @@ fn the_kind_of_source_is_named_in_few_places() {
     assert_eq!(found, expected);
 }
 
+/// The files outside the tests that have one of `patterns` in their code.
+fn files_with(patterns: &[&str]) -> Vec<String> {
+    let has_pattern = |(_, line): &(usize, &str)| patterns.iter().any(|it| line.contains(it));
+    let mut sources = sources("src");
+    sources.retain(|it| it.program().iter().any(has_pattern));
+    let mut names: Vec<String> = sources.into_iter().map(|it| it.name).collect();
+    names.sort_unstable();
+    names
+}
+
+/// etcd applies no write while it walks the range of a read, so the client takes only bounded ones.
+/// docs/primary-impact.md lists the exceptions that an operator can notice.
+#[test]
+fn reads_span_few_keys() {
+    let ends = [
+        ".with_range(",
+        ".with_prefix(",
+        ".with_from_key(",
+        ".with_all_keys(",
+    ];
+    // The others are two watches, and the deletion of a stream's own records.
+    let expected = [
+        "client/kv",
+        "client/watch",
+        "command/switchover/forget",
+        "standby/shared/other_writers",
+    ];
+    assert_eq!(files_with(&ends), expected);
+    let exceptions = [
+        ("command/check/members", "hashing walks all keys anyway"),
+        ("command/check/reader", "until the ledger is read"),
+        ("command/switchover/clusters", "the stream is promoted"),
+        ("replica/audit/auditor", "each page ends at a known key"),
+        ("replica/bulk_delete", "the deletion walks these keys too"),
+        ("replica/inspect/overlap", "the streams are unknown"),
+        ("replica/install/standby_keys", "there is no ledger"),
+        ("source/watch/primary", "before the first copy"),
+        ("source/zookeeper/check", "other writers' keys are unknown"),
+        ("source/zookeeper/control", "a few requests of operators"),
+        ("standby/etcd/mod", "the standby should be empty"),
+        ("standby/shared/mod", "the deletion walks these keys too"),
+        ("standby/shared/other_writers", "before the first survey"),
+        ("standby/shared/read", "the streams are unknown"),
+    ];
+    let unbounded = ["Landmarks::unavailable", "BoundedRange::unchecked"];
+    assert_eq!(files_with(&unbounded), exceptions.map(|(name, _)| name));
+}
+
 /// The simulation pauses tokio's clock, which does not affect that of the standard library.
 #[test]
 fn time_is_measured_by_one_clock() {

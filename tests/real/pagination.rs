@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use etcd_client::{Client, GetOptions, Txn, TxnOp};
 use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::etcd::pager::{PageSize, PageSummary, Pager};
+use etcd_syncer::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
 use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::standby::Pages;
 
@@ -27,7 +27,8 @@ async fn fill(client: &Client, from: usize, count: usize, bytes: usize) -> Resul
 /// Reads and counts all keys. No page may fail, because a caller would then restart the whole read.
 async fn read_all(cluster: &Cluster) -> Result<usize> {
     let mut standby = standby(cluster.client_endpoints(), AuthSession::new(None));
-    let mut pages = Pages::new(KeyRange::prefix(&Bytes::from_static(b"p/")));
+    let range = KeyRange::prefix(&Bytes::from_static(b"p/"));
+    let mut pages = Pages::new(range, Landmarks::unavailable());
     let mut found = 0;
     loop {
         let page = pages.next(&mut standby).await?;
@@ -71,7 +72,7 @@ async fn etcd_visits_each_key_a_few_times_only() -> Result<()> {
     let mut client = cluster.client().await?;
     fill(&client, 0, KEYS, 10).await?;
     let range = KeyRange::prefix(&Bytes::from_static(b"p/"));
-    let mut pager = Pager::new(range, PageSize::Keys(LIMIT));
+    let mut pager = Pager::new(range, PageSize::Keys(LIMIT), Landmarks::unavailable());
     let (mut keys, mut requests, mut visited) = (Vec::new(), 0, 0);
     while let Some(request) = pager.request() {
         let options = GetOptions::new()

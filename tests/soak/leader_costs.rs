@@ -59,14 +59,6 @@ fn address(primary: &Cluster) -> Result<String> {
 }
 
 /// Sums a metric of the primary's only member over all lines that contain `label`.
-async fn metric(primary: &Cluster, name: &str, label: &str) -> Result<f64> {
-    let metrics = http_get(&address(primary)?, "/metrics").await?.body;
-    let lines = metrics.lines().filter(|line| line.starts_with(name));
-    let values = lines.filter(|line| line.contains(label));
-    let values = values.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-    Ok(values.sum())
-}
-
 /// Measures memory right after a forced garbage collection.
 async fn memory(primary: &Cluster) -> Result<Memory> {
     let profile = http_get(&address(primary)?, "/debug/pprof/heap?gc=1&debug=1").await?;
@@ -74,7 +66,7 @@ async fn memory(primary: &Cluster) -> Result<Memory> {
     let heap = lines.find_map(|line| line.strip_prefix("# HeapAlloc = "));
     Ok(Memory {
         heap_bytes: heap.context("a profile")?.parse()?,
-        resident_bytes: metric(primary, "process_resident_memory_bytes ", "").await?,
+        resident_bytes: primary.metric(0, "process_resident_memory_bytes ").await?,
     })
 }
 
@@ -108,6 +100,7 @@ async fn costs(version: Version, case: Case, duration: Duration) -> Result<Figur
     let members = client.member_list().await?;
     let learner = members.members().iter().find(|member| member.is_learner());
     let learner = learner.map_or("none".to_owned(), |found| format!("{:x}", found.id()));
+    let sent = format!("etcd_network_peer_sent_bytes_total{{To=\"{learner}\"}}");
     match case {
         Case::Paused => standby.pause(0)?,
         Case::Killed => standby.kill(0)?,
@@ -133,7 +126,7 @@ async fn costs(version: Version, case: Case, duration: Duration) -> Result<Figur
         case,
         first: median(&mut samples[..third]),
         last: median(&mut samples[2 * third..]),
-        sent_bytes: metric(&primary, "etcd_network_peer_sent_bytes_total", &learner).await?,
+        sent_bytes: primary.metric(0, &sent).await?,
         writes,
         write_seconds: waited.as_secs_f64() / writes as f64,
     })

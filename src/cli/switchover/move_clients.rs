@@ -163,7 +163,9 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
     }
     let is_checked =
         |it: &Preflight| it.forecast.is_primary_checked || it.assessment.promotion.is_some();
+    let has_warnings = checks.iter().any(|it| !it.forecast.caveats.is_empty());
     let verdict = match checks.iter().all(is_checked) {
+        true if has_warnings => "nothing was changed. Read the warnings above first.",
         true => "all checks passed, and nothing was changed.",
         false => "nothing was changed. Make sure that the primary is stopped.",
     };

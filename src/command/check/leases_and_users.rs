@@ -15,7 +15,7 @@ use super::CheckOptions;
 use crate::client::{Cluster, Role};
 use crate::command::wait_for_stream::{self, Goal};
 use crate::config::ClusterConfig;
-use crate::etcd::ids::{LeaseId, RaftIndex};
+use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::liveness_probe;
@@ -139,26 +139,38 @@ impl CheckOptions {
         // If the primary has no users or the scope is shared, the standby's users are its own.
         let has_users = !users.users.is_empty() || !users.roles.is_empty();
         if has_users && !known.checkpoint.scope.mode.is_shared() {
-            let ledger = store_of(known.state.auth());
-            let ours = &self.standby.user;
-            state
-                .ledger
-                .extend(differing_users(&users, &ledger, "", "the ledger"));
-            let there = Box::pin(read_users(&mut standby)).await;
-            let there = there.map_err(unread("standby"))?;
-            let differing = differing_users(&users, &there, ours, "the standby");
-            state.standby.extend(differing);
-            let is_enabled = standby.is_auth_enabled().await;
-            if ledger.enabled && !is_enabled.map_err(unread("standby"))? {
-                state.standby.insert(Finding {
-                    text: "auth is enabled on the primary, but not on the standby".to_owned(),
-                    content: String::new(),
-                });
-            }
+            let comparing = self.compare_users(&users, &known.state, &mut standby, reached);
+            let (there, recorded) = Box::pin(comparing).await.map_err(unread("standby"))?;
+            state.standby.extend(there);
+            state.ledger.extend(recorded);
         }
         let is_quiet = is_quiet && primary.index().await? == last;
         state.quiet = is_quiet.then_some(IdleRange(first, last));
         Ok(state)
+    }
+
+    /// Returns how the standby, and how its ledger, differ from the primary's `users`.
+    async fn compare_users(
+        &self,
+        users: &Store,
+        known: &PrimaryState,
+        standby: &mut EtcdStandby,
+        reached: LedgerProgress,
+    ) -> Result<(BTreeSet<Finding>, BTreeSet<Finding>), Failure> {
+        let (ledger, there) = (store_of(known.auth()), read_users(standby).await?);
+        let mut differing = differing_users(users, &there, &self.standby.user, "the standby");
+        let mut recorded = differing_users(users, &ledger, "", "the ledger");
+        // The ledger records a change of users late. If it is wrong, the standby is wrong too.
+        if reached == LedgerProgress::ButEntriesWithoutRevision {
+            recorded.retain(|it| differing.iter().any(|other| other.content == it.content));
+        }
+        if ledger.enabled && !standby.is_auth_enabled().await? {
+            differing.insert(Finding {
+                text: "auth is enabled on the primary, but not on the standby".to_owned(),
+                content: String::new(),
+            });
+        }
+        Ok((differing, recorded))
     }
 
     /// Waits until the standby has the primary's log up to `index`, except possibly for trailing
@@ -188,7 +200,7 @@ impl CheckOptions {
             primary.alarms_tagged_with(question).await?;
             Goal::Entry(question, index.next())
         } else {
-            Goal::revision_of(primary).await?
+            Goal::Revision(Revision(primary.revision().await?))
         };
         match wait_for_stream::wait_for_goal(standby, &self.stream, goal).await? {
             None => Ok(LedgerProgress::ButEntriesWithoutRevision),
@@ -301,7 +313,7 @@ fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> B
         };
         found.insert(Finding {
             text: format!("{what} {} {how} {place}", name.in_quotes()),
-            content: format!("{here:?} {there:?}"),
+            content: format!("{what} {name:?} {here:?} {there:?}"),
         });
     };
     let users: BTreeSet<&String> = primary.users.keys().chain(other.users.keys()).collect();

@@ -14,10 +14,12 @@ use etcd_client::{GetOptions, ResponseHeader, StatusResponse};
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::client::{Cluster, Role};
+use crate::client::{Cluster, Role, over};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::MemberId;
+use crate::etcd::pager::BoundedRange;
 use crate::etcd::pb::etcdpb;
+use crate::etcd::range::KeyRange;
 use crate::exit::{Cause, Fatal};
 use crate::standby::{EtcdStandby, read_users};
 use crate::text::{Escape as _, message};
@@ -179,14 +181,14 @@ async fn read(peers: &[MemberConnection], are_all: bool) -> Result<(i64, Vec<Mem
     let tells_revision = are_all && !peers.iter().any(is_older);
     let mut members = Vec::new();
     let mut compacted = None;
+    let all = BoundedRange::unchecked(KeyRange::from("\0".into()));
     for peer in peers {
         let cluster = &peer.cluster;
-        let counted = GetOptions::new()
-            .with_from_key()
+        let counted = over(&all, GetOptions::new())
             .with_count_only()
             .with_serializable()
             .with_revision(revision);
-        let keys = cluster.get(b"\0", counted).await;
+        let keys = cluster.get(all.start(), counted).await;
         let keys = keys.map_err(|failure| cluster.fatal("count the keys of", &failure))?;
         let digest = cluster.hash_kv(revision).await?;
         if *compacted.get_or_insert(digest.compact_version()) != digest.compact_version() {

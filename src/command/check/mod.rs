@@ -137,15 +137,9 @@ impl CheckOptions {
         let mut report = CheckReport::default();
         let mut both = Box::pin(Comparison::open(self, &mut report)).await?;
         let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
-        let landmarks = both.ledger.as_ref().map(|known| &known.landmarks);
-        both.primary.landmarks = landmarks.cloned().unwrap_or_default();
-        let landmarks = both
-            .primary
-            .landmarks
-            .renamed(|key| both.scope.to_standby(key));
-        report.expected = (landmarks.keys().len() * Landmarks::SPACING) as u64;
+        report.expected = (both.standby.landmarks.keys().len() * Landmarks::SPACING) as u64;
         for part in parts {
-            let mut pager = Pager::new(part, PAGE_SIZE).guided_by(landmarks.clone());
+            let mut pager = both.standby.pager(part, PAGE_SIZE);
             while pager.rest().is_some() {
                 if self.quick {
                     Box::pin(both.compare_quick(&mut pager, &mut report)).await?;
@@ -219,7 +213,7 @@ impl<'a> Comparison<'a> {
         let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
         let key = reserved::checkpoint_key(&options.stream);
-        let mut pager = Pager::new(KeyRange::single(&key), PAGE_SIZE);
+        let mut pager = standby.pager(KeyRange::single(&key), PAGE_SIZE);
         let read = standby.page_with(&mut pager, &key).await?;
         let checkpoint = decode(read.and_then(|(_, record)| record))?;
         if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
@@ -276,6 +270,8 @@ impl<'a> Comparison<'a> {
             }
         };
         require_streaming(&known.checkpoint)?;
+        self.primary.landmarks = known.landmarks.clone();
+        self.standby.landmarks = known.landmarks.renamed(|key| self.scope.to_standby(key));
         self.latest = Some(known.record.clone());
         self.ledger = Some(known);
         Ok(())

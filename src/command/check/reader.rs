@@ -8,10 +8,10 @@ use etcd_client::{GetOptions, GetResponse, Txn, TxnOp, TxnOpResponse};
 use tokio::time::Instant;
 
 use super::difference::PrimaryKey;
-use crate::client::{Cluster, Failure, RetryTimer, Role};
+use crate::client::{Cluster, Failure, RetryTimer, Role, over};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pager::{Landmarks, PageRequest, PageSize, PageSummary, Pager};
+use crate::etcd::pager::{BoundedRange, Landmarks, PageRequest, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
@@ -30,7 +30,7 @@ pub(super) struct Reader {
     pub(super) copies: Option<Copies>,
     /// The cluster's revision in the last response.
     pub(super) latest: Revision,
-    /// For [`Self::rows`].
+    /// Of this cluster's keys, once the ledger is read.
     pub(super) landmarks: Landmarks,
 }
 
@@ -64,12 +64,16 @@ impl Reader {
             },
             latest: Revision(0),
             copies: None,
-            landmarks: Landmarks::default(),
+            landmarks: Landmarks::unavailable(),
         })
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    pub(super) fn pager(&self, range: KeyRange, size: PageSize) -> Pager {
+        Pager::new(range, size, self.landmarks.clone())
     }
 
     /// Sends the pager's next request, and retries with a lower limit after each failure. Returns
@@ -82,9 +86,7 @@ impl Reader {
         let mut wait = RetryTimer::new(RETRY_FOR);
         while let Some(request) = pager.request() {
             let range = self.stored(&request.range);
-            let options = GetOptions::new()
-                .with_range(range.request_end())
-                .with_limit(request.api_limit());
+            let options = over(&range, GetOptions::new()).with_limit(request.api_limit());
             let asked = question(&self.cluster, range.start(), options);
             let failure = match Box::pin(asked).await {
                 Ok(answer) => return Ok(Some((request, answer))),
@@ -162,8 +164,7 @@ impl Reader {
             return Ok(rows);
         };
         // One request, unless the standby is missing keys.
-        let pager = Pager::new(range, PageSize::adaptive(page.limit));
-        let mut pager = pager.guided_by(self.landmarks.clone());
+        let mut pager = self.pager(range, PageSize::adaptive(page.limit));
         loop {
             let asked = self.request_page(&mut pager, async |cluster, start, mut options| {
                 if !has_values {
@@ -204,10 +205,11 @@ impl Reader {
         }
     }
 
-    fn stored(&self, range: &KeyRange) -> KeyRange {
-        self.copies
-            .as_ref()
-            .map_or_else(|| range.clone(), |copies| copies.range(range))
+    fn stored(&self, range: &BoundedRange) -> BoundedRange {
+        match &self.copies {
+            Some(copies) => range.renamed(|range| copies.range(range)),
+            None => range.clone(),
+        }
     }
 
     /// Advances the pager past a response, and waits as the rate limit requires.

@@ -19,7 +19,9 @@ use crate::ledger::checkpoint::Holder;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::replica::lock::{self, EarlyTakeover, Lock};
-use crate::replica::{Claimable, ReplicaStatus, temporary_stray_file};
+use crate::replica::{
+    Claimable, LedgerParts, ReplicaStatus, read_recorded_state, temporary_stray_file,
+};
 use crate::standby::lock_lease_id;
 use crate::standby::shared::Copies;
 use crate::standby::{EtcdStandby, Leases, Standby};
@@ -110,8 +112,15 @@ impl CheckOptions {
         options.stray_file = Some(file.clone());
         let shown = ReplicaStatus::default();
         if options.scope.is_shared() {
+            let known = read_recorded_state(&mut standby, &self.stream, LedgerParts::Leases);
+            let landmarks = Box::pin(known).await?.landmarks;
+            let landmarks = landmarks.renamed(|key| options.scope.to_standby(key));
             let survey = Copies::of(&self.stream)
-                .survey(standby.cluster(), options.scope.standby_ranges())
+                .survey(
+                    standby.cluster(),
+                    options.scope.standby_ranges(),
+                    &landmarks,
+                )
                 .await?;
             shown
                 .other_writers

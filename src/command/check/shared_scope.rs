@@ -15,7 +15,8 @@ impl Comparison<'_> {
         let (Some(copies), cluster) = (&self.standby.copies, self.standby.cluster()) else {
             return Ok(());
         };
-        let survey = copies.survey(cluster, self.scope.standby_ranges()).await?;
+        let (ranges, landmarks) = (self.scope.standby_ranges(), &self.standby.landmarks);
+        let survey = copies.survey(cluster, ranges, landmarks).await?;
         report.shadowed = survey.shadowed.len();
         let (mut vacated, mut wait) = (survey.vacated, RetryTimer::new(PUT_BACK_WITHIN));
         while !vacated.is_empty()

@@ -55,8 +55,8 @@ pub(super) async fn caveats(
     let mut lost = Vec::new();
     let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
     if scope.is_shared() && !is_open {
-        let (standby, _) = clusters.standby().await?;
-        let keys = Box::pin(shadowed(&standby, &clusters.stream, &scope)).await?;
+        let (mut standby, _) = clusters.standby().await?;
+        let keys = Box::pin(shadowed(&mut standby, clusters, &scope)).await?;
         lost.extend(keys.map(|text| Caveat::loss("keys", text)));
     }
     if assessment.promotion.is_some() {
@@ -92,12 +92,16 @@ pub(super) async fn caveats(
 /// Warns about keys of a shared scope that another client wrote in the standby. A promotion keeps
 /// those, but takes over the keys of other streams.
 async fn shadowed(
-    standby: &EtcdStandby,
-    stream: &str,
+    standby: &mut EtcdStandby,
+    clusters: &Clusters,
     scope: &Scope,
 ) -> Result<Option<String>, Failure> {
-    let (copies, cluster) = (Copies::of(stream), standby.cluster());
-    let survey = copies.survey(cluster, scope.standby_ranges()).await?;
+    let landmarks = clusters.landmarks(standby).await;
+    let landmarks = landmarks.renamed(|key| scope.to_standby(key));
+    let (copies, cluster) = (Copies::of(&clusters.stream), standby.cluster());
+    let survey = copies
+        .survey(cluster, scope.standby_ranges(), &landmarks)
+        .await?;
     let mut owned = copies.owned(cluster, &survey.shadowed).await?;
     owned.retain(|_, (_, owner)| !owner.is_stream());
     let keys = KeySample::of(owned.keys());

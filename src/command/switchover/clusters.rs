@@ -9,12 +9,14 @@ use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::pager::Landmarks;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::Rules;
 use crate::replica::{
-    self, Claimable, LedgerCache, ReplicaStatus, promoted_user, unreadable_checkpoint_hint,
+    self, Claimable, LedgerCache, ReplicaStatus, RevisionScan, promoted_user,
+    unreadable_checkpoint_hint,
 };
 use crate::standby::{EtcdStandby, Failure, Guard};
 use crate::text::{Command, Message, Side, message};
@@ -177,7 +179,24 @@ impl Clusters {
 
     /// The stream's ledger, as this command last read it.
     pub(super) fn ledger(&self) -> LedgerCache {
-        self.group.ledger(&self.stream)
+        self.group.caches(&self.stream).0
+    }
+
+    pub(super) fn revision_scan(&self) -> RevisionScan {
+        self.group.caches(&self.stream).1
+    }
+
+    /// The landmarks of the primary's keys. A promoted stream has none, but then its primary serves
+    /// no writes that a large request could delay.
+    pub(super) async fn landmarks(&self, standby: &mut EtcdStandby) -> Landmarks {
+        let ledger = self.ledger();
+        let recorded = ledger.read(standby, &self.stream).await;
+        recorded
+            .map(|it| it.landmarks.clone())
+            .unwrap_or_else(|error| {
+                tracing::debug!(%error, "reading keys without the ledger's landmarks");
+                Landmarks::unavailable()
+            })
     }
 
     /// Takes over the stream from its current writer.

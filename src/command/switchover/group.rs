@@ -13,7 +13,7 @@ use tokio::sync::{MutexGuard, OnceCell, watch};
 
 use super::step::Step;
 use crate::etcd::auth_session::AuthSession;
-use crate::replica::LedgerCache;
+use crate::replica::{LedgerCache, RevisionScan};
 
 #[derive(Debug, Default)]
 struct State {
@@ -33,7 +33,8 @@ pub struct Group {
     turn: tokio::sync::Mutex<()>,
     sessions: Mutex<BTreeMap<String, AuthSession>>,
     writers: Mutex<BTreeSet<u64>>,
-    ledgers: Mutex<BTreeMap<String, LedgerCache>>,
+    /// What the command has read of each stream.
+    caches: Mutex<BTreeMap<String, (LedgerCache, RevisionScan)>>,
     /// Distinguishes this command's freeze from others.
     pub(super) nonce: u16,
     /// Set once the primary is frozen.
@@ -77,9 +78,9 @@ impl Group {
         self.promoted.is_empty()
     }
 
-    pub(super) fn ledger(&self, stream: &str) -> LedgerCache {
-        let mut ledgers = self.ledgers.lock().unwrap_or_else(PoisonError::into_inner);
-        ledgers.entry(stream.to_owned()).or_default().clone()
+    pub(super) fn caches(&self, stream: &str) -> (LedgerCache, RevisionScan) {
+        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        caches.entry(stream.to_owned()).or_default().clone()
     }
 
     /// True if the stream does the steps that are needed only once.

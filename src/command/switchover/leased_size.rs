@@ -50,9 +50,9 @@ impl LeasedSize {
         Ok(())
     }
 
-    /// For how long a switchover will probably pause writes.
-    pub(super) fn pause(self) -> Duration {
-        let micros = self.keys * MICROS_PER_KEY + (self.bytes >> 10) * MICROS_PER_KIB;
+    /// For how long a switchover will probably pause writes, if it also rewrites `more_keys`.
+    pub(super) fn pause(self, more_keys: u64) -> Duration {
+        let micros = (self.keys + more_keys) * MICROS_PER_KEY + (self.bytes >> 10) * MICROS_PER_KIB;
         PAUSE_MIN + Duration::from_micros(micros)
     }
 

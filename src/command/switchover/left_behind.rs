@@ -8,7 +8,7 @@ use etcd_client::GetOptions;
 
 use super::assessment::Assessment;
 use super::clusters::Clusters;
-use crate::client::{Failure, Role, log_if_slow};
+use crate::client::{Failure, Role, log_if_slow, over};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::exit::{Cause, Fatal};
@@ -68,12 +68,9 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let member = member.member(endpoint);
     let (mut count, mut first) = (0, Vec::new());
-    // The ledger of a promoted stream cannot be read this way, but its primary is out of use.
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(&mut standby, &clusters.stream).await;
-    let landmarks = recorded.map(|it| it.landmarks.clone()).unwrap_or_default();
+    let landmarks = clusters.landmarks(&mut standby).await;
     for range in outside.iter().flat_map(|it| landmarks.split(it)) {
-        let options = GetOptions::new().with_range(range.request_end());
+        let options = over(&range, GetOptions::new());
         let options = options.with_serializable().with_keys_only().with_limit(3);
         let failed = |failure: Failure| member.fatal("read", &failure);
         let found = member.get(range.start(), options).await.map_err(failed)?;

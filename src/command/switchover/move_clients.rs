@@ -27,6 +27,7 @@ use super::take_over::preload_ledger;
 use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
 use crate::exit::Fatal;
+use crate::replica;
 use crate::standby::Space;
 use crate::text::{Command, message};
 
@@ -49,6 +50,8 @@ pub struct Preflight {
     pub forecast: Forecast,
     /// The users whose password was not replicated.
     pub locked_out: BTreeSet<String>,
+    /// The keys from merged revisions that a switchover rewrites while clients wait.
+    rewritten_keys: usize,
 }
 
 impl Move {
@@ -170,14 +173,15 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
         let forecasting = forecast(clusters, &assessment, is_switchover.then_some(mode));
         let forecasting = log_if_slow("checking the effect on clients", Box::pin(forecasting));
         let offering = |error| offer_abort(clusters, &assessment, error);
-        let (mut forecast, locked_out) = forecasting.await.map_err(offering)?;
+        let (mut forecast, found) = forecasting.await.map_err(offering)?;
         let others = streams.warning().map(|text| Caveat::new("streams", text));
         forecast.caveats.extend(others);
         Ok(Preflight {
             assessment,
             mode,
             forecast,
-            locked_out,
+            locked_out: found.locked_out,
+            rewritten_keys: found.rewritten_keys,
         })
     });
     let mut checks = checking.await?;
@@ -190,14 +194,29 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             check.forecast.caveats.push(caveat);
         }
     }
-    let estimating = Box::pin(check_leased_keys(streams, &mut checks, kind));
+    match check_together(streams, &mut checks, kind).await {
+        Ok(()) => Ok(checks),
+        Err(error) => {
+            let (clusters, check) = streams.with_primary(&checks);
+            Err(offer_abort(clusters, &check.assessment, error))
+        }
+    }
+}
+
+/// The checks that concern all selected streams at once.
+async fn check_together(
+    streams: &Streams,
+    checks: &mut [Preflight],
+    kind: MoveKind,
+) -> Result<(), Fatal> {
+    let estimating = Box::pin(check_leased_keys(streams, checks, kind));
     log_if_slow("checking the standby's space", estimating).await?;
     let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
-    if let Some(Preflight { assessment, .. }) = unfinished.filter(|_| is_switchover) {
-        let checking = streams.require_none_left_behind(assessment);
+    if let Some(check) = unfinished.filter(|_| kind == MoveKind::Switchover) {
+        let checking = streams.require_none_left_behind(&check.assessment);
         log_if_slow("checking the other streams", Box::pin(checking)).await?;
     }
-    Ok(checks)
+    Ok(())
 }
 
 /// Adds the way back to a refusal, if an earlier switchover has left the primary frozen.
@@ -249,25 +268,26 @@ async fn check_leased_keys(
         (MoveKind::Failover, Ok(fit)) => fit.err().map(|why| why.to_string()),
         (MoveKind::Failover, Err(why)) => Some(format!("could not check for free space: {why}")),
     };
+    let pause = size.pause(checks.iter().map(|it| it.rewritten_keys as u64).sum());
     for Preflight { forecast, .. } in checks.iter_mut().filter(|it| is_new(it)) {
         let caveat = warning.clone().map(|text| Caveat::new("space", text));
         forecast.caveats.extend(caveat);
-        forecast.pause_seconds = (kind == MoveKind::Switchover).then(|| size.pause().as_secs_f64());
+        forecast.pause_seconds = (kind == MoveKind::Switchover).then_some(pause.as_secs_f64());
     }
     Ok(())
 }
 
-/// Determines the caveats, the missing entries and the impact on clients, and lists the users that
-/// will be locked out. `mode` is set only for a switchover.
+/// Determines the caveats, the missing entries and the impact on clients. `mode` is set only for a
+/// switchover, which also returns the findings behind that impact.
 async fn forecast(
     clusters: &Clusters,
     assessment: &Assessment,
     mode: Option<CatchUpMode>,
-) -> Result<(Forecast, BTreeSet<String>), Fatal> {
+) -> Result<(Forecast, replica::ClientImpact), Fatal> {
     let mut caveats = Box::pin(caveats(clusters, assessment, mode.is_some())).await?;
     let elevated = Box::pin(elevated_user(clusters, assessment)).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
-    let (clients, locked_out) = match mode {
+    let (clients, found) = match mode {
         _ if assessment.promotion.is_some() => (None, None),
         Some(mode) => Some(switchover_impact(clusters, assessment, mode).await?).unzip(),
         None => (Some(failover_impact(clusters, assessment).await?), None),
@@ -280,5 +300,5 @@ async fn forecast(
         is_primary_checked: assessment.primary.has_response(),
         pause_seconds: None,
     };
-    Ok((forecast, locked_out.unwrap_or_default()))
+    Ok((forecast, found.unwrap_or_default()))
 }

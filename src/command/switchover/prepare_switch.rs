@@ -1,7 +1,7 @@
 //! The steps of `switch` before the freeze: checks that the primary can be frozen, waits until the
 //! standby follows closely, and does all the slow work while clients can still write.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::AlarmType;
@@ -16,11 +16,11 @@ use super::{refuse_stray_writes, wait_for_instance};
 use crate::client::{Cluster, log_if_slow};
 use crate::command::wait_for_stream;
 use crate::command::wait_for_stream::Goal;
-use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::{freeze, liveness_probe, reserved};
-use crate::replica::{LeaseKeeper, Watermark, client_impact};
+use crate::replica::{self, LeaseKeeper, Watermark, client_impact, scan_revisions};
 use crate::standby::{EtcdStandby, Standby as _};
 use crate::text::{Command, Side, message};
 
@@ -177,7 +177,7 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
         let goal = match source.sees_probes {
             true => Goal::Entry(probe, primary.index().await?),
-            false => Goal::revision_of(primary).await?,
+            false => Goal::Revision(Revision(primary.revision().await?)),
         };
         let late = wait_for_stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {
@@ -236,16 +236,16 @@ async fn catch_up(
     }
 }
 
-/// How a switchover would affect clients now, and which users could not log in.
+/// How a switchover would affect clients now, and the findings behind that.
 pub(super) async fn switchover_impact(
     clusters: &Clusters,
     assessment: &Assessment,
     mode: CatchUpMode,
-) -> Result<(ClientImpact, BTreeSet<String>), Fatal> {
+) -> Result<(ClientImpact, replica::ClientImpact), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let (ledger, stream) = (clusters.ledger(), &clusters.stream);
     let recorded = ledger.read(&mut standby, stream).await?;
-    let found = client_impact(&mut standby, stream, &recorded).await?;
+    let found = client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
     let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
     let impact = match found.misaligned_leased_keys {
         Some(strayed) => {
@@ -254,7 +254,7 @@ pub(super) async fn switchover_impact(
         None if gap > RAISED_MAX => ClientImpact::Below,
         None => ClientImpact::Ahead,
     };
-    Ok((impact, found.locked_out))
+    Ok((impact, found))
 }
 
 /// Does the slow work that does not disturb clients, and returns with the standby following
@@ -276,6 +276,7 @@ pub(super) async fn prepare(
             let waiting = Box::pin(refuse_stray_writes::wait_for_repair(clusters));
             verified = log_if_slow("checking for stray writes", waiting).await?;
         }
+        log_if_slow("reading the latest changes", Box::pin(refresh(clusters))).await?;
         catch_up(clusters, primary, &mut mode).await?;
         let now = primary.index().await?;
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
@@ -283,6 +284,14 @@ pub(super) async fn prepare(
         }
     }
     Ok(verified)
+}
+
+/// Reads now what the promotion would otherwise read while clients wait.
+async fn refresh(clusters: &Clusters) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (ledger, stream) = (clusters.ledger(), &clusters.stream);
+    let recorded = ledger.read(&mut standby, stream).await?;
+    scan_revisions(&mut standby, stream, &recorded, &clusters.revision_scan()).await
 }
 
 async fn prepare_at(

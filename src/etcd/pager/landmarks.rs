@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::BoundedRange;
 use crate::etcd::range::KeyRange;
 
 /// etcd counts this many keys within a few milliseconds.
 const PART_KEYS: usize = 10_000;
 
 /// Sorted. They affect only the cost of a read, so they may be outdated or missing.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Landmarks(Arc<[Bytes]>);
 
 /// Takes keys that are about [`Landmarks::SPACING`] apart, in any order.
@@ -29,6 +30,13 @@ impl FromIterator<Bytes> for Landmarks {
 impl Landmarks {
     /// The usual number of keys from one landmark to the next.
     pub const SPACING: usize = 500;
+
+    /// For a cluster whose keys are unknown, so that a request may span all of them. A test lists
+    /// every caller with its reason.
+    #[must_use]
+    pub fn unavailable() -> Self {
+        Self(Arc::default())
+    }
 
     /// Samples all keys of a cluster.
     pub fn of<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Self {
@@ -56,15 +64,15 @@ impl Landmarks {
 
     /// Divides `range` into parts that can each be counted in one request.
     #[must_use]
-    pub fn split(&self, range: &KeyRange) -> Vec<KeyRange> {
+    pub fn split(&self, range: &KeyRange) -> Vec<BoundedRange> {
         let (mut parts, mut rest) = (Vec::new(), range.clone());
         while let Some(head) = self.head(&rest, PART_KEYS)
             && let Some(tail) = rest.without(&head).pop()
         {
-            parts.push(head);
+            parts.push(BoundedRange(head));
             rest = tail;
         }
-        parts.push(rest);
+        parts.push(BoundedRange(rest));
         parts
     }
 }
@@ -100,7 +108,8 @@ mod tests {
             let parts: Vec<_> = parts.iter().map(|part| within(&keys, part)).collect();
             assert_eq!(parts.concat(), within(&keys, &range));
             assert!(parts.iter().all(|part| part.len() <= 10_500), "{range:?}");
-            assert_eq!(Landmarks::default().split(&range), [range]);
+            let whole = Landmarks::unavailable().split(&range);
+            assert_eq!(whole, [BoundedRange(range)]);
         }
     }
 
@@ -108,8 +117,8 @@ mod tests {
     fn no_request_of_a_guided_pager_spans_many_pages() {
         let (keys, mut read) = (keys(), Vec::new());
         let landmarks = Landmarks::of(keys.iter().map(AsRef::as_ref));
-        let pager = Pager::new(KeyRange::from("\0".into()), PageSize::Keys(1_000));
-        let mut pager = pager.guided_by(landmarks);
+        let all = KeyRange::from("\0".into());
+        let mut pager = Pager::new(all, PageSize::Keys(1_000), landmarks);
         while let Some(request) = pager.request() {
             let walked = within(&keys, &request.range);
             assert!(walked.len() <= 1_500, "{request:?}");

@@ -14,12 +14,14 @@
 //!
 //! The estimate affects only the cost: the cursor never skips keys that no response has covered.
 
+mod bounded_range;
 mod landmarks;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 
+pub use self::bounded_range::BoundedRange;
 pub use self::landmarks::Landmarks;
 use super::range::KeyRange;
 
@@ -57,7 +59,7 @@ impl PageSize {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageRequest {
-    pub range: KeyRange,
+    pub range: BoundedRange,
     pub limit: usize,
 }
 
@@ -118,7 +120,7 @@ pub struct Pager {
 
 impl Pager {
     #[must_use]
-    pub fn new(range: KeyRange, size: PageSize) -> Self {
+    pub fn new(range: KeyRange, size: PageSize, landmarks: Landmarks) -> Self {
         let (PageSize::Keys(limit)
         | PageSize::Bytes {
             first_limit: limit, ..
@@ -133,14 +135,8 @@ impl Pager {
             keys_read: 0,
             marks: Vec::new(),
             known_end: None,
-            landmarks: Landmarks::default(),
+            landmarks,
         }
-    }
-
-    /// Ends each request at a landmark, so that even the first one is bounded.
-    #[must_use]
-    pub fn guided_by(self, landmarks: Landmarks) -> Self {
-        Self { landmarks, ..self }
     }
 
     /// The unread part of the range; None at the end.
@@ -166,7 +162,7 @@ impl Pager {
         let window = known.or_else(|| self.window(rest.start()));
         let window = window.and_then(|window| window.intersection(rest));
         Some(PageRequest {
-            range: window.unwrap_or_else(|| rest.clone()),
+            range: BoundedRange(window.unwrap_or_else(|| rest.clone())),
             limit: self.limit,
         })
     }

@@ -48,13 +48,17 @@ impl Model {
     }
 
     fn read_all(&mut self, size: PageSize) {
-        let (mut pager, mut read) = (Pager::new(everything(), size), Vec::new());
+        let (mut pager, mut read) = (unguided(everything(), size), Vec::new());
         while let Some((page, _)) = self.serve(&mut pager) {
             read.extend(page);
             assert!(pager.marks.len() <= 100);
         }
         assert!(read == self.keys, "keys were skipped or repeated");
     }
+}
+
+fn unguided(range: KeyRange, size: PageSize) -> Pager {
+    Pager::new(range, size, Landmarks::unavailable())
 }
 
 fn everything() -> KeyRange {
@@ -142,10 +146,7 @@ fn the_limit_follows_the_size_of_the_values() {
         target: 100_000,
         first_limit: 4,
     };
-    let (mut model, mut pager) = (
-        Model::new(sequential(5_000)),
-        Pager::new(everything(), size),
-    );
+    let (mut model, mut pager) = (Model::new(sequential(5_000)), unguided(everything(), size));
     let sizes = std::iter::from_fn(|| model.serve(&mut pager).map(|(page, _)| page.len()));
     assert_eq!(
         sizes.take(5).collect::<Vec<_>>(),
@@ -166,7 +167,7 @@ fn pages_cover_the_range_exactly_despite_writes_and_seeks() {
         let rng = &mut Rng::with_seed(seed);
         let mut keys: BTreeSet<_> = (0..rng.usize(..200)).map(|_| key(rng)).collect();
         let range = KeyRange::between(key(rng).into(), key(rng).into()).unwrap_or_else(everything);
-        let mut pager = Pager::new(range.clone(), PageSize::Keys(rng.usize(..10)));
+        let mut pager = unguided(range.clone(), PageSize::Keys(rng.usize(..10)));
         let mut cursor = Some(range.start().clone());
         loop {
             let mut model = Model::new(keys.clone());
@@ -194,7 +195,7 @@ fn pages_cover_the_range_exactly_despite_writes_and_seeks() {
 #[test]
 fn rereading_half_of_each_page_keeps_the_requests_bounded() {
     let mut model = Model::new(sequential(LIMIT * 500));
-    let mut pager = Pager::new(everything(), PageSize::Keys(LIMIT));
+    let mut pager = unguided(everything(), PageSize::Keys(LIMIT));
     while let Some((page, _)) = model.serve(&mut pager) {
         if let Some(key) = page.get(LIMIT / 2) {
             pager.seek(key);
@@ -219,7 +220,7 @@ fn extrapolation_carries_and_stays_short() {
 fn known_keys_limit_each_request_to_its_page() {
     for (name, keys) in distributions(1, 5_000) {
         let mut model = Model::new(keys);
-        let (mut pager, mut read) = (Pager::new(everything(), PageSize::Keys(LIMIT)), Vec::new());
+        let (mut pager, mut read) = (unguided(everything(), PageSize::Keys(LIMIT)), Vec::new());
         loop {
             pager.end_next_page(|rest, limit| model.keys_in(rest).get(limit).cloned());
             let Some((page, _)) = model.serve(&mut pager) else {

@@ -1,11 +1,15 @@
 //! `Auditor` schedules the passes of the audit, compares their pages with the ledger, and counts
 //! the results.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::page_read::PageRead;
+use crate::etcd::ids::Revision;
+use crate::etcd::pager::Landmarks;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
@@ -15,12 +19,12 @@ use crate::replica::ReplicaOptions;
 use crate::replica::exactly_once_writer::{StreamWriter, WriteError};
 use crate::replica::key_diff::{Difference, differences};
 use crate::replica::stray::KEYS_PER_REPAIR;
-use crate::standby::{KeyValue, Pages, Standby};
+use crate::standby::{Failure, KeyValue, Pages, Standby};
 
 /// The interval between pages, which limits reads to about 10 MB per second.
-const PAGE_EVERY: Duration = Duration::from_millis(100);
-/// Writes wait while a page is read, so the interval is at least this multiple of a page's
-/// duration, up to `PAGE_EVERY_MAX`.
+pub(super) const PAGE_EVERY: Duration = Duration::from_millis(100);
+/// To spare a busy standby, the interval is at least this multiple of a read's duration, up to
+/// `PAGE_EVERY_MAX`.
 const TIME_SHARE: u32 = 10;
 const PAGE_EVERY_MAX: Duration = Duration::from_secs(2);
 /// The interval between pages while `check --repair` is waiting.
@@ -45,8 +49,9 @@ pub(in crate::replica) struct Auditor {
     /// The number of completed passes for the current request, if there is one.
     request_passes: Option<u32>,
     /// A stack of the standby ranges that remain to be compared.
-    rest: Vec<KeyRange>,
-    pages: Option<Pages>,
+    rest: Vec<Pages>,
+    /// The next page of the last range.
+    read: Option<PageRead>,
     found: AuditResult,
     /// The number of leased keys with a different create revision when the pass started.
     misaligned_at_start: usize,
@@ -109,7 +114,7 @@ impl Auditor {
             next_poll: now,
             request_passes: None,
             rest: Vec::new(),
-            pages: None,
+            read: None,
             found: AuditResult::default(),
             misaligned_at_start: 0,
             next_restore: options.scope.is_shared().then_some(now),
@@ -155,10 +160,10 @@ impl Auditor {
         Some(AuditStep::ComparePage)
     }
 
-    /// Postpones the next page in proportion to the time spent since `began`.
-    pub(super) fn pause_after_page(&mut self, began: Instant) {
+    /// Postpones the next page in proportion to the time that the last one `took`.
+    fn pause_after_page(&mut self, took: Duration) {
         if self.request_passes.is_none() {
-            let until = began + (began.elapsed() * TIME_SHARE).min(PAGE_EVERY_MAX);
+            let until = Instant::now() + (took * TIME_SHARE).min(PAGE_EVERY_MAX);
             self.next = self.next.max(until);
         }
     }
@@ -180,6 +185,7 @@ impl Auditor {
         self.next = Instant::now();
         // Pages compared before the request do not count.
         self.rest.clear();
+        self.read = None;
     }
 
     pub(super) fn has_pages_left(&self) -> bool {
@@ -212,9 +218,10 @@ impl Auditor {
     }
 
     pub(super) fn begin_pass(&mut self, scope: &Scope, misaligned_leased_keys: usize) {
-        self.rest = scope.parts().map(|(_, standby)| standby.clone()).collect();
+        let pages = |range: &KeyRange| Pages::new(range.clone(), Landmarks::unavailable());
+        self.rest = scope.parts().map(|(_, standby)| pages(standby)).collect();
         self.rest.reverse();
-        self.pages = None;
+        self.read = None;
         self.found = AuditResult::default();
         self.misaligned_at_start = misaligned_leased_keys;
     }
@@ -258,55 +265,112 @@ impl Auditor {
         }
     }
 
-    /// The differences in the next page, at most `KEYS_PER_REPAIR`.
-    pub(super) async fn next_page(
+    /// Starts to read the next page, unless that has begun. True if the read has finished.
+    pub(super) fn read_page(
+        &mut self,
+        standby: &impl Standby,
+        checkpoint: &Checkpoint,
+        scope: &Scope,
+        state: &PrimaryState,
+    ) -> bool {
+        if let (None, Some(pages)) = (&self.read, self.rest.last_mut()) {
+            pages.end_next_page(|rest, limit| {
+                let (key, _) = state.keys_in(&scope.range_to_primary(rest)?).nth(limit)?;
+                scope.to_standby(&Bytes::copy_from_slice(key))
+            });
+            let start = |request| PageRead::start(standby, request, checkpoint.revision);
+            self.read = pages.request().map(start);
+        }
+        self.read.as_ref().is_none_or(PageRead::is_finished)
+    }
+
+    /// The differences in the page of [`Self::read_page`], at most `KEYS_PER_REPAIR`. `None` if the
+    /// page must be read again.
+    pub(super) async fn compare_page(
         &mut self,
         writer: &mut StreamWriter<impl Standby>,
         checkpoint: &Checkpoint,
         scope: &Scope,
         state: &PrimaryState,
-    ) -> Result<Vec<Difference>, WriteError> {
-        let Some(range) = self.rest.pop() else {
-            return Ok(Vec::new());
+    ) -> Result<Option<Vec<Difference>>, WriteError> {
+        let (Some(mut read), Some(pages)) = (self.read.take(), self.rest.last_mut()) else {
+            return Ok(Some(Vec::new()));
         };
-        let pages = self.pages.take();
-        let mut pages = pages.unwrap_or_else(|| Pages::new(range.clone()));
-        pages.end_next_page(|rest, limit| {
-            let (key, _) = state.keys_in(&scope.range_to_primary(rest)?).nth(limit)?;
-            scope.to_standby(&Bytes::copy_from_slice(key))
-        });
-        let page = writer.page(&mut pages).await?;
+        let (page, took) = match read.page().await {
+            Ok(page) => page,
+            Err(failure @ Failure::Refused(_)) => return Err(WriteError::Refused(failure)),
+            Err(failure) if pages.shrink_after(&failure) => return Ok(None),
+            Err(failure) => {
+                // This waits while the standby is down, and reports that.
+                writer.check_fence().await?;
+                tracing::warn!(error = %failure, "cannot read keys for the audit, retrying");
+                self.pause_after_page(PAGE_EVERY_MAX);
+                return Ok(None);
+            }
+        };
         if checkpoint.is_aligned() {
-            let misaligned = page.iter().filter(|kv| is_misaligned(scope, state, kv));
-            self.found.misaligned_leased_keys += misaligned.count();
+            let is_counted = |kv: &&KeyValue| is_misaligned(scope, state, kv, read.revision);
+            self.found.misaligned_leased_keys += page.iter().filter(is_counted).count();
         }
-        let seen = pages.rest().and_then(|rest| range.without(rest).pop());
-        let seen = seen.unwrap_or(range);
+        let seen = pages.advance(&read.request, &page);
         let names: Vec<_> = page.iter().map(|kv| kv.key.clone()).collect();
-        let mut differing = differences(scope, state, &seen, page);
-        // After a promotion or a takeover, the differences are not stray writes.
-        if !differing.is_empty() {
-            writer.check_fence().await?;
-        }
-        let later = differing.get(KEYS_PER_REPAIR).map(|it| it.name.clone());
-        differing.truncate(KEYS_PER_REPAIR);
-        self.found.keys += match later {
+        let mut suspects = suspects(scope, state, (&seen, page), read.revision);
+        self.found.keys += match suspects.get(KEYS_PER_REPAIR) {
             Some(later) => {
-                pages.seek(&later);
-                names.partition_point(|name| *name < later)
+                pages.seek(later);
+                names.partition_point(|name| name < later)
             }
             None => names.len(),
         };
-        if let Some(rest) = pages.rest() {
-            self.rest.push(rest.clone());
-            self.pages = Some(pages);
-        }
-        Ok(differing)
+        suspects.truncate(KEYS_PER_REPAIR);
+        self.rest.pop_if(|pages| pages.is_finished());
+        self.pause_after_page(took);
+        confirm(writer, scope, state, &suspects).await.map(Some)
     }
 }
 
-/// True if the standby's key is leased and its create revision differs from the primary's.
-fn is_misaligned(scope: &Scope, state: &PrimaryState, kv: &KeyValue) -> bool {
+/// The keys in which a page differs from `state`, except those that the stream has written since
+/// `read_at`.
+fn suspects(
+    scope: &Scope,
+    state: &PrimaryState,
+    (range, page): (&KeyRange, Vec<KeyValue>),
+    read_at: Revision,
+) -> Vec<Bytes> {
+    let differing = differences(scope, state, range, page).into_iter();
+    let is_old = |it: &Difference| {
+        it.expected
+            .as_ref()
+            .is_none_or(|it| it.1.modified <= read_at)
+    };
+    differing.filter(is_old).map(|it| it.name).collect()
+}
+
+/// Reads the suspects again, because the stream may have deleted or repaired them meanwhile.
+async fn confirm(
+    writer: &mut StreamWriter<impl Standby>,
+    scope: &Scope,
+    state: &PrimaryState,
+    suspects: &[Bytes],
+) -> Result<Vec<Difference>, WriteError> {
+    let found = writer.each(suspects).await?.into_iter();
+    let mut found: BTreeMap<_, _> = found.map(|kv| (kv.key.clone(), kv)).collect();
+    let compare = |name| {
+        let page = Vec::from_iter(found.remove(name));
+        differences(scope, state, &KeyRange::single(name), page)
+    };
+    let differing: Vec<_> = suspects.iter().flat_map(compare).collect();
+    // After a promotion or a takeover, the differences are not stray writes.
+    if !differing.is_empty() {
+        writer.check_fence().await?;
+    }
+    Ok(differing)
+}
+
+/// True if the standby's key is leased and its create revision differs from the primary's. A key
+/// that was created after `read_at` was counted when it was written.
+fn is_misaligned(scope: &Scope, state: &PrimaryState, kv: &KeyValue, read_at: Revision) -> bool {
     let meta = scope.to_primary(&kv.key).and_then(|key| state.key(&key));
+    let meta = meta.filter(|meta| meta.created <= read_at);
     meta.is_some_and(|meta| meta.created != kv.created && state.lease(meta.lease).is_some())
 }

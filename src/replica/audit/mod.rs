@@ -1,5 +1,6 @@
 //! The audit: compares the standby's keys with the ledger, one page at a time between batches, and
-//! repairs the differences. `auditor` has the schedule and the progress of a pass.
+//! repairs the differences. `auditor` has the schedule and the progress of a pass, and `page_read`
+//! reads each page in the background.
 //!
 //! Only the stream should write its keys, so a difference is a client's mistake or corruption.
 //! [`super::stray`] detects a client's write within seconds. The audit finds changes that left no
@@ -9,6 +10,7 @@
 //! the audit completes.
 
 mod auditor;
+mod page_read;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -23,14 +25,14 @@ use crate::pipeline::plan::Write;
 use crate::pipeline::reserved;
 use crate::standby::{Auth, Leases, Standby};
 use crate::text::Escape as _;
-use auditor::{AuditStep, PASSES_MAX};
+use auditor::{AuditStep, PAGE_EVERY, PASSES_MAX};
 
 pub use auditor::AuditResult;
 pub(super) use auditor::Auditor;
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Handles stray writes and deleted shared keys. Then compares the next page, if it is due and
-    /// all resolved entries are written.
+    /// Handles stray writes and deleted shared keys. Then compares the next page, if it is due, has
+    /// been read, and all resolved entries are written.
     pub async fn audit_step(
         &mut self,
         primary: Option<&MemberClients>,
@@ -59,15 +61,19 @@ impl<S: Standby + Leases> Replica<S> {
         if !self.auditor.has_pages_left() {
             self.begin_pass();
         }
-        // This waits while the standby is down. Cancelling it loses nothing.
-        let Some(differences) = stop.run_until_cancelled(self.next_page()).await else {
+        if !self.read_page() {
+            return Ok(());
+        }
+        // This waits while the standby is down. The pass is abandoned if it is cancelled.
+        let compared = stop.run_until_cancelled(self.compare_page()).await;
+        let Some(differences) = compared.transpose()?.flatten() else {
             return Ok(());
         };
-        self.auditor.pause_after_page(now);
-        self.repair_keys(differences?, primary).await?;
+        self.repair_keys(differences, primary).await?;
         if !self.auditor.has_pages_left() {
-            self.finish_pass().await?;
+            return self.finish_pass().await;
         }
+        self.read_page();
         Ok(())
     }
 
@@ -92,8 +98,11 @@ impl<S: Standby + Leases> Replica<S> {
         for _ in 0..PASSES_MAX {
             self.begin_pass();
             while self.auditor.has_pages_left() {
-                let differences = self.next_page().await?;
-                self.repair_keys(differences, Some(primary)).await?;
+                self.read_page();
+                match self.compare_page().await? {
+                    Some(differences) => self.repair_keys(differences, Some(primary)).await?,
+                    None => tokio::time::sleep(PAGE_EVERY).await,
+                }
             }
             if !self.auditor.result().needs_another_pass() {
                 break;
@@ -118,10 +127,16 @@ impl<S: Standby + Leases> Replica<S> {
         self.auditor.begin_pass(&self.options.scope, misaligned);
     }
 
-    async fn next_page(&mut self) -> Result<Vec<Difference>, WriteError> {
+    fn read_page(&mut self) -> bool {
         let (scope, state) = (&self.options.scope, self.pipeline.state());
         self.auditor
-            .next_page(&mut self.writer, &self.checkpoint, scope, state)
+            .read_page(self.writer.standby(), &self.checkpoint, scope, state)
+    }
+
+    async fn compare_page(&mut self) -> Result<Option<Vec<Difference>>, WriteError> {
+        let (scope, state) = (&self.options.scope, self.pipeline.state());
+        self.auditor
+            .compare_page(&mut self.writer, &self.checkpoint, scope, state)
             .await
     }
 

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::error::Claim;
 use super::first_start_checks::Contact;
 use crate::etcd::backoff::Backoff;
+use crate::etcd::pager::Landmarks;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, LedgerExtent, Numbering, Phase};
@@ -21,6 +22,9 @@ use crate::standby::{Failure, KeyValue, Pages, Standby};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
+
+/// More than any ledger needs. A damaged checkpoint can claim any number of journals.
+const JOURNAL_LANDMARKS_MAX: usize = 10_000;
 
 enum LoadError {
     Standby(Failure),
@@ -220,12 +224,18 @@ async fn load_once<S: Standby>(
         reserved::ledger_journal(stream, place.next_journal),
     );
     let group = KeyRange::single(&reserved::ledger_group(stream, place.next_journal));
+    // A base has few records, but the journals can be hundreds of thousands.
+    let numbers = (place.first_journal..place.next_journal).step_by(Landmarks::SPACING);
+    let landmarks: Landmarks = numbers
+        .take(JOURNAL_LANDMARKS_MAX)
+        .map(|it| reserved::ledger_journal(stream, it))
+        .collect();
     for range in [Some(base), journals, Some(group)].into_iter().flatten() {
         let unread = loader.next_key().map(KeyRange::from);
         let Some(range) = unread.and_then(|unread| unread.intersection(&range)) else {
             continue;
         };
-        let mut pages = Pages::new(range.clone());
+        let mut pages = Pages::new(range.clone(), landmarks.clone());
         // The base's range may contain stale chunks if the base was written twice.
         while loader.next_key().is_some_and(|key| range.contains(&key)) {
             let page = pages.next(standby).await.map_err(LoadError::Standby)?;

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::error::{Claim, ContactError, contact_error};
+use crate::etcd::pager::BoundedRange;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::reserved;
@@ -28,7 +29,7 @@ pub(super) async fn find_overlap<S: Standby>(
     claim: &Claim<'_>,
 ) -> Result<Option<Overlap>, ContactError> {
     let mut rest = Some(reserved::range());
-    while let Some(range) = rest.take() {
+    while let Some(range) = rest.take().map(BoundedRange::unchecked) {
         let found = standby.read_range(&range, 1).await.map_err(contact_error)?;
         let Some(found) = found.first() else {
             break;

@@ -1,6 +1,6 @@
 //! Reads a stream's checkpoint or promotion record, and its guard policy, from the standby.
 
-use crate::etcd::range::KeyRange;
+use crate::etcd::pager::BoundedRange;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
@@ -21,7 +21,9 @@ pub async fn read_record(
     let Some(stored) = standby.read(&key).await? else {
         return Ok(None);
     };
-    let found = standby.read_revisions(&KeyRange::single(&key), 1).await?;
+    let found = standby
+        .read_revisions(&BoundedRange::single(&key), 1)
+        .await?;
     let created = found.first().map_or(0, |(_, it)| it.created.0);
     let promotion = Promotion::decode_separate(&stored.value, created);
     let guard = Guard::SeparatePromotion(stored.mod_revision);

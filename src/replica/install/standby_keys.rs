@@ -2,6 +2,7 @@
 //! is not valid.
 
 use crate::etcd::ids::{RaftIndex, Revision};
+use crate::etcd::pager::Landmarks;
 use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::replica::exactly_once_writer::{StreamWriter, WriteError};
@@ -25,7 +26,7 @@ pub(in crate::replica) async fn state_from_keys<S: Standby>(
     };
     let mut state = PrimaryState::new(settings, nowhere);
     for range in scope.standby_ranges() {
-        let mut pages = Pages::new(range.clone());
+        let mut pages = Pages::new(range.clone(), Landmarks::unavailable());
         while !pages.is_finished() {
             for found in writer.page(&mut pages).await? {
                 if let Some(key) = scope.to_primary(&found.key) {

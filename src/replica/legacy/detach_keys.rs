@@ -10,7 +10,7 @@ use crate::ledger::checkpoint::Phase;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::{Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
-use crate::replica::{CommitError, Replica, WriteError};
+use crate::replica::{CommitError, Replica, WriteError, key_diff};
 use crate::standby::{Failure, Leases, Pages, Standby};
 use crate::text::Escape as _;
 
@@ -30,8 +30,9 @@ impl<S: Standby + Leases> Replica<S> {
         let mut missing = leased_keys(&self.options.scope, self.state(), ended);
         let mut count = 0;
         let scope = std::sync::Arc::clone(&self.options.scope);
+        let landmarks = key_diff::landmarks(&scope, self.state());
         for range in scope.standby_ranges() {
-            let mut pages = Pages::new(range.clone());
+            let mut pages = Pages::new(range.clone(), landmarks.clone());
             while !pages.is_finished() {
                 let page = self.writer.page(&mut pages).await?;
                 let leased = page.into_iter().filter(|found| {

@@ -11,11 +11,10 @@ use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
-use crate::replica::Signal;
-use crate::replica::WriteError;
 use crate::replica::lease_attach::LeaseAttacher;
 use crate::replica::promotion::lease_keeper::LeaseKeeper;
-use crate::standby::{Failure, Leases, Standby};
+use crate::replica::{Signal, WriteError, key_diff};
+use crate::standby::{Failure, KeyValue, Leases, Standby};
 use crate::standby::{lock_lease_id, thaw_lease_id};
 
 impl<S: Standby> Promoting<S> {
@@ -100,10 +99,14 @@ impl<S: Standby + Leases> Promoting<S> {
     /// The promotion deletes the private copies, so nothing could restore a key later. Keys that
     /// clients wrote in the standby are left unchanged.
     async fn reclaim_keys(&mut self) -> Result<(), WriteError> {
+        if !self.scope.is_shared() {
+            return Ok(());
+        }
+        let landmarks = key_diff::landmarks(&self.scope, &self.state);
         let mut wait = RetryTimer::new(RETRY_FOR);
         loop {
             let keys = self
-                .retry(async |this| this.standby().reclaim().await)
+                .retry(async |this| this.standby().reclaim(&landmarks).await)
                 .await?;
             if keys.is_empty() {
                 return Ok(());
@@ -211,8 +214,13 @@ impl<S: Standby + Leases> Promoting<S> {
         &mut self,
         keys: Vec<Bytes>,
     ) -> Result<BTreeMap<Bytes, LeaseId>, WriteError> {
-        self.retry(async |this| this.standby().leases_of(keys.clone()).await)
-            .await
+        self.retry(async |this| {
+            let mut leases = BTreeMap::new();
+            let note = |kv: KeyValue, _| leases.extend([(kv.key, kv.lease)]);
+            this.standby().read_each(keys.clone(), note).await?;
+            Ok(leases)
+        })
+        .await
     }
 
     /// Renews the leases with a third of their TTL elapsed, so that clients have enough time to

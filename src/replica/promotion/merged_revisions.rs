@@ -16,6 +16,7 @@ use crate::etcd::ids::LeaseId;
 use crate::replica::WriteError;
 use crate::replica::lease_attach::LeaseAttacher;
 use crate::replica::promotion::revision_diff::RevisionDiff;
+use crate::replica::promotion::revision_scan::{Expected, RevisionScan};
 use crate::standby::Standby;
 
 /// Up to this many keys get one revision each, which takes about a second. More keys are written
@@ -23,6 +24,11 @@ use crate::standby::Standby;
 const ONE_BY_ONE_MAX: usize = 1_000;
 
 impl<S: Standby> Promoting<S> {
+    /// Takes over a scan from before the promotion.
+    pub fn set_revision_scan(&mut self, scan: RevisionScan) {
+        self.scan = scan;
+    }
+
     /// Pads an aligned standby to the primary's revision, and rewrites each key whose mod revision
     /// differs from the primary's. Returns their number. Leased keys are skipped, because attaching
     /// rewrites them. If clients may have `seen` a revision that was not replicated, no watch can
@@ -42,7 +48,13 @@ impl<S: Standby> Promoting<S> {
             return Ok(0);
         }
         let finding = self.retry(async |this| {
-            RevisionDiff::find(this.writer.standby(), &this.scope, &this.state, last).await
+            let expected = Expected {
+                stream: &this.stream,
+                scope: &this.scope,
+                checkpoint: &this.record.checkpoint,
+                state: &this.state,
+            };
+            Box::pin(this.scan.update(this.writer.standby(), expected, last)).await
         });
         let RevisionDiff {
             keys,

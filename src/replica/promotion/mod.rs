@@ -15,7 +15,8 @@ pub(super) mod lease_keeper;
 mod merged_revisions;
 pub(super) mod rejoin;
 mod repair_stray_writes;
-pub(super) mod revision_diff;
+mod revision_diff;
+pub(super) mod revision_scan;
 pub(super) mod switchover_precheck;
 
 use std::collections::BTreeSet;
@@ -47,6 +48,7 @@ use crate::replica::WriteError;
 use crate::standby::{Auth, Failure, Guard, Standby};
 use crate::text::Message;
 use lease_keeper::LeaseKeeper;
+use revision_scan::RevisionScan;
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]
@@ -59,6 +61,7 @@ pub struct Promoting<S> {
     scope: Arc<Scope>,
     txn_ops_max: usize,
     kept: LeaseKeeper,
+    scan: RevisionScan,
     /// The leased keys that were absent when they were to be attached.
     missing: BTreeSet<Bytes>,
     /// Set by `promote --fence-primary`.
@@ -119,6 +122,7 @@ impl<S: Standby> Replica<S> {
             scope: self.options.scope,
             txn_ops_max: self.txn_ops_max,
             kept: LeaseKeeper::default(),
+            scan: RevisionScan::default(),
             missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,
@@ -159,6 +163,7 @@ impl<S: Standby> Promoting<S> {
             scope: Arc::new(scope),
             txn_ops_max,
             kept: LeaseKeeper::default(),
+            scan: RevisionScan::default(),
             missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,

@@ -1,13 +1,11 @@
-//! Finds the keys whose revisions in an aligned standby differ from the primary's. Used before a
-//! switchover and during a promotion.
+//! Classifies the keys whose revisions in an aligned standby differ from the primary's. Pure.
 
 use bytes::Bytes;
 
 use crate::etcd::ids::Revision;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
-use crate::replica::key_diff;
-use crate::standby::{Failure, KeyRevisions, Standby, read_all_revisions};
+use crate::standby::KeyRevisions;
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct RevisionDiff {
@@ -22,30 +20,28 @@ pub(in crate::replica) struct RevisionDiff {
 }
 
 impl RevisionDiff {
-    /// Compares the standby with `state`. A mod revision above `last` is ignored, because no client
-    /// has seen it.
-    pub(in crate::replica) async fn find<S: Standby>(
-        standby: &mut S,
+    /// Compares `copies`, under their names on the primary, with `state`. A mod revision above
+    /// `last` is ignored, because no client has seen it.
+    pub(super) fn of<'a>(
+        copies: impl Iterator<Item = (&'a Bytes, KeyRevisions)>,
         scope: &Scope,
         state: &PrimaryState,
         last: Revision,
-    ) -> Result<Self, Failure> {
+    ) -> Self {
         let mut moved = Self::default();
-        let note = |name: Bytes, copy: KeyRevisions| {
-            let Some(known) = scope.to_primary(&name).and_then(|key| state.key(&key)) else {
-                return;
+        for (key, copy) in copies {
+            let Some(known) = state.key(key) else {
+                continue;
             };
             if state.lease(known.lease).is_some() {
                 moved.misaligned_leased_keys += u64::from(copy.created != known.created);
             } else if copy.modified <= last && copy.modified != known.modified {
-                moved.keys.push(name);
+                moved.keys.extend(scope.to_standby(key));
             } else if copy.modified <= last {
                 let is_same = (copy.created, copy.version) == (known.created, known.version);
                 moved.with_other_past += u64::from(!is_same);
             }
-        };
-        let landmarks = key_diff::landmarks(scope, state);
-        read_all_revisions(standby, scope.standby_ranges(), &landmarks, note).await?;
-        Ok(moved)
+        }
+        moved
     }
 }

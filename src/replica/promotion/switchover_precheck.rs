@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use etcd_client::GetOptions;
 
 use super::revision_diff::RevisionDiff;
+use super::revision_scan::{Expected, RevisionScan};
+use crate::client::over;
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -22,6 +24,8 @@ pub struct ClientImpact {
     pub misaligned_leased_keys: Option<u64>,
     /// True if clients can notice that revisions were merged.
     pub is_merged: bool,
+    /// The number of keys that the promotion would rewrite, because their revisions were merged.
+    pub rewritten_keys: usize,
     /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
@@ -31,6 +35,7 @@ pub async fn client_impact(
     standby: &mut EtcdStandby,
     stream: &str,
     recorded: &RecordedState,
+    scan: &RevisionScan,
 ) -> Result<ClientImpact, Fatal> {
     let scope = recorded.checkpoint.checked_scope()?;
     Box::pin(check_count(standby, stream, recorded, &scope)).await?;
@@ -39,32 +44,54 @@ pub async fn client_impact(
         return Ok(ClientImpact {
             misaligned_leased_keys: None,
             is_merged: false,
+            rewritten_keys: 0,
             locked_out,
         });
     }
-    // Revisions can only differ after a merge.
-    let moved = match recorded.checkpoint.merged() {
-        Some(_) => {
-            RevisionDiff::find(
-                standby,
-                &scope,
-                &recorded.state,
-                Revision(recorded.written_at),
-            )
-            .await?
-        }
-        None => RevisionDiff::default(),
-    };
+    let moved = revision_diff(standby, stream, recorded, scan).await?;
     Ok(ClientImpact {
         misaligned_leased_keys: Some(moved.misaligned_leased_keys),
         is_merged: recorded.checkpoint.has_uncompacted_merges()
             || !moved.keys.is_empty()
             || moved.with_other_past > 0,
+        rewritten_keys: moved.keys.len(),
         locked_out,
     })
 }
 
-/// Fails if a client has deleted keys in the standby since the last audit.
+/// Brings `scan` up to date, so that the promotion reads only the keys that change from now on.
+pub async fn scan_revisions(
+    standby: &mut EtcdStandby,
+    stream: &str,
+    recorded: &RecordedState,
+    scan: &RevisionScan,
+) -> Result<(), Fatal> {
+    revision_diff(standby, stream, recorded, scan)
+        .await
+        .map(drop)
+}
+
+async fn revision_diff(
+    standby: &mut EtcdStandby,
+    stream: &str,
+    recorded: &RecordedState,
+    scan: &RevisionScan,
+) -> Result<RevisionDiff, Fatal> {
+    let checkpoint = &recorded.checkpoint;
+    // Revisions can only differ after a merge.
+    if !checkpoint.is_aligned() || checkpoint.merged().is_none() {
+        return Ok(RevisionDiff::default());
+    }
+    let expected = Expected {
+        stream,
+        scope: &checkpoint.checked_scope()?,
+        checkpoint,
+        state: &recorded.state,
+    };
+    Ok(Box::pin(scan.update(standby, expected, Revision(recorded.written_at))).await?)
+}
+
+/// Fails if keys have vanished from the standby since the last audit.
 async fn check_count(
     standby: &mut EtcdStandby,
     stream: &str,
@@ -90,7 +117,7 @@ async fn check_count(
         .iter()
         .flat_map(|it| landmarks.split(it))
     {
-        let options = GetOptions::new().with_range(range.request_end());
+        let options = over(&range, GetOptions::new());
         let options = options.with_count_only().with_revision(at);
         match standby.cluster().get(range.start(), options).await {
             Ok(response) => missing -= response.count(),
@@ -104,7 +131,7 @@ async fn check_count(
     if missing > 0 {
         let missing = pluralize(missing, "key");
         let message = message![
-            "the standby is missing {missing} that another client deleted there; hint: first run ",
+            "the standby is missing {missing} that expired or were deleted there; hint: first run ",
             Command::syncer("check --repair")
         ]
         .with_id("standby-keys-deleted");

@@ -7,9 +7,9 @@ use etcd_client::GetOptions;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 
-use crate::client::{Cluster, Failure, MemberClients, RetryTimer};
+use crate::client::{Cluster, Failure, MemberClients, RetryTimer, over};
 use crate::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
-use crate::etcd::range::KeyRange;
+use crate::etcd::pager::{BoundedRange, Landmarks};
 use crate::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
 
 /// Long enough for a leader election.
@@ -66,12 +66,17 @@ async fn query_member(
         return Err(Failure::Refused(why.into()));
     }
     let puts = write.puts.iter();
-    let puts = puts.map(|(key, row)| (KeyRange::single(key), Some(row.meta)));
-    let deletes = write.deletes.iter().map(|range| (range.clone(), None));
+    let puts = puts.map(|(key, row)| (BoundedRange::single(key), Some(row.meta)));
+    let parts = |range| Landmarks::of(state.keys_in(range).map(|(key, _)| key)).split(range);
+    let deletes = write
+        .deletes
+        .iter()
+        .flat_map(parts)
+        .map(|part| (part, None));
     let mut expected: Vec<_> = puts.chain(deletes).collect();
     let mut is_there = header.revision > revision;
     while is_there && let Some((range, meta)) = expected.pop() {
-        let options = GetOptions::new().with_range(range.request_end());
+        let options = over(&range, GetOptions::new());
         let options = options.with_revision(revision + 1).with_limit(1);
         let response = member.get_large(range.start(), options).await?;
         let found = response.kvs().first().map(|kv| KeyMeta {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::suspects::StrayWrite;
 use super::watermark::{OwnRevisions, Watermark, WatermarkReading};
-use crate::client::{Cluster, Failure, Watch, WatchMessage, to_stored_key_value};
+use crate::client::{Cluster, Failure, Watch, WatchMessage, over, to_stored_key_value};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb;
@@ -247,11 +247,9 @@ impl<'a> History<'a> {
     ) -> Result<(), Failure> {
         let landmarks = crate::replica::key_diff::landmarks(self.scope, state);
         for (_, range) in self.scope.parts() {
-            let pager = Pager::new(range.clone(), PageSize::adaptive(100));
-            let mut pager = pager.guided_by(landmarks.clone());
+            let mut pager = Pager::new(range.clone(), PageSize::adaptive(100), landmarks.clone());
             while let Some(request) = pager.request() {
-                let options = GetOptions::new()
-                    .with_range(request.range.request_end())
+                let options = over(&request.range, GetOptions::new())
                     .with_limit(request.api_limit())
                     .with_revision(revision);
                 let reading = self.cluster.get_large(request.range.start(), options);

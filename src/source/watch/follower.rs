@@ -240,6 +240,11 @@ impl<'a> Follower<'a> {
                 "the standby is {behind} revisions behind, more than --watch-catch-up-max"
             )));
         }
+        // No key is known yet, so a count or an audit would walk all keys in one request.
+        if held.0 <= 1 && behind > 0 && primary.is_large().await? {
+            let why = "the standby is empty, and the primary's database is not small";
+            return Err(Interruption::NeedsCopy(why.to_owned()));
+        }
         let landmarks = self.mirror().keys.landmarks();
         primary.landmarks.send_replace(landmarks);
         // A few revisions can contain a whole database. A watch would buffer it in memory that the

@@ -17,11 +17,11 @@ use prost::Message as _;
 use tokio::task::block_in_place;
 
 use super::leases::UNKNOWN_TTL;
-use super::namespace_check::{sample, verify};
+use super::namespace_check::verify;
 use super::page_merge::PageMerge;
 use super::read_snapshot::{contents_of, unreadable};
 use super::{Interruption, Reader, WatchedPrimary};
-use crate::client::{Cluster, Failure, SnapshotError, to_stored_key_value};
+use crate::client::{Cluster, Failure, SnapshotError, over, to_stored_key_value};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb::KeyValue;
@@ -52,7 +52,7 @@ pub struct CopyAttempt<'a> {
     pub standby_revision: Revision,
     /// Fall back to range reads on any failed snapshot, not only on a denied one.
     pub is_last: bool,
-    /// Called when the copy no longer depends on the primary.
+    /// Called when all keys have been received.
     pub on_received: &'a (dyn Fn() + Sync),
 }
 
@@ -117,7 +117,6 @@ impl WatchedPrimary {
             return Ok(Err(SnapshotError::Refused(why)));
         }
         let head = self.head().await?;
-        let earlier = sample(&self.cluster, GetOptions::new()).await?;
         let contents = async {
             // Use a separate connection: on a slow network the download would delay the watch's
             // reads.
@@ -140,7 +139,7 @@ impl WatchedPrimary {
                 contents.revision, attempt.standby_revision
             ))));
         }
-        match verify(&self.cluster, GetOptions::new(), &contents, earlier.kvs()).await {
+        match verify(&self.cluster, GetOptions::new(), &contents).await {
             Err(Interruption::Snapshot(why)) => Ok(Err(SnapshotError::Failed(why))),
             verified => verified.map(Ok),
         }
@@ -152,13 +151,12 @@ impl WatchedPrimary {
         spool: &mut Spool,
     ) -> Result<(Revision, Vec<Slot>), Interruption> {
         let mut overlay = PageMerge::new(reader.start);
-        let mut pager = Pager::new(self.range.clone(), PAGE_SIZE);
+        let landmarks = self.landmarks.borrow().clone();
+        let mut pager = Pager::new(self.range.clone(), PAGE_SIZE, landmarks);
         loop {
             if let Some(request) = pager.request() {
                 let range = &request.range;
-                let options = GetOptions::new()
-                    .with_range(range.request_end())
-                    .with_limit(request.api_limit());
+                let options = over(range, GetOptions::new()).with_limit(request.api_limit());
                 let mut page = match self.cluster.get_large(range.start(), options).await {
                     // The values in this page may be much larger than those in earlier pages.
                     Err(Failure::TooLarge(_) | Failure::Unknown(_)) if pager.shrink() => continue,

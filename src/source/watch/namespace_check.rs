@@ -6,47 +6,58 @@
 
 use std::fs::File;
 
-use bytes::Bytes;
-use etcd_client::{GetOptions, GetResponse, KeyValue};
+use etcd_client::{GetOptions, KeyValue};
 
 use super::primary::all_keys;
 use super::read_snapshot::contents_of;
 use super::{Interruption, WatchedPrimary};
-use crate::client::{Cluster, Failure};
+use crate::client::{Cluster, Failure, over};
 use crate::etcd::ids::Revision;
+use crate::etcd::pager::{BoundedRange, Landmarks};
 use crate::snapshot::Contents;
 
 const SAMPLE_KEYS: i64 = 16;
-const PAGE_KEYS: i64 = 1_000;
 
-/// Reads the first keys and the total key count.
-pub(super) async fn sample(cluster: &Cluster, options: GetOptions) -> Result<GetResponse, Failure> {
-    let all = all_keys();
-    let options = options
-        .with_range(all.request_end())
-        .with_keys_only()
-        .with_limit(SAMPLE_KEYS);
-    cluster.get_large(all.start(), options).await
+/// Counts the keys in `parts`, and reads the first ones.
+async fn sample(
+    cluster: &Cluster,
+    parts: &[BoundedRange],
+    options: GetOptions,
+) -> Result<(i64, Vec<KeyValue>), Failure> {
+    let (mut count, mut first) = (0, Vec::new());
+    for part in parts {
+        let options = match first.is_empty() {
+            true => options.clone().with_keys_only().with_limit(SAMPLE_KEYS),
+            false => options.clone().with_count_only(),
+        };
+        let mut read = cluster.get_large(part.start(), over(part, options)).await?;
+        count += read.count();
+        first.append(&mut read.take_kvs());
+    }
+    Ok((count, first))
 }
 
-/// Compares a snapshot with a read at the snapshot's revision. That revision may be compacted by
-/// now, or the primary lost; then one key in common with an `earlier` read proves that no prefix is
-/// stripped.
+/// Compares a snapshot with reads at the snapshot's revision. That revision may be compacted by
+/// now; then one key in common with the current revision proves that no prefix is stripped.
 pub(super) async fn verify(
     cluster: &Cluster,
     options: GetOptions,
     contents: &Contents,
-    earlier: &[KeyValue],
 ) -> Result<(), Interruption> {
     let is_contained = |read: &KeyValue| {
         let found = contents.keys.find(read.key());
         found.is_some_and(|key| key.created.0 == read.create_revision())
     };
     let (revision, keys) = (contents.revision, contents.keys.len());
-    let read = match sample(cluster, options.with_revision(revision.0)).await {
+    let parts = Landmarks::of(contents.keys.iter().map(|it| it.key)).split(&all_keys());
+    let at_revision = options.clone().with_revision(revision.0);
+    let (count, first) = match sample(cluster, &parts, at_revision).await {
         Ok(read) => read,
-        Err(_) if earlier.iter().any(is_contained) => return Ok(()),
         Err(failure) => {
+            let current = sample(cluster, &parts, options).await;
+            if current.is_ok_and(|(_, first)| first.iter().any(is_contained)) {
+                return Ok(());
+            }
             let why = format!(
                 "cannot verify the snapshot against a range read: {}",
                 failure.reason()
@@ -54,11 +65,10 @@ pub(super) async fn verify(
             return Err(Interruption::Snapshot(why));
         }
     };
-    let count = read.count();
-    if usize::try_from(count) == Ok(keys) && read.kvs().iter().all(is_contained) {
+    if usize::try_from(count) == Ok(keys) && first.iter().all(is_contained) {
         return Ok(());
     }
-    Err(match read.kvs().iter().any(is_contained) {
+    Err(match first.iter().any(is_contained) {
         true => Interruption::Snapshot(format!(
             "the snapshot's {keys} keys at revision {revision} differ from the {count} that a \
              range read returns"
@@ -73,13 +83,7 @@ pub(super) async fn verify(
 pub async fn verify_saved(member: &Cluster, file: &File) -> Result<(), Interruption> {
     let contents = contents_of(file).await;
     let contents = contents.map_err(|why| Interruption::Snapshot(why.to_string()))?;
-    verify(
-        member,
-        GetOptions::new().with_serializable(),
-        &contents,
-        &[],
-    )
-    .await
+    verify(member, GetOptions::new().with_serializable(), &contents).await
 }
 
 impl WatchedPrimary {
@@ -91,20 +95,15 @@ impl WatchedPrimary {
         keys_max: usize,
     ) -> Result<(), Interruption> {
         let before = self.count_at(Revision(revision.0 - 1)).await?;
-        if before.is_none_or(|keys| keys > keys_max) || before != self.count_at(revision).await? {
+        let Some(before) = before.filter(|keys| *keys <= keys_max) else {
             return Ok(());
-        }
-        let mut rest = Some(self.range.clone());
-        while let Some(range) = rest {
-            let options = GetOptions::new().with_keys_only().with_limit(PAGE_KEYS);
-            let Some(page) = self.read_at(&range, revision, options).await? else {
-                return Ok(());
-            };
-            if page.kvs().iter().any(|kv| kv.mod_revision() == revision.0) {
-                return Ok(());
-            }
-            let last = page.kvs().last().filter(|_| page.more());
-            rest = last.and_then(|last| range.after(&Bytes::copy_from_slice(last.key())));
+        };
+        if self
+            .is_same_at(revision, Revision(revision.0 - 1), before)
+            .await?
+            != Some(true)
+        {
+            return Ok(());
         }
         Err(Interruption::Namespace(format!(
             "revision {revision} changed no visible key"

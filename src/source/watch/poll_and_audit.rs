@@ -13,6 +13,7 @@ use super::{
     split_change, users_change,
 };
 use crate::client::Failure;
+use crate::etcd::pager::BoundedRange;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::Change;
 
@@ -223,9 +224,9 @@ impl Follower<'_> {
         primary: &WatchedPrimary,
         range: &KeyRange,
     ) -> Result<Option<KeyRange>, Interruption> {
-        let (revision, ours) = {
+        let (revision, mut ours) = {
             let mirror = self.mirror();
-            let keys = mirror.keys.range(range).take(AUDIT_PAGE_KEYS);
+            let keys = mirror.keys.range(range).take(AUDIT_PAGE_KEYS + 1);
             let keys = keys.map(|(key, meta)| {
                 (
                     Bytes::from(key),
@@ -234,17 +235,12 @@ impl Follower<'_> {
             });
             (mirror.revision(), keys.collect::<Vec<_>>())
         };
-        let rest = ours
-            .get(AUDIT_PAGE_KEYS - 1)
-            .and_then(|(last, _)| range.after(last));
-        let page = rest.as_ref().and_then(|rest| range.without(rest).pop());
+        let next = ours.drain(ours.len().min(AUDIT_PAGE_KEYS)..).next();
+        let (page, rest) = BoundedRange::before(range, next.map(|(key, _)| key));
         let options = GetOptions::new()
             .with_keys_only()
             .with_limit(AUDIT_PAGE_KEYS as i64 + 1);
-        let Some(theirs) = primary
-            .read_at(page.as_ref().unwrap_or(range), revision, options)
-            .await?
-        else {
+        let Some(theirs) = primary.read_at(&page, revision, options).await? else {
             return Ok(Some(range.clone()));
         };
         let theirs = theirs.kvs().iter().map(|kv| {

@@ -11,15 +11,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Interruption, Progress};
-use crate::client::{Cluster, Failure, Role, Watch, parse_alarm};
+use crate::client::{Cluster, Failure, Role, Watch, over, parse_alarm};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
-use crate::etcd::pager::Landmarks;
+use crate::etcd::pager::{BoundedRange, Landmarks};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
 
 const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
+/// Such a database has about 10,000 keys at most.
+const SMALL_DATABASE_BYTES: i64 = 1 << 20;
 
 /// Clones share one connection.
 #[derive(Clone)]
@@ -73,7 +75,7 @@ impl WatchedPrimary {
             client: client.clone(),
             scope: scope.clone(),
             range,
-            landmarks: watch::Sender::default(),
+            landmarks: watch::Sender::new(Landmarks::unavailable()),
         })
     }
 
@@ -163,6 +165,12 @@ impl WatchedPrimary {
         }
     }
 
+    /// True if the primary may have too many keys for one request, and a snapshot can list them.
+    pub(super) async fn is_large(&self) -> Result<bool, Failure> {
+        let status = self.status().await?.filter(|_| self.sees_all_keys());
+        Ok(status.is_some_and(|it| it.raft_used_db_size() > SMALL_DATABASE_BYTES))
+    }
+
     /// Checks that a watch can be opened, and returns the revision at which it opened.
     pub async fn try_watch(&self) -> Result<Revision, Interruption> {
         Ok(self.open_watch(None).await?.1)
@@ -189,13 +197,11 @@ impl WatchedPrimary {
     /// Returns `None` if the revision is compacted.
     pub(super) async fn read_at(
         &self,
-        range: &KeyRange,
+        range: &BoundedRange,
         revision: Revision,
         options: GetOptions,
     ) -> Result<Option<GetResponse>, Failure> {
-        let options = options
-            .with_range(range.request_end())
-            .with_revision(revision.0);
+        let options = over(range, options).with_revision(revision.0);
         match self.cluster.get_large(range.start(), options).await {
             Err(Failure::AlreadyDone(_)) => Ok(None),
             answer => answer.map(Some),
@@ -204,7 +210,7 @@ impl WatchedPrimary {
 
     /// Sends the request for each part of `range`. Returns the number of keys in the range, and
     /// whether any was returned; `None` if the revision is compacted.
-    pub(super) async fn read_parts_at(
+    async fn read_parts_at(
         &self,
         range: &KeyRange,
         revision: Revision,
@@ -220,6 +226,20 @@ impl WatchedPrimary {
             has_keys |= !response.kvs().is_empty();
         }
         Ok(Some((count, has_keys)))
+    }
+
+    /// Whether no watched key was written or deleted between revision `earlier`, which had `count`
+    /// keys, and `revision`. `None` if `revision` is compacted. The member reads every key.
+    pub(super) async fn is_same_at(
+        &self,
+        revision: Revision,
+        earlier: Revision,
+        count: usize,
+    ) -> Result<Option<bool>, Failure> {
+        let newer = GetOptions::new().with_keys_only().with_limit(1);
+        let newer = newer.with_min_mod_revision(earlier.0 + 1);
+        let now = self.read_parts_at(&self.range, revision, newer).await?;
+        Ok(now.map(|(keys, has_newer)| !has_newer && keys == count))
     }
 
     /// Returns the number of watched keys, or `None` if the revision is compacted.
@@ -239,7 +259,7 @@ impl WatchedPrimary {
 
     pub(super) async fn has_revision(&self, revision: Revision) -> Result<bool, Failure> {
         let (key, counted) = (
-            KeyRange::single(self.range.start()),
+            BoundedRange::single(self.range.start()),
             GetOptions::new().with_count_only(),
         );
         Ok(revision.0 > 0 && self.read_at(&key, revision, counted).await?.is_some())
@@ -276,7 +296,7 @@ pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
 /// etcd checks the permission first, and then rejects a future revision without walking the range.
 /// The read is linearizable, because grpc-proxy serves others from a cache that all users share.
 async fn try_reading(cluster: &Cluster, range: &KeyRange) -> Result<(), Failure> {
-    let options = GetOptions::new().with_range(range.request_end());
+    let options = over(&BoundedRange::unchecked(range.clone()), GetOptions::new());
     let options = options.with_count_only().with_revision(i64::MAX);
     match cluster.get(range.start(), options).await {
         Err(failure) if !failure.reason().contains("is a future revision") => Err(failure),

@@ -6,7 +6,6 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
-use etcd_client::GetOptions;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -241,25 +240,17 @@ impl ReaderTask {
         Ok(())
     }
 
-    /// True if no key of the prefix was written or deleted since the last event. The member has to
-    /// read all of the prefix's keys for this check.
+    /// True if no key of the prefix was written or deleted since the last event.
     async fn is_unchanged(&mut self, head: Revision) -> Result<bool, Interruption> {
         let (primary, last) = (&self.primary, self.sequence.last);
-        let newer = GetOptions::new()
-            .with_keys_only()
-            .with_limit(1)
-            .with_min_mod_revision(last.0 + 1);
-        let now = primary.read_parts_at(&primary.range, head, newer).await?;
+        let compacted =
+            || Interruption::NeedsCopy(format!("the primary has compacted revision {last}"));
         let count = match self.counted {
-            Some((revision, count)) if revision == last => Some(count),
-            Some(_) | None => primary.count_at(last).await?,
+            Some((revision, count)) if revision == last => count,
+            Some(_) | None => primary.count_at(last).await?.ok_or_else(compacted)?,
         };
-        let Some(((keys, has_newer), count)) = now.zip(count) else {
-            return Err(Interruption::NeedsCopy(format!(
-                "the primary has compacted revision {last}"
-            )));
-        };
-        let is_unchanged = !has_newer && keys == count;
+        let is_same = primary.is_same_at(head, last, count).await?;
+        let is_unchanged = is_same.ok_or_else(compacted)?;
         self.counted = is_unchanged.then_some((head, count));
         Ok(is_unchanged)
     }

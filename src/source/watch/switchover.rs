@@ -13,20 +13,23 @@ use super::replicate::adopt_checkpoint;
 use super::users::{UserPoller, users_change};
 use crate::client::log_if_slow;
 use crate::config::ClusterConfig;
-use crate::etcd::ids::MemberId;
+use crate::etcd::ids::{MemberId, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::{AuthState, Change, Rules};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::resolve::{AuthState, Change, PrimaryState, Rules};
 use crate::pipeline::scope::Scope;
 use crate::replica::{RecordedState, Replica};
 use crate::standby::{EtcdStandby, Failure};
 
-/// The final poll of a watched primary. The users are read once before the freeze, so that clients
-/// do not have to wait for a snapshot.
+/// The final poll of a watched primary. The keys are counted and the users are read before the
+/// freeze, so that clients do not have to wait for that.
 pub(crate) struct LastPoll {
     primary: WatchedPrimary,
     users: UserPoller,
     auth: AuthState,
+    /// The revision at which the primary had as many keys as the ledger.
+    counted_at: Option<Revision>,
 }
 
 impl LastPoll {
@@ -36,6 +39,8 @@ impl LastPoll {
     ) -> Result<Self, Fatal> {
         let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
         primary.landmarks.send_replace(recorded.landmarks.clone());
+        let counting = check_count(&primary, &recorded.checkpoint, &recorded.state);
+        let is_counted = log_if_slow("counting the primary's keys", Box::pin(counting)).await?;
         let mut users = UserPoller::new(tempfile::env::temp_dir());
         let reading = Box::pin(users.read(&primary, recorded.state.auth()));
         let auth = log_if_slow("reading the primary's users", reading).await;
@@ -44,6 +49,7 @@ impl LastPoll {
             primary,
             users,
             auth,
+            counted_at: is_counted.then_some(recorded.checkpoint.revision),
         })
     }
 
@@ -54,7 +60,7 @@ impl LastPoll {
         mut replica: Replica<EtcdStandby>,
         frozen: MemberId,
     ) -> Result<(Replica<EtcdStandby>, String), Fatal> {
-        self.check_count(&replica).await?;
+        self.check_last_writes(&replica).await?;
         let change = Box::pin(self.poll(&replica)).await;
         let mut parts =
             split_change(change.map_err(|failure| self.primary.cluster.fatal("poll", &failure))?);
@@ -89,32 +95,24 @@ impl LastPoll {
         Ok((replica, step))
     }
 
-    async fn check_count(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
-        let scope = replica.checkpoint().checked_scope()?;
-        let ranges: Vec<_> = scope.parts().map(|(part, _)| part.clone()).collect();
-        let ours = ranges
-            .iter()
-            .flat_map(|range| replica.state().keys_in(range))
-            .count();
-        let (head, cluster) = (self.primary.head().await?, &self.primary.cluster);
-        let mut theirs = 0;
-        for range in &ranges {
-            let counted = self.primary.count_in(range, head).await;
-            let counted =
-                counted.map_err(|failure| cluster.fatal("count the keys of", &failure))?;
-            // A frozen primary stays at `head`, so that revision cannot be compacted away.
-            theirs += counted.unwrap_or_default();
+    /// Counts the keys again, unless no event can have been lost since the first count. An aligned
+    /// stream verifies that every revision has an event.
+    async fn check_last_writes(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
+        let checkpoint = replica.checkpoint();
+        let is_verified = |at| at == checkpoint.revision || checkpoint.is_aligned();
+        let head = self.primary.head().await?;
+        if head != checkpoint.revision {
+            let revision = checkpoint.revision;
+            let message = format!(
+                "the primary is at revision {head}, but the standby is at revision {revision}"
+            );
+            return Err(Fatal::new(Cause::Failed, message));
         }
-        let revision = replica.checkpoint().revision;
-        if (head, theirs) == (revision, ours) {
-            return Ok(());
+        // A frozen primary stays at this revision, so it cannot be compacted.
+        if !self.counted_at.is_some_and(is_verified) {
+            check_count(&self.primary, checkpoint, replica.state()).await?;
         }
-        let message = format!(
-            "the primary and the standby differ: the primary has {} at revision {head}, but the \
-             standby has {ours} at revision {revision}",
-            pluralize(theirs, "key")
-        );
-        Err(Fatal::new(Cause::Failed, message))
+        Ok(())
     }
 
     async fn poll(&mut self, replica: &Replica<EtcdStandby>) -> Result<Change, Failure> {
@@ -129,6 +127,38 @@ impl LastPoll {
         ));
         Ok(change)
     }
+}
+
+/// Fails unless the primary has as many keys in scope as `state`, at the checkpoint's revision.
+/// Returns false if they cannot be compared, as after a compaction.
+async fn check_count(
+    primary: &WatchedPrimary,
+    checkpoint: &Checkpoint,
+    state: &PrimaryState,
+) -> Result<bool, Fatal> {
+    if !checkpoint.is_consistent() || checkpoint.deletion.is_some() {
+        return Ok(false);
+    }
+    let (scope, revision) = (checkpoint.checked_scope()?, checkpoint.revision);
+    let (mut ours, mut theirs) = (0, 0);
+    for (range, _) in scope.parts() {
+        let counted = primary.count_in(range, revision).await;
+        let counted = counted.map_err(|it| primary.cluster.fatal("count the keys of", &it))?;
+        let Some(counted) = counted else {
+            return Ok(false);
+        };
+        theirs += counted;
+        ours += state.keys_in(range).count();
+    }
+    if theirs == ours {
+        return Ok(true);
+    }
+    let message = format!(
+        "the primary and the standby differ: at revision {revision}, the primary has {}, but the \
+         standby has {ours}",
+        pluralize(theirs, "key")
+    );
+    Err(Fatal::new(Cause::Failed, message))
 }
 
 /// Installs the snapshot of a surviving member. A watch source needs no term, so this also works

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::read_queue::ReadQueue;
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::Landmarks;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
@@ -95,9 +96,11 @@ pub async fn compare(
     let mut session = session.map_err(|reason| Fatal::new(Cause::CannotTell, reason))?;
     let mut tree = read(&mut session, roots, Some(scope)).await?;
     let (nodes, mut findings) = (tree.len(), BTreeMap::new());
+    let landmarks = Landmarks::of(tree.keys().map(AsRef::as_ref));
     let scan = copies.scan(
         standby,
         scope.standby_ranges(),
+        &landmarks,
         Detail::Values,
         |key, pair| {
             findings.extend(
@@ -184,7 +187,8 @@ pub async fn leftovers(
     scope: &Scope,
 ) -> Result<[Vec<Bytes>; 2], Failure> {
     let copies = Copies::of(stream);
-    let survey = copies.survey(standby, scope.standby_ranges()).await?;
+    let (ranges, landmarks) = (scope.standby_ranges(), Landmarks::unavailable());
+    let survey = copies.survey(standby, ranges, &landmarks).await?;
     let foreign = copies.unclaimed(standby, &survey.foreign).await?;
     let shadowed = copies.unclaimed(standby, &survey.shadowed).await?;
     Ok([foreign, shadowed])

@@ -10,8 +10,10 @@ use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Cluster, Failure, RetryTimer};
+use crate::client::{Cluster, Failure, RetryTimer, over};
 use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::BoundedRange;
+use crate::etcd::range::KeyRange;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
@@ -127,9 +129,9 @@ impl Request {
         standby: &Cluster,
         stream: &str,
     ) -> Result<Option<(Self, i64)>, Failure> {
-        let found = standby
-            .get(prefix(stream).as_bytes(), GetOptions::new().with_prefix())
-            .await?;
+        let range = BoundedRange::unchecked(KeyRange::prefix(&prefix(stream).into()));
+        let options = over(&range, GetOptions::new());
+        let found = standby.get(range.start(), options).await?;
         let mut open = found.kvs().iter().filter(|kv| kv.value().is_empty());
         Ok(open.find_map(|kv| {
             let mut known = [

@@ -19,7 +19,7 @@ use crate::etcd::backoff::Backoff;
 use crate::etcd::plural::pluralize;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::Change;
-use crate::replica::{self, Replica};
+use crate::replica::{self, Replica, key_diff};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::{Adoption, Copies, KeySample};
 use crate::text::Message;
@@ -291,8 +291,10 @@ impl Follower<'_> {
                 "comparing".to_owned()
             }
             Request::Take => {
+                let landmarks = key_diff::landmarks(&options.scope, self.replica.state());
+                let cluster = self.replica.standby().cluster();
                 let survey = match Copies::of(stream)
-                    .survey(cluster, options.scope.standby_ranges())
+                    .survey(cluster, options.scope.standby_ranges(), &landmarks)
                     .await
                 {
                     Ok(survey) => survey,

@@ -146,6 +146,7 @@ impl Auth for EtcdStandby {
 
     fn log_in_as_user(&mut self, name: &str) {
         self.cluster = self.cluster.as_user(name);
+        self.background = self.cluster.another_connection().into();
         self.ordered.disconnect();
     }
 

@@ -1,15 +1,17 @@
 //! Implements the standby traits for a real etcd cluster, through its client API and, for ordered
-//! writes, its peer port. The submodules contain the auth calls, and raising the revision or the
-//! raft index.
+//! writes, its peer port. The submodules contain the auth calls, reads of keys, and raising the
+//! revision or the raft index.
 
 mod auth;
 mod flush_log;
 mod raise_revision;
+mod read;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use etcd_client::{Compare, CompareOp, GetOptions, Txn};
+use etcd_client::{Compare, CompareOp, Txn};
+use futures_util::future::BoxFuture;
 
 use super::ordered::{GROUP_LEN_MAX, OrderedWriter, PeerPort};
 use super::shared::{Adoption, Copies};
@@ -18,15 +20,18 @@ use super::{
     Transaction, TxnOutcome, request,
 };
 use crate::client::Cluster;
-use crate::etcd::ids::{LeaseId, MemberId, Revision};
+use crate::etcd::ids::{LeaseId, MemberId};
+use crate::etcd::pager::{BoundedRange, Landmarks, PageRequest};
 use crate::etcd::pb::etcdpb::TxnRequest;
-use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
 use crate::pipeline::scope::Scope;
+use read::{KeyReader, up_to};
 
 #[derive(Debug)]
 pub struct EtcdStandby {
     cluster: Cluster,
+    /// A second connection, so that a large response delays no write.
+    background: Arc<Cluster>,
     ordered: OrderedWriter,
     scope: Box<Scope>,
     /// With a shared scope, reads and writes go to these private copies instead of the keys.
@@ -37,19 +42,6 @@ pub struct EtcdStandby {
     enough_bytes: usize,
 }
 
-impl From<etcd_client::KeyValue> for KeyValue {
-    fn from(kv: etcd_client::KeyValue) -> Self {
-        let (lease, created) = (LeaseId(kv.lease()), Revision(kv.create_revision()));
-        let (key, value) = kv.into_key_value();
-        Self {
-            key: key.into(),
-            value: value.into(),
-            lease,
-            created,
-        }
-    }
-}
-
 /// The upper bound of the probe for `--max-txn-ops`.
 const TXN_OPS_PROBED_MAX: usize = 4096;
 
@@ -57,6 +49,7 @@ impl EtcdStandby {
     #[must_use]
     pub fn new(cluster: Cluster) -> Self {
         Self {
+            background: Arc::new(cluster.another_connection()),
             cluster,
             ordered: OrderedWriter::default(),
             scope: Box::default(),
@@ -119,18 +112,8 @@ impl EtcdStandby {
         Ok(request::conditional_txn(transaction, &ops))
     }
 
-    /// The range in which the stream stores the keys of `range`.
-    fn stored_range(&self, range: &KeyRange) -> KeyRange {
-        self.copies
-            .as_ref()
-            .map_or_else(|| range.clone(), |copies| copies.range(range))
-    }
-
-    fn public_name(&self, range: &KeyRange, stored: Bytes) -> Bytes {
-        match &self.copies {
-            Some(copies) => copies.original(range, stored),
-            None => stored,
-        }
+    fn keys(&self) -> KeyReader<'_> {
+        KeyReader(&self.cluster, self.copies.as_ref())
     }
 
     async fn accepts_txn_ops(&self, count: usize) -> Result<bool, Failure> {
@@ -146,12 +129,6 @@ impl EtcdStandby {
     }
 }
 
-fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
-    let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-    let options = GetOptions::new().with_range(range.request_end());
-    options.with_limit(limit)
-}
-
 impl Standby for EtcdStandby {
     fn set_scope(&mut self, stream: &str, scope: &Scope) {
         self.copies = scope.is_shared().then(|| Copies::of(stream));
@@ -162,13 +139,13 @@ impl Standby for EtcdStandby {
         Some(&self.cluster)
     }
 
-    async fn reclaim(&mut self) -> Result<Vec<Bytes>, Failure> {
+    async fn reclaim(&mut self, known: &Landmarks) -> Result<Vec<Bytes>, Failure> {
         let Some(copies) = &self.copies else {
             return Ok(Vec::new());
         };
         self.adoption = Adoption::FromStreams;
         let mut survey = copies
-            .survey(&self.cluster, self.scope.standby_ranges())
+            .survey(&self.cluster, self.scope.standby_ranges(), known)
             .await?;
         let owned = copies.owned(&self.cluster, &survey.shadowed).await?;
         survey
@@ -209,67 +186,45 @@ impl Standby for EtcdStandby {
 
     async fn read_range(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Failure> {
-        let stored = self.stored_range(range);
-        let (key, options) = (stored.start(), up_to(&stored, limit));
-        let mut response = match limit {
-            1 => self.cluster.get_large(key, options).await?,
-            _ => self.cluster.get(key, options).await?,
-        };
-        Ok(response
-            .take_kvs()
-            .into_iter()
-            .map(KeyValue::from)
-            .map(|kv| KeyValue {
-                key: self.public_name(range, kv.key),
-                ..kv
-            })
-            .collect())
+        self.keys().values(range, limit).await
+    }
+
+    fn read_in_background(
+        &self,
+        request: PageRequest,
+    ) -> BoxFuture<'static, Result<Vec<KeyValue>, Failure>> {
+        let (cluster, copies) = (Arc::clone(&self.background), self.copies.clone());
+        Box::pin(async move {
+            let keys = KeyReader(&cluster, copies.as_ref());
+            let page = keys.values(&request.range, request.limit).await;
+            if page.as_ref().is_err_and(Failure::is_retryable) {
+                cluster.switch_endpoint();
+            }
+            page
+        })
     }
 
     async fn read_revisions(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
-        let stored = self.stored_range(range);
-        let options = up_to(&stored, limit).with_keys_only();
-        let mut response = self.cluster.get_large(stored.start(), options).await?;
-        let found = response.take_kvs().into_iter().map(|kv| {
-            let revisions = KeyRevisions {
-                created: Revision(kv.create_revision()),
-                modified: Revision(kv.mod_revision()),
-                version: kv.version(),
-            };
-            (
-                self.public_name(range, kv.into_key_value().0.into()),
-                revisions,
-            )
-        });
-        Ok(found.collect())
+        self.keys().revisions(range, limit).await
+    }
+
+    async fn read_each(
+        &mut self,
+        keys: Vec<Bytes>,
+        visit: impl FnMut(KeyValue, KeyRevisions) + Send,
+    ) -> Result<(), Failure> {
+        self.keys().each(keys, visit).await
     }
 
     async fn about(&mut self) -> Result<ClusterHeader, Failure> {
         self.cluster.read_header().await
-    }
-
-    async fn leases_of(&mut self, keys: Vec<Bytes>) -> Result<BTreeMap<Bytes, LeaseId>, Failure> {
-        let stored = |key: &Bytes| self.stored_range(&KeyRange::single(key)).start().clone();
-        let names: BTreeMap<Bytes, Bytes> =
-            keys.into_iter().map(|key| (stored(&key), key)).collect();
-        let mut leases = BTreeMap::new();
-        let note = |kv: etcd_client::KeyValue| {
-            leases.extend(
-                names
-                    .get(kv.key())
-                    .map(|key| (key.clone(), LeaseId(kv.lease()))),
-            );
-        };
-        let stored = names.keys().cloned().collect();
-        self.cluster.read_each(stored, note).await?;
-        Ok(leases)
     }
 
     async fn foreign_keys(&mut self, limit: usize) -> Result<Vec<Bytes>, Failure> {
@@ -278,7 +233,8 @@ impl Standby for EtcdStandby {
             if found.len() >= limit {
                 break;
             }
-            let options = up_to(range, limit - found.len()).with_keys_only();
+            let range = BoundedRange::unchecked(range.clone());
+            let options = up_to(&range, limit - found.len()).with_keys_only();
             let mut response = self.cluster.get(range.start(), options).await?;
             let keys = response.take_kvs().into_iter();
             found.extend(keys.map(|kv| Bytes::from(kv.into_key_value().0)));

@@ -27,6 +27,7 @@ pub use read::{Detail, Pairs, stream_names};
 
 use super::request::Conditional;
 use crate::client::{Cluster, Failure};
+use crate::etcd::pager::Landmarks;
 use crate::pipeline::plan::{Nested, Put, Write};
 use crate::pipeline::resolve::Value;
 use ownership::is_reserved;
@@ -64,7 +65,8 @@ impl Copies {
             let mut pairs = self.pairs(cluster, &keys, Detail::Revisions).await?;
             ops.extend(deletes.iter().filter_map(|key| pairs.get(key)?.delete(key)));
             let delete = |key: Bytes, pair: KeyAndCopy| ops.extend(pair.delete(&key));
-            self.scan(cluster, &ranges, Detail::Revisions, delete)
+            let landmarks = Landmarks::unavailable();
+            self.scan(cluster, &ranges, &landmarks, Detail::Revisions, delete)
                 .await?;
 
             let restored = select(&puts, &pairs, |put, standing| {

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Copies, Detail, Owner, Ownership};
 use crate::client::{Cluster, Failure};
+use crate::etcd::pager::Landmarks;
 use crate::etcd::plural::pluralize;
 use crate::etcd::range::KeyRange;
 use crate::text::Escape as _;
@@ -76,6 +77,8 @@ pub struct Survey {
     pub vacated: Vec<Bytes>,
     pub shadowed: Vec<Bytes>,
     pub foreign: Vec<Bytes>,
+    /// A sample of all keys in the scope, for the landmarks of the next survey.
+    sample: Vec<Bytes>,
 }
 
 impl Copies {
@@ -83,10 +86,15 @@ impl Copies {
         &'a self,
         cluster: &'a Cluster,
         scope: &'a [KeyRange],
+        landmarks: &'a Landmarks,
     ) -> BoxFuture<'a, Result<Survey, Failure>> {
         Box::pin(async move {
-            let mut survey = Survey::default();
-            let scan = self.scan(cluster, scope, Detail::Revisions, |key, pair| {
+            let (mut survey, mut count) = (Survey::default(), 0_usize);
+            let scan = self.scan(cluster, scope, landmarks, Detail::Revisions, |key, pair| {
+                count += 1;
+                if count.is_multiple_of(Landmarks::SPACING) {
+                    survey.sample.push(key.clone());
+                }
                 match pair.ownership() {
                     Ownership::Deleted => survey.vacated.push(key),
                     Ownership::Shadowed => survey.shadowed.push(key),
@@ -127,9 +135,10 @@ impl OtherWriters {
         copies: &Copies,
         scope: &[KeyRange],
     ) -> Infallible {
-        let mut is_first = true;
+        let (mut is_first, mut landmarks) = (true, Landmarks::unavailable());
         loop {
-            let Err(failure) = Box::pin(self.try_observe(cluster, copies, scope)).await;
+            let observing = self.try_observe(cluster, copies, scope, &mut landmarks);
+            let Err(failure) = Box::pin(observing).await;
             if self.counted.send_replace(None).is_some() || std::mem::take(&mut is_first) {
                 tracing::warn!(error = %failure, "cannot watch the shared keys, retrying");
             }
@@ -144,6 +153,7 @@ impl OtherWriters {
         cluster: &Cluster,
         copies: &Copies,
         scope: &[KeyRange],
+        landmarks: &mut Landmarks,
     ) -> Result<Infallible, Failure> {
         // This call also logs in, which opening a watch would not trigger.
         let revision = cluster.read_header().await?.revision;
@@ -163,7 +173,7 @@ impl OtherWriters {
         let surveys = async {
             loop {
                 let began = Instant::now();
-                self.survey(cluster, copies, scope).await?;
+                *landmarks = self.survey(cluster, copies, scope, landmarks).await?;
                 let pause = began.elapsed() * SURVEY_PAUSE_FACTOR;
                 let pause = pause.clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX);
                 let _is_early = timeout(pause, self.outdated.notified()).await;
@@ -175,17 +185,20 @@ impl OtherWriters {
         }
     }
 
+    /// Returns the landmarks for the next survey.
     async fn survey(
         &self,
         cluster: &Cluster,
         copies: &Copies,
         scope: &[KeyRange],
-    ) -> Result<(), Failure> {
+        landmarks: &Landmarks,
+    ) -> Result<Landmarks, Failure> {
         let Survey {
             vacated,
             shadowed,
             foreign,
-        } = copies.survey(cluster, scope).await?;
+            sample,
+        } = copies.survey(cluster, scope, landmarks).await?;
         self.deleted.send_modify(|keys| keys.extend(vacated));
         let asked: Vec<Bytes> = shadowed
             .iter()
@@ -201,7 +214,7 @@ impl OtherWriters {
                 Owner::Unknown | Owner::Lease | Owner::RunningStream => None,
             }),
         }));
-        Ok(())
+        Ok(sample.into_iter().collect())
     }
 
     async fn collect(&self, mut watch: WatchStream) -> Result<Infallible, Failure> {

@@ -8,9 +8,9 @@ use etcd_client::{GetOptions, Txn, TxnOp};
 use futures_util::future::{BoxFuture, try_join_all};
 
 use super::ownership::{Copies, KeyAndCopy, KeyState, Owner, Ownership};
-use crate::client::{Cluster, Failure};
+use crate::client::{Cluster, Failure, over};
 use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::{PageSize, PageSummary, Pager};
+use crate::etcd::pager::{BoundedRange, Landmarks, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
 use crate::standby::lock_lease_id;
@@ -48,7 +48,7 @@ impl Copies {
         detail: Detail,
     ) -> BoxFuture<'a, Result<Pairs, Failure>> {
         Box::pin(async move {
-            let ranges: Vec<KeyRange> = keys.iter().map(KeyRange::single).collect();
+            let ranges: Vec<_> = keys.iter().map(BoundedRange::single).collect();
             let (mut pairs, mut rest, mut size) = (Pairs::new(), ranges.as_slice(), KEYS_AT_ONCE);
             while !rest.is_empty() {
                 let (now, later) = rest.split_at(rest.len().min(size * REQUESTS_AT_ONCE));
@@ -74,11 +74,13 @@ impl Copies {
         &self,
         cluster: &Cluster,
         ranges: &[KeyRange],
+        landmarks: &Landmarks,
         detail: Detail,
         mut visit: impl FnMut(Bytes, KeyAndCopy),
     ) -> Result<(), Failure> {
         for range in ranges {
-            let mut pager = Pager::new(range.clone(), PageSize::Keys(detail.page_keys().into()));
+            let size = PageSize::Keys(detail.page_keys().into());
+            let mut pager = Pager::new(range.clone(), size, landmarks.clone());
             while let Some(request) = pager.request() {
                 let (mut pairs, last) = self
                     .read(cluster, std::slice::from_ref(&request.range), detail)
@@ -103,13 +105,11 @@ impl Copies {
     async fn read(
         &self,
         cluster: &Cluster,
-        ranges: &[KeyRange],
+        ranges: &[BoundedRange],
         detail: Detail,
     ) -> Result<(Pairs, Option<Bytes>), Failure> {
-        let get = |range: &KeyRange| {
-            let options = GetOptions::new()
-                .with_range(range.request_end())
-                .with_limit(detail.page_keys().into());
+        let get = |range: &BoundedRange| {
+            let options = over(range, GetOptions::new()).with_limit(detail.page_keys().into());
             let options = match detail {
                 Detail::Revisions => options.with_keys_only(),
                 Detail::Values => options,
@@ -118,7 +118,7 @@ impl Copies {
         };
         let gets = ranges
             .iter()
-            .flat_map(|range| [get(range), get(&self.range(range))]);
+            .flat_map(|range| [get(range), get(&range.renamed(|it| self.range(it)))]);
         let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
         let mut responses = cluster.txn(&txn).await?.0.responses.into_iter();
         let (mut pairs, mut ends) = (Pairs::new(), Vec::new());
@@ -203,13 +203,14 @@ impl Copies {
 
 /// Lists the streams that have records in a standby.
 pub async fn stream_names(standby: &Cluster) -> Result<Vec<String>, Failure> {
-    let (mut names, mut from) = (Vec::new(), reserved::PREFIX.as_bytes().to_vec());
-    let first = GetOptions::new()
-        .with_range(reserved::range().request_end())
-        .with_keys_only()
-        .with_limit(1);
-    while let Some(found) = standby.get(&from, first.clone()).await?.kvs().first() {
-        from = match reserved::stream_of(found.key()) {
+    let (mut names, mut rest) = (Vec::new(), Some(reserved::range()));
+    while let Some(range) = rest.map(BoundedRange::unchecked) {
+        let first = over(&range, GetOptions::new().with_keys_only().with_limit(1));
+        let response = standby.get(range.start(), first).await?;
+        let Some(found) = response.kvs().first() else {
+            break;
+        };
+        let from = match reserved::stream_of(found.key()) {
             Some(name) => {
                 names.push(name.to_owned());
                 // Skip the stream's other records: `0` is the byte after `/`.
@@ -217,6 +218,7 @@ pub async fn stream_names(standby: &Cluster) -> Result<Vec<String>, Failure> {
             }
             None => [found.key(), b"\0"].concat(),
         };
+        rest = range.intersection(&KeyRange::from(from.into()));
     }
     Ok(names)
 }

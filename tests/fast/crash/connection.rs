@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, MemberId};
-use etcd_syncer::etcd::range::KeyRange;
+use etcd_syncer::etcd::pager::{BoundedRange, PageRequest};
 use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::Permission;
 use etcd_syncer::standby::{
     Auth, ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby,
     StoredValue, Transaction, TxnOutcome,
 };
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::fast::fake_auth::FakeAuth;
@@ -67,6 +68,8 @@ pub(crate) struct FaultyConnection {
     pub(crate) users: FakeAuth,
     /// The latency of a transaction or a chain.
     pub(crate) delay: Duration,
+    /// The latency of a read in the background.
+    pub(crate) background_delay: Duration,
     /// Set this to 1 for a standby without ordered writes.
     pub(crate) chain_len_max: usize,
     calls: Arc<Mutex<Calls>>,
@@ -95,6 +98,7 @@ impl FaultyConnection {
             keys,
             users: FakeAuth::new(true),
             delay: Duration::ZERO,
+            background_delay: Duration::ZERO,
             calls: Arc::new(Mutex::new(calls)),
             crash_token: CancellationToken::new(),
         }
@@ -237,16 +241,28 @@ impl Standby for FaultyConnection {
 
     async fn read_range(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Failure> {
         let read = async |this: &mut Self| this.keys.read_range(range, limit).await;
         self.ask("range", read).await
     }
 
+    fn read_in_background(
+        &self,
+        request: PageRequest,
+    ) -> BoxFuture<'static, Result<Vec<KeyValue>, Failure>> {
+        let mut this = self.clone();
+        Box::pin(async move {
+            let page = this.read_range(&request.range, request.limit).await;
+            tokio::time::sleep(this.background_delay).await;
+            page
+        })
+    }
+
     async fn read_revisions(
         &mut self,
-        range: &KeyRange,
+        range: &BoundedRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         self.keys.read_revisions(range, limit).await

@@ -11,8 +11,8 @@ use etcd_client::{
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Keys, META_PREFIX, PATIENCE, Pair, Stored, Version, Workload, at_one_revision, cases,
-    eventually, merged, read_keys, wait_phase,
+    Cluster, Keys, META_PREFIX, PATIENCE, Pair, Source, Stored, Version, Workload, as_strs,
+    at_one_revision, cases, command, eventually, merged, primary_args, read_keys, wait_phase,
 };
 
 /// Keeps the machine's speed from deciding whether revisions are merged.
@@ -174,6 +174,80 @@ async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
     let leases = pair.standby.client().await?.leases().await?;
     let is_granted = leases.leases().iter().any(|lease| lease.id() == late);
     ensure!(is_granted, "{leases:?}");
+    Ok(())
+}
+
+/// The checkpoint waits for the next revision, so a restarted instance finds users in the standby
+/// that differ from its ledger, and must not restore the older ones.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_of_users_and_a_restart_cost_no_lock() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft);
+    let mut pair = pair.seeded().start().await?;
+    let (mut client, mut standby) = (pair.primary.client().await?, pair.standby.client().await?);
+    client.user_add("leaving", "secret", None).await?;
+    client.put("a", "", None).await?;
+    assert_exact(&pair, 0).await?;
+
+    client.user_delete("leaving").await?;
+    client.user_add("joining", "secret", None).await?;
+    let lease = client.lease_grant(600, None).await?.id();
+    pair.wait_in_sync().await?;
+    let mut users = async || -> Result<Vec<String>> {
+        let all = standby.user_list().await?.users().to_vec();
+        Ok(all.into_iter().filter(|it| it.ends_with("ing")).collect())
+    };
+    eventually("the users are replicated", PATIENCE, async || {
+        ensure!(users().await? == ["joining"]);
+        Ok(())
+    })
+    .await?;
+    let args = primary_args(&pair.primary)?;
+    let checked = command("check", &pair.standby, &as_strs(&args)).await?;
+    ensure!(checked.status.success(), "{checked:?}");
+
+    pair.syncer.terminate()?;
+    pair.syncer.wait_exit(PATIENCE).await?;
+    pair.syncer.respawn()?;
+    let watching = async {
+        loop {
+            match users().await {
+                Ok(found) if !found.iter().any(|it| it == "leaving") => {}
+                other => return other,
+            }
+        }
+    };
+    tokio::select! {
+        in_sync = pair.wait_in_sync() => drop(in_sync?),
+        found = watching => anyhow::bail!("the deleted user is back: {found:?}"),
+    }
+    let options = PutOptions::new().with_lease(lease);
+    client.put("lock", "mine", Some(options)).await?;
+    assert_exact(&pair, 0).await?;
+    let done = pair.run_move("switch", &[]).await?;
+    ensure!(done["clients"] == "same", "{done}");
+    ensure!(users().await? == ["joining"]);
+    Ok(())
+}
+
+/// An instance that shuts down has the only copy of a deferred entry if the primary is lost.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shutdown_without_a_primary_writes_the_deferred_entries() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft);
+    let mut pair = pair.seeded().start().await?;
+    pair.wait_same().await?;
+    let mut client = pair.primary.client().await?;
+    let lease = client.lease_grant(999, None).await?.id();
+    let index = pair.primary.status(0).await?.raft_index();
+    let is_covered = |status: &Value| status["raft"]["covered"].as_u64() >= Some(index);
+    pair.syncer
+        .wait_status("the grant", PATIENCE, is_covered)
+        .await?;
+    pair.primary.kill(0)?;
+    pair.syncer.terminate()?;
+    pair.syncer.wait_exit(PATIENCE).await?;
+    pair.run_move("promote", &[]).await?;
+    let mut standby = pair.standby.client().await?;
+    ensure!(standby.lease_time_to_live(lease, None).await?.ttl() > 0);
     Ok(())
 }
 

@@ -177,6 +177,8 @@ async fn writes_of_other_clients_are_repaired() -> Result<()> {
     client.role_grant_permission("reader", all).await?;
     client.user_add("alice", "password", None).await?;
     client.user_grant_role("alice", "reader").await?;
+    // The checkpoint passes a change of users with the next revision.
+    client.put("not/replicated", "", None).await?;
     let index = pair.primary.status(0).await?.raft_index();
     pair.syncer
         .wait_status("the users are replicated", PATIENCE, |status| {

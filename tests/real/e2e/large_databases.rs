@@ -1,18 +1,26 @@
 //! Tests that the cost of a request and the pause of a move do not grow with the database, and that
 //! a move does not fill the standby.
 
+use std::ops::Range;
+
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::GetOptions;
-use etcd_syncer::replica::Signal;
+use etcd_syncer::etcd::auth_session::AuthSession;
+use etcd_syncer::replica::{
+    ClientImpact, LedgerParts, RevisionScan, Signal, client_impact, read_recorded_state,
+    scan_revisions,
+};
 use serde_json::Value;
 
 use super::mvcc_history::wait_signal;
 use crate::harness::{
-    Cluster, ClusterBuilder, PATIENCE, Pair, Source, Syncer, Version, as_strs, attach_within,
-    clusters, command, error_id, eventually, fill, primary_args, run_until_step, seed,
+    Cluster, ClusterBuilder, PATIENCE, Pair, STREAM, Source, Syncer, Version, as_strs,
+    at_one_revision, attach_within, clusters, command, error_id, eventually, fill, primary_args,
+    run_until_step, seed, standby,
 };
 
 const KEYS: u64 = 25_000;
+const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
 
 fn logging_requests() -> ClusterBuilder {
     let cluster = Cluster::builder(Version::V3_6).log_level("warn");
@@ -37,12 +45,24 @@ fn spanning_requests(cluster: &Cluster) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_walks_all_keys_while_clients_write() -> Result<()> {
     for source in [Source::Raft, Source::Watch] {
-        let pair = Pair::builder(logging_requests(), logging_requests()).source(source);
-        let mut pair = pair.with_primary_endpoints().start().await?;
-        fill(&pair.primary, KEYS, |_| (1, 0)).await?;
+        let (primary, standby) = clusters(logging_requests(), logging_requests()).await?;
+        fill(&primary, KEYS, |_| (1, 0)).await?;
+        let (before_start, checked) = (spanning_requests(&primary), primary_args(&primary)?);
+        let builder = Syncer::builder(&primary, &standby)?.source(source);
+        let builder = builder.args(&checked).args(["--check-every=1s"]);
+        let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
+        let mut pair = Pair {
+            syncer,
+            primary,
+            standby,
+        };
         pair.wait_in_sync().await?;
-        let earlier = [&pair.primary, &pair.standby].map(spanning_requests);
-        let checked = primary_args(&pair.primary)?;
+        // The first start has checked that the whole standby is empty.
+        let earlier = [before_start, spanning_requests(&pair.standby)];
+        let is_audited = |status: &Value| status["check"]["keys"] == KEYS;
+        pair.syncer
+            .wait_status("an audit", PATIENCE, is_audited)
+            .await?;
         for more in [&[][..], &["--quick"]] {
             let args = [&as_strs(&checked), more].concat();
             let output = command("check", &pair.standby, &args).await?;
@@ -82,10 +102,7 @@ async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
         standby,
     };
     pair.wait_in_sync().await?;
-    let sent = || {
-        pair.standby
-            .metric(0, "etcd_network_client_grpc_sent_bytes_total")
-    };
+    let sent = || pair.standby.metric(0, SENT);
     let (at_start, args) = (sent().await?, pair.move_args(&[])?);
     let args = as_strs(&args);
     let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
@@ -94,6 +111,93 @@ async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
     ensure!(is_success && stderr.contains("roughly 0.1 s"), "{stderr}");
     let (before, during) = (at_freeze - at_start, sent().await? - at_freeze);
     ensure!(during < before / 4.0, "{before} bytes, then {during}");
+    Ok(())
+}
+
+/// What a switchover would find now, with the bytes that the standby sent for it.
+async fn scan_again(pair: &Pair, scan: &RevisionScan) -> Result<(ClientImpact, f64)> {
+    let mut standby = standby(pair.standby.client_endpoints(), AuthSession::new(None));
+    let recorded = read_recorded_state(&mut standby, STREAM, LedgerParts::Everything).await?;
+    let before = pair.standby.metric(0, SENT).await?;
+    scan_revisions(&mut standby, STREAM, &recorded, scan).await?;
+    let sent = pair.standby.metric(0, SENT).await? - before;
+    let impact = client_impact(&mut standby, STREAM, &recorded, scan).await?;
+    Ok((impact, sent))
+}
+
+/// Writes `keys` while no instance runs, in a backlog that is long enough to be merged.
+async fn merge(pair: &mut Pair, keys: Range<u64>) -> Result<()> {
+    pair.syncer.terminate()?;
+    pair.syncer.wait_exit(PATIENCE).await?;
+    let mut client = pair.primary.client().await?;
+    for key in keys {
+        client.put(format!("merged/{key}"), "", None).await?;
+    }
+    for _ in 0..600 {
+        client.put("filler", "", None).await?;
+    }
+    pair.syncer.respawn()?;
+    pair.wait_same().await?;
+    let (primary, standby) = (client, pair.standby.client().await?);
+    at_one_revision(&primary, &standby, PATIENCE)
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    fill(&primary, KEYS, |_| (1, 0)).await?;
+    seed(&primary, &mut standby, &[]).await?;
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
+    let builder = builder
+        .args(primary_args(&primary)?)
+        .args(["--exact-replay-max=0s"]);
+    let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
+    let mut pair = Pair {
+        syncer,
+        primary,
+        standby,
+    };
+    Box::pin(merge(&mut pair, 0..20)).await?;
+    let scan = RevisionScan::default();
+    let (first, all) = scan_again(&pair, &scan).await?;
+    ensure!(first.rewritten_keys > 10, "{first:?}");
+    let assert_current = async |pair: &Pair, sent_max: f64| -> Result<usize> {
+        let (updated, sent) = scan_again(pair, &scan).await?;
+        let (fresh, _) = scan_again(pair, &RevisionScan::default()).await?;
+        ensure!(
+            updated == fresh && sent < sent_max,
+            "{updated:?}, {fresh:?}, {sent}"
+        );
+        Ok(fresh.rewritten_keys)
+    };
+
+    Box::pin(merge(&mut pair, 10..40)).await?;
+    let merged = assert_current(&pair, all / 10.0).await?;
+    ensure!(merged > first.rewritten_keys);
+    let mut client = pair.primary.client().await?;
+    client.put("merged/5", "exact", None).await?;
+    client.delete("merged/6", None).await?;
+    pair.wait_same().await?;
+    let exact = assert_current(&pair, all / 10.0).await?;
+    ensure!(exact <= merged - 2);
+    // The ledger does not show a repair.
+    pair.standby
+        .client()
+        .await?
+        .put("k/00000000", "stray", None)
+        .await?;
+    pair.wait_same().await?;
+    ensure!(assert_current(&pair, f64::MAX).await? > exact);
+
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
+    let at_freeze = pair.standby.metric(0, SENT).await?;
+    let (is_success, stderr) = switch.finish().await?;
+    let during = pair.standby.metric(0, SENT).await? - at_freeze;
+    ensure!(is_success && during < all / 4.0, "{during} bytes: {stderr}");
     Ok(())
 }
 

@@ -389,6 +389,9 @@ impl PairPlan {
                     found.push(format!("no halt: {:?}", resolver.tally.halts));
                 }
             } else if is_history_exact {
+                // The standby also has the users of the entries that wait for a revision.
+                let fed = usize::try_from(resolver.state().position().index.0)?;
+                resolver.feed_all(&report.log[fed..])?;
                 let lines = standby_check::differences(
                     &resolver.contents()?,
                     &theirs,

@@ -1,0 +1,40 @@
+//! Reads one page of the audit in the background, so that replication continues meanwhile.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::etcd::ids::Revision;
+use crate::etcd::pager::PageRequest;
+use crate::standby::{Failure, KeyValue, Standby};
+
+#[derive(Debug)]
+pub(super) struct PageRead {
+    pub(super) request: PageRequest,
+    /// The checkpoint's revision when the read began. The page may lack later changes.
+    pub(super) revision: Revision,
+    task: AbortOnDropHandle<Result<(Vec<KeyValue>, Duration), Failure>>,
+}
+
+impl PageRead {
+    pub(super) fn start(standby: &impl Standby, request: PageRequest, revision: Revision) -> Self {
+        let (reading, began) = (standby.read_in_background(request.clone()), Instant::now());
+        let task = tokio::spawn(async move { Ok((reading.await?, began.elapsed())) });
+        Self {
+            request,
+            revision,
+            task: AbortOnDropHandle::new(task),
+        }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.task.is_finished()
+    }
+
+    /// The page, and how long the read took. Must be called only once.
+    pub(super) async fn page(&mut self) -> Result<(Vec<KeyValue>, Duration), Failure> {
+        let finished = (&mut self.task).await;
+        finished.map_err(|error| Failure::Unknown(error.to_string()))?
+    }
+}
