@@ -1,25 +1,27 @@
 #!/usr/bin/env bash
 # Enables, in HAProxy's backend "etcd", the servers of the cluster that is open for clients, and
-# disables those of the other cluster. haproxy.cfg starts it. Needs etcdctl and socat.
+# disables those of the other cluster. haproxy.cfg or etcd-route.service starts it. Needs etcdctl
+# and socat.
 #
 #   etcd-route.sh SOCKET STATE_FILE STREAM
 #
 # The state file contains the active cluster (a or b) and the time of the latest opening seen. It
-# keeps clients away from a replaced primary while the new one is unreachable.
+# keeps clients away from a replaced primary while the new one is unreachable. An operator who
+# writes only a or b to it overrides every opening up to that moment.
 set -uo pipefail
 
 if (($# != 3)); then
   echo "usage: $0 SOCKET STATE_FILE STREAM" >&2
   exit 64
 fi
-socket=$1 state_file=$2 prefix=-etcd-syncer-meta-/$3
+socket=$1 state_file=$2 stream=$3 prefix=-etcd-syncer-meta-/$3
 scheme=http
 [[ -z ${ETCDCTL_CACERT:-}${ETCDCTL_CERT:-} ]] || scheme=https
 
 # The role of a cluster is the time of its opening, 0 for an original primary, or one of these.
 readonly STANDBY=-1 UNKNOWN=-2
 declare -A other=([a]=b [b]=a) role=([a]=$UNKNOWN [b]=$UNKNOWN) endpoints=() error=()
-active='' latest=0 servers='' enabled='' logged=''
+active='' latest=0 servers='' enabled='' logged='' stored='' is_stream_missing=''
 
 log() {
   [[ $1 == "$logged" ]] || echo "etcd-route: $1" >&2
@@ -47,16 +49,21 @@ read_servers() {
   ((${#endpoints[@]} == 2))
 }
 
-# Runs etcdctl on a cluster and sets output. A failure is logged once.
+# Runs etcdctl on a cluster and sets output.
+run_etcdctl() {
+  output=$(etcdctl --endpoints "${endpoints[$1]#,}" --dial-timeout 2s --command-timeout 2s \
+    "${@:2}" 2>&1)
+}
+
+# Like run_etcdctl, and logs a failure once.
 query() {
   local cluster=$1
-  shift
-  if output=$(etcdctl --endpoints "${endpoints[$cluster]#,}" \
-    --dial-timeout 2s --command-timeout 2s "$@" 2>&1); then
+  if run_etcdctl "$@"; then
     [[ -z ${error[$cluster]:-} ]] || echo "etcd-route: cluster $cluster responds again" >&2
     error[$cluster]=''
   else
-    [[ -n ${error[$cluster]:-} ]] || echo "etcd-route: cannot query cluster $cluster: $output" >&2
+    [[ -n ${error[$cluster]:-} ]] ||
+      echo "etcd-route: cannot query cluster $cluster for stream $stream: $output" >&2
     error[$cluster]=yes
     return 1
   fi
@@ -80,12 +87,49 @@ read_role() {
   fi
 }
 
+# Logs once that the stream's name may be wrong, in which case no promotion would move the clients.
+check_stream() {
+  if ((role[a] != 0 || role[b] != 0)); then
+    is_stream_missing=''
+  elif [[ -z $is_stream_missing ]]; then
+    is_stream_missing=yes
+    echo "etcd-route: NEITHER CLUSTER HAS STREAM $stream, so a promotion would not move clients;" \
+      "check the stream name" >&2
+  fi
+}
+
 # Makes a cluster the active one.
 activate() {
   active=$1
   ((role[$1] < latest)) || latest=${role[$1]}
   echo "$active $latest" > "$state_file.new" && sync "$state_file.new" &&
-    mv "$state_file.new" "$state_file"
+    mv "$state_file.new" "$state_file" && stored="$active $latest"
+}
+
+# Reads the state file, if it has changed. Fails if its content is invalid.
+read_state() {
+  local state pattern='^([ab])( ([0-9]+))?$'
+  [[ -e $state_file ]] || return 0
+  read -r state < "$state_file"
+  [[ -z $stored || $state != "$stored" ]] || return 0
+  [[ $state =~ $pattern ]] || return
+  active=${BASH_REMATCH[1]} stored=$state
+  latest=${BASH_REMATCH[3]:-$(stat -c %Y "$state_file")}
+  role=([a]=$UNKNOWN [b]=$UNKNOWN)
+  activate "$active"
+}
+
+# Routes to the active cluster unless it is frozen. Newer etcd versions list alarms only for role
+# root, but any user may revoke a lease that does not exist, which a frozen cluster refuses.
+route_unless_frozen() {
+  run_etcdctl "$active" lease revoke 0
+  if [[ $output == *"corrupt cluster"* ]]; then
+    route none "cluster $active is frozen"
+  elif [[ $output == *"lease not found"* ]]; then
+    route "$active" "it is open for clients"
+  elif [[ $enabled != "$active" ]]; then
+    route none "cluster $active does not respond"
+  fi
 }
 
 # Closes the sessions of all other servers, then enables those of a cluster (a, b or none).
@@ -108,7 +152,7 @@ choose_first() {
   read_role a
   read_role b
   if ((role[a] == UNKNOWN || role[b] == UNKNOWN || role[a] == role[b])); then
-    route none "cannot tell which cluster is the primary; write a or b to $state_file and reload"
+    route none "cannot tell which cluster is the primary; write a or b to $state_file"
   elif ((role[a] > role[b])); then
     activate a
   else
@@ -144,12 +188,8 @@ follow() {
   elif ((role[$passive] == STANDBY)); then
     # Even if it is frozen: it renews leases until the standby opens.
     route "$active" "it is open for clients"
-  elif ! query "$active" alarm list; then
-    [[ $enabled == "$active" ]] || route none "cluster $active does not respond"
-  elif [[ $output == *alarm:CORRUPT* ]]; then
-    route none "cluster $active is frozen"
   else
-    route "$active" "it is open for clients"
+    route_unless_frozen
   fi
 }
 
@@ -157,16 +197,14 @@ for program in etcdctl socat; do
   command -v "$program" > /dev/null || { log "$program is not installed"; exit 1; }
 done
 [[ -w $(dirname "$state_file") ]] || { log "cannot write $state_file"; exit 1; }
-if [[ -e $state_file ]]; then
-  read -r active latest < "$state_file"
-  latest=${latest:-0}
-  [[ $active == [ab] && $latest =~ ^[0-9]+$ ]] || { log "$state_file must contain a or b"; exit 1; }
-fi
 
 while :; do
-  if read_servers; then
+  if ! read_state; then
+    log "$state_file must contain a or b"
+  elif read_servers; then
     [[ -n $active ]] || choose_first
     [[ -z $active ]] || follow
+    check_stream
   else
     log "waiting for servers a* and b* of backend etcd at $socket"
   fi

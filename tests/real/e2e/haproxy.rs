@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_client::WatchStream;
+use etcd_client::{DeleteOptions, WatchStream};
 use tokio::time::{sleep, timeout};
 
 use crate::harness::{
-    Cluster, Haproxy, PATIENCE, Sites, Version, as_strs, eventually, on, run_until_step,
+    Cluster, Haproxy, META_PREFIX, PATIENCE, Sites, Version, as_strs, eventually, on,
+    run_until_step,
 };
 
 /// Several polls of the routing script, during which a connection must stay open.
@@ -92,6 +93,34 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
     eventually("the standby has the role again", PATIENCE, async || {
         let log = sites.haproxy.log();
         ensure!(log.contains("cluster b responds again"), "{log}");
+        Ok(())
+    })
+    .await
+}
+
+/// An operator sends the clients back while the new primary is down. They must stay when it returns.
+async fn override_route(sites: &mut Sites) -> Result<()> {
+    sites.standby.kill_all()?;
+    std::fs::write(sites.haproxy.state_file(), "a\n")?;
+    sites.haproxy.wait_for(&sites.primary).await?;
+    let mut session = Session::open(&sites.haproxy).await?;
+    let logged = sites.haproxy.log().len();
+    sites.standby.restart_all().await?;
+    wait_logged(&sites.haproxy, logged, "cluster b responds again").await?;
+    let is_closed = session.closes_within(SEVERAL_POLLS).await;
+    ensure!(!is_closed, "{}", sites.haproxy.log());
+
+    // Both clusters now look as they would under another stream name.
+    let records = DeleteOptions::new().with_prefix();
+    let mut standby = sites.standby.client().await?;
+    standby.delete(META_PREFIX, Some(records)).await?;
+    wait_logged(&sites.haproxy, logged, "NEITHER CLUSTER HAS STREAM").await
+}
+
+async fn wait_logged(haproxy: &Haproxy, logged: usize, text: &str) -> Result<()> {
+    eventually(text, PATIENCE, async || {
+        let log = haproxy.log();
+        ensure!(log[logged..].contains(text), "{log}");
         Ok(())
     })
     .await
@@ -201,7 +230,8 @@ async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
         restart_refuses(&mut sites.haproxy, None, "cannot tell").await?;
 
         sites.standby.restart_all().await?;
-        restart_reaches(&mut sites.haproxy, &sites.standby).await
+        restart_reaches(&mut sites.haproxy, &sites.standby).await?;
+        Box::pin(override_route(&mut sites)).await
     })
     .await
 }
