@@ -39,11 +39,16 @@ groups:
             writes.
           runbook: not-in-sync.md
 
+      # `unless` catches a freeze before the instance's first scrape, which `increase` cannot see.
       - alert: EtcdSyncerSplitBrain
         expr: |
           max by (namespace, job, stream) (etcd_syncer_split_brain) == 1
           or max by (namespace, job, stream) (
-            increase(etcd_syncer_old_primary_freezes_total[15m])
+            (
+              etcd_syncer_old_primary_freezes_total
+              unless etcd_syncer_old_primary_freezes_total offset 15m
+            )
+            or increase(etcd_syncer_old_primary_freezes_total[15m])
           ) > 0
         labels:
           severity: critical

@@ -64,6 +64,18 @@ tests:
         eval_time: 45m
         exp_alerts: *split-brain
 
+  - name: a new instance freezes the old primary before its first scrape
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_old_primary_freezes_total{job="orders"}
+        values: _x20 1x30
+    alert_rule_test:
+      - alertname: EtcdSyncerSplitBrain
+        eval_time: 22m
+        exp_alerts: *split-brain
+      - alertname: EtcdSyncerSplitBrain
+        eval_time: 40m
+
   - name: replication runs, then halts
     interval: 1m
     input_series:

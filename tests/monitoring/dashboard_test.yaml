@@ -96,7 +96,12 @@ tests:
           - {labels: '{stream="installing"}', value: 0}
           - {labels: '{stream="promoted"}', value: 0}
           - {labels: '{stream="orders"}', value: 1}
-      - expr: max by (stream) (Streams:C)
+      # Grafana can merge the columns only if each has a row for every stream.
+      - expr: count(Streams:A) - count(Streams:C)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{}', value: 0}
+      - expr: max by (stream) (Streams:C >= 0)
         eval_time: 20m
         exp_samples:
           - {labels: '{stream="orders"}', value: 2}
@@ -108,6 +113,8 @@ tests:
           - {labels: '{stream="installing"}', value: 1}
           - {labels: '{stream="promoted"}', value: 1}
           - {labels: '{stream="orders"}', value: 2}
+          - {labels: '{stream="lost"}', value: 0}
+          - {labels: '{stream="new"}', value: 0}
       - expr: max(Worst_state:A)
         eval_time: 20m
         exp_samples:
