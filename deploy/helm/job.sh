@@ -24,8 +24,11 @@ done
 namespace=$(helm env HELM_NAMESPACE)
 kubectl=(kubectl --namespace "$namespace" ${HELM_KUBECONTEXT:+--context "$HELM_KUBECONTEXT"})
 values=$(helm get values "$release" --all --output json)
+# Only the user's own values still have each null that removes a default.
+overrides=$(helm get values "$release" --output json)
 manifest=$(helm template "$release" "$(dirname "$0")/etcd-syncer" --namespace "$namespace" \
-  --values - "${settings[@]}" --show-only templates/job.yaml <<< "$values")
+  --values <(echo "$values") --values <(echo "$overrides") "${settings[@]}" \
+  --show-only templates/job.yaml)
 job=$("${kubectl[@]}" create --output name --filename - <<< "$manifest")
 echo "created $job" >&2
 

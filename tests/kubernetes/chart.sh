@@ -212,6 +212,42 @@ chart_and_kustomize_agree() {
     '["https://NODE:2390", "NODE:2391", null]'
 }
 
+# Helm reads the release from a file, and kubectl only saves the Job.
+a_job_has_the_values_of_its_release() {
+  local context='.spec.template.spec.securityContext | with_entries(select(.value != null))'
+  mkdir "$work/bin"
+  printf '#!/bin/sh\ncat > "%s"; exit 1\n' "$work/job.yaml" > "$work/bin/kubectl"
+  chmod +x "$work/bin/kubectl"
+  (umask 077 && cat > "$work/kubeconfig") << 'END'
+{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: c}}],
+  clusters: [{name: c, cluster: {server: "http://unused.invalid"}}]}
+END
+  KUBECONFIG=$work/kubeconfig "$helm" install dr "$chart" --values "$work/base.yaml" --values - \
+    --dry-run=client --output yaml <<< '{streams: {a: {}}, defaults: {podSecurityContext: {runAsUser: null}}}' |
+    yq '.info.status = "deployed" | [.]' > "$work/releases.yaml"
+  ! PATH=$work/bin:$PATH KUBECONFIG=$work/kubeconfig HELM_DRIVER=memory \
+    HELM_MEMORY_DRIVER_DATA=$work/releases.yaml deploy/helm/job.sh dr a check || fail "created a Job"
+  as_json < "$work/job.yaml" > "$work/objects.json"
+  check "a default that null has removed" ".[0] | $context | [has(\"runAsUser\"), has(\"fsGroup\")]" '[false, true]'
+}
+
+# Every file that the pods' configuration names for a command must be saved.
+the_manual_saves_every_secret() {
+  local file
+  mkdir "$work/save"
+  template < "$work/manual.yaml" | yq 'select(.kind == "ConfigMap") | .data["etcd-syncer.yaml"]' > "$work/save/config"
+  (
+    cd "$work/save"
+    # shellcheck disable=SC2317,SC2329
+    kubectl() { if [[ $2 == configmap ]]; then cat config; else base64 <<< secret; fi; }
+    eval "$(sed -n '/^# Save$/,/^```/p' "$OLDPWD/docs/kubernetes.md" | sed '$d')"
+  )
+  grep -q password-file "$work/save/orders/etcd-syncer.yaml" || fail "the manual's example has no password"
+  while read -r file; do
+    [[ -s $file ]] || fail "the manual does not save $file"
+  done < <(grep -oE "$work/save/orders/(primary|standby)[^\" ]*" "$work/save/orders/etcd-syncer.yaml")
+}
+
 a_thousand_streams() {
   {
     yq 'del(.streams)' "$work/manual.yaml"
@@ -247,7 +283,8 @@ image() {
 }
 
 for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
-  jobs_and_monitoring rejections chart_and_kustomize_agree a_thousand_streams image; do
+  jobs_and_monitoring rejections chart_and_kustomize_agree a_job_has_the_values_of_its_release \
+  the_manual_saves_every_secret a_thousand_streams image; do
   "$test"
   echo "chart.sh: $test ... ok"
 done

@@ -8,6 +8,7 @@ mod overview_fetch;
 mod overview_text;
 
 use std::io::{self, IsTerminal, Write};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -72,6 +73,31 @@ struct Address {
         value_name = "ADDR"
     )]
     listen_status: String,
+    /// The instances' advertised addresses. With --cacert, and a --listen-status on all interfaces,
+    /// the one with this host's name, or else the first, is queried: the certificate has its name.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ADVERTISE_STATUS",
+        value_delimiter = ',',
+        value_parser = STATUS_URL,
+        value_name = "ADDR,.."
+    )]
+    advertise_status: Vec<String>,
+}
+
+impl Address {
+    /// The address at which to query the instance on the host named `host`.
+    fn of_instance(&self, has_tls: bool, host: &str) -> &str {
+        let listen = self.listen_status.parse::<SocketAddr>();
+        let has_no_name = has_tls && listen.is_ok_and(|it| it.ip().is_unspecified());
+        let label = |name: &str| name.split(['.', ':']).next().map(str::to_owned);
+        let mut advertised = self.advertise_status.iter();
+        let own = advertised.find(|it| label(it) == label(host));
+        let own = own
+            .or(self.advertise_status.first())
+            .filter(|_| has_no_name);
+        own.unwrap_or(&self.listen_status)
+    }
 }
 
 /// The options that are read from each FILE.
@@ -160,6 +186,9 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<(Stri
     let (screen, address) = (Screen::of_stdout(), &args.address.listen_status);
     match view {
         View::Instance => {
+            let (system, has_tls) = (rustix::system::uname(), args.cacert.is_some());
+            let host = system.nodename().to_string_lossy();
+            let address = args.address.of_instance(has_tls, &host);
             let (body, page) = client.fetch(address, INSTANCE_TIMEOUT).await?;
             let text = match args.json {
                 true => String::from_utf8_lossy(&body).into_owned(),
@@ -220,5 +249,25 @@ fn exit(page: &Page) -> Exit {
     match page.not_in_sync {
         None => Exit::Ok,
         Some(_) => Exit::Negative,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_tls_an_instance_on_all_interfaces_is_queried_by_its_advertised_name() {
+        let queried = |listen: &str, has_tls, host| {
+            let address = Address {
+                listen_status: listen.to_owned(),
+                advertise_status: ["pod-0.svc:1", "pod-1.svc:1"].map(str::to_owned).into(),
+            };
+            address.of_instance(has_tls, host).to_owned()
+        };
+        assert_eq!(queried("0.0.0.0:1", true, "pod-1"), "pod-1.svc:1");
+        assert_eq!(queried("[::]:1", true, "other"), "pod-0.svc:1");
+        assert_eq!(queried("0.0.0.0:1", false, "pod-1"), "0.0.0.0:1");
+        assert_eq!(queried("10.0.0.1:1", true, "pod-1"), "10.0.0.1:1");
     }
 }

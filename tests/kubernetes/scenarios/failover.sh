@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# The manual's stream, with TLS on every connection, from installation to a failover under writes.
+# The manual's stream, with TLS and passwords, from installation to a failover under writes.
 
+# Both log in by certificate, which also works without a quorum.
 primary() { ctl https primary 10.0.0.1 "$@"; }
 standby() { ctl https standby 10.1.0.1 "$@"; }
 has_key() { [[ -n $(standby get "$1") ]]; }
@@ -24,11 +25,22 @@ certificate orders-primary primary-ca DNS:client
 certificate orders-standby standby-ca DNS:client
 certificate orders-standby-peer standby-ca "$pods"
 certificate orders-status status-ca "$pods"
+mkdir orders-{primary,standby}-password
+echo first-secret > orders-primary-password/password
+echo second-secret > orders-standby-password/password
 for secret in orders-*; do
   kubectl create secret generic "$secret" --from-file "$secret"
 done
 start_etcd https primary 10.0.0.{1,2,3}
 start_etcd https standby 10.1.0.1
+for user in root etcd-syncer:first-secret primary standby; do
+  case $user in
+    *:*) primary user add "$user" ;;
+    *) primary user add "$user" --no-password ;;
+  esac
+  primary user grant-role "${user%:*}" root
+done
+primary auth enable
 (
   count=0
   while sleep 0.1; do
@@ -44,6 +56,7 @@ run_manual Install
 expect "the learner's URLs" 2 \
   "$(primary member list --write-out json | jq '.members[] | select(.isLearner) | .peerURLs | length')"
 expect_replication install
+standby auth status | grep 'Authentication Status: true'
 run_manual "As a Job"
 run_manual Save
 KUBECONFIG=/dev/null run_manual "On any host"
