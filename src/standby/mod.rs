@@ -10,6 +10,7 @@ mod auth;
 mod etcd;
 mod lease_ids;
 mod leases;
+mod member_metric;
 mod ordered;
 mod pages;
 pub(crate) mod request;

@@ -112,6 +112,7 @@ impl Auth for EtcdStandby {
     }
 
     async fn change_auth(&mut self, calls: &[AuthCall]) -> Vec<Result<(), Failure>> {
+        self.ordered.disconnect();
         let all = |failure: &Failure| calls.iter().map(|_| Err(failure.clone())).collect();
         let connection = match self.cluster.connection().await {
             Ok(connection) => connection,

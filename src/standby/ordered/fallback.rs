@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::leader::{Leader, LeaderError, LeaderStatus, Member};
+use super::leader::{Leader, LeaderError, LeaderStatus, Member, read_login};
 use crate::client::Cluster;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::ClusterId;
@@ -102,7 +102,7 @@ impl PeerPort {
         let status = LeaderStatus::of(cluster).await?;
         self.state().cluster = Some(status.cluster);
         let member = self.find_leader(status.cluster).await?;
-        Ok(Leader::new(member, &status))
+        Ok(Leader::new(member, &status, read_login(cluster).await?))
     }
 
     pub(super) fn note_applied(&self, transactions: usize) {

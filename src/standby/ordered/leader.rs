@@ -18,12 +18,14 @@ use futures_util::stream::FuturesUnordered;
 use hyper::{Method, StatusCode};
 use tokio::time::Instant;
 
+use super::proposal::Login;
 use super::validation::Limits;
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::version::Version;
 use crate::exit::with_causes;
 use crate::peer::handshake;
+use crate::standby::member_metric::member_metric;
 use crate::tls::Tls;
 use crate::tls::http_client::{HttpCall, HttpConnection, HttpError, Reply};
 
@@ -33,6 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(3);
 /// A round trip below this is shorter than applying one proposal.
 const NEAR: Duration = Duration::from_millis(5);
+const AUTH_REVISION_METRIC: &str = "etcd_debugging_auth_revision";
 /// Enough for a member list.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
@@ -61,6 +64,8 @@ pub(super) enum LeaderError {
     Refused { url: String, status: StatusCode },
     #[error("the standby's leader accepted proposals but did not apply them")]
     NotApplied,
+    #[error("the standby's auth revision cannot be read, neither by a request nor from /metrics")]
+    NoAuthRevision,
 }
 
 impl LeaderError {
@@ -161,6 +166,7 @@ pub(super) struct Leader {
     pub(super) term: u64,
     /// Learned again for each connection, because members may have restarted with different limits.
     pub(super) limits: Limits,
+    pub(super) login: Login,
     cluster: ClusterId,
     version: Version,
     member: Member,
@@ -190,12 +196,32 @@ impl LeaderStatus {
     }
 }
 
+/// Reads the auth revision, and then verifies that the user is still accepted.
+pub(super) async fn read_login(cluster: &Cluster) -> Result<Login, LeaderError> {
+    let Some(user) = cluster.session().user() else {
+        return Ok(Login::default());
+    };
+    // etcd 3.4 has no such request, and later versions allow it only for role root.
+    let auth_revision = match cluster.auth_status().await {
+        Ok(Some((_, revision))) => Some(revision),
+        Err(failure) if !failure.is_permission_denied() => return Err(failure.into()),
+        Ok(None) | Err(_) => member_metric(cluster, AUTH_REVISION_METRIC).await,
+    };
+    let auth_revision = auth_revision.ok_or(LeaderError::NoAuthRevision)?;
+    cluster.read_header().await?;
+    Ok(Login {
+        user,
+        auth_revision,
+    })
+}
+
 impl Leader {
-    pub(super) fn new(member: Member, status: &LeaderStatus) -> Self {
+    pub(super) fn new(member: Member, status: &LeaderStatus, login: Login) -> Self {
         Self {
             id: status.id,
             term: status.term,
             limits: Limits::default(),
+            login,
             cluster: status.cluster,
             version: status.version,
             member,

@@ -79,7 +79,7 @@ impl OrderedWriter {
     }
 
     /// Drops the connection to the leader. The next write goes through the client API, which
-    /// validates the login again.
+    /// validates the login again. Needed after a change of users, which outdates that login.
     pub(super) fn disconnect(&mut self) {
         self.leader = None;
     }
@@ -97,7 +97,7 @@ impl OrderedWriter {
     ) -> Result<Sent, Failure> {
         let has_more = later.len() > 0;
         self.leader.take_if(|leader| leader.is_idle());
-        let (proposed, last) = self.propose(cluster, first, later).await;
+        let (proposed, last) = self.propose(first, later).await;
         let response: PbTxnResponse = match cluster.send(TXN, &last).await {
             Ok(response) => response,
             Err(failure) => {
@@ -140,15 +140,13 @@ impl OrderedWriter {
     /// to send through the client API, which is `first` if nothing is known to have been proposed.
     async fn propose(
         &mut self,
-        cluster: &Cluster,
         first: TxnRequest,
         later: impl ExactSizeIterator<Item = TxnRequest> + Send,
     ) -> (usize, TxnRequest) {
         let Some(leader) = self.leader.as_mut().filter(|_| later.len() > 0) else {
             return (0, first);
         };
-        let user = cluster.session().user().unwrap_or_default();
-        let mut proposal = Proposal::new(leader.id, user, fastrand::u64(..REQUEST_IDS));
+        let mut proposal = Proposal::new(leader.id, &leader.login, fastrand::u64(..REQUEST_IDS));
         let (mut last, mut count, mut bytes) = (first.clone(), 0, 0);
         let mut later = later.take(GROUP_LEN_MAX - 1);
         loop {

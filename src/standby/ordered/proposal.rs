@@ -12,11 +12,6 @@ use crate::etcd::pb::etcdpb::{InternalRaftRequest, RequestHeader, TxnRequest};
 use crate::etcd::pb::raftpb::{Entry, Message};
 use crate::peer::message_kind::MessageKind;
 
-/// etcd rejects an entry whose auth revision is older than its own, and otherwise checks the user's
-/// current permissions. With the maximum value only the permissions matter, as for a login by
-/// certificate. etcd 3.4 has no call that reports the real auth revision.
-const AUTH_REVISION: u64 = u64::MAX;
-
 /// The sender of the message. etcd only checks that it is not a removed member.
 const SENDER: u64 = 1;
 
@@ -25,14 +20,23 @@ const SENDER: u64 = 1;
 /// 0, so no member is ever waiting for one of them.
 pub(super) const REQUEST_IDS: u64 = 1 << 32;
 
+/// A user that the client API has accepted at this auth revision. The peer port trusts both.
+///
+/// etcd rejects an entry with an older revision than its own. That makes all members agree after a
+/// change of users, which they would not if they each checked the permissions.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Login {
+    pub(super) user: String,
+    pub(super) auth_revision: u64,
+}
+
 pub(super) struct Proposal {
     message: Message,
     header: RequestHeader,
 }
 
 impl Proposal {
-    /// The client API must have accepted a login as `user`, because the peer port trusts the name.
-    pub(super) fn new(leader: MemberId, user: String, request_id: u64) -> Self {
+    pub(super) fn new(leader: MemberId, login: &Login, request_id: u64) -> Self {
         Self {
             message: Message {
                 r#type: MessageKind::Prop.number(),
@@ -42,8 +46,8 @@ impl Proposal {
             },
             header: RequestHeader {
                 id: request_id,
-                auth_revision: if user.is_empty() { 0 } else { AUTH_REVISION },
-                username: user,
+                auth_revision: login.auth_revision,
+                username: login.user.clone(),
             },
         }
     }
@@ -84,12 +88,20 @@ mod tests {
 
     #[test]
     fn an_empty_proposal_is_never_sent() {
-        assert_eq!(Proposal::new(MemberId(7), String::new(), 0).take(), None);
+        assert_eq!(
+            Proposal::new(MemberId(7), &Login::default(), 0).take(),
+            None
+        );
     }
 
     #[test]
     fn entries_are_normal_ones_with_distinct_nonzero_ids() {
-        let mut proposal = Proposal::new(MemberId(7), "app".to_owned(), REQUEST_IDS - 1);
+        let (user, auth_revision) = ("app".to_owned(), 12);
+        let login = Login {
+            user,
+            auth_revision,
+        };
+        let mut proposal = Proposal::new(MemberId(7), &login, REQUEST_IDS - 1);
         for _ in 0..3 {
             proposal.push(TxnRequest::default());
         }
@@ -101,7 +113,7 @@ mod tests {
             let request = InternalRaftRequest::decode(entry.data).unwrap();
             assert!(request.txn.is_some());
             let header = request.header.unwrap();
-            assert_eq!(header.username, "app");
+            assert_eq!((&*header.username, header.auth_revision), ("app", 12));
             header.id
         });
         assert_eq!(Vec::from_iter(ids), [REQUEST_IDS, 1, 2]);

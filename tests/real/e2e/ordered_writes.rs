@@ -273,3 +273,20 @@ async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()>
     );
     Ok(())
 }
+
+/// etcd rejects a proposal from before a change of users, as it would reject a member's. etcd 3.4
+/// reports its auth revision only as a metric.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proposals_follow_the_auth_revision_of_the_standby() -> Result<()> {
+    for version in [Version::V3_4, Version::V3_6] {
+        let standby = Cluster::builder(version).secured(Login::Both);
+        let pair = Pair::builder(version, standby).ordered();
+        let mut pair = pair.args([NEVER_MERGE]).start().await?;
+        wait_proposals(&mut pair).await?;
+        pair.standby.client().await?.role_add("other").await?;
+        let status = wait_proposals(&mut pair).await?;
+        ensure!(status["ordered_writes"]["fallbacks"] == 0, "{status}");
+        pair.wait_same().await?;
+    }
+    Ok(())
+}

@@ -8,7 +8,6 @@ use crate::config::Config;
 use crate::etcd::member::Member;
 use crate::etcd::url::canonical;
 use crate::exit::Fatal;
-use crate::pipeline::scope::Prefixes;
 use crate::replica::{Contact, RevisionMode};
 use crate::standby::PeerPort;
 use crate::text::shell_word;
@@ -32,7 +31,7 @@ pub(super) async fn check(
         shell_word(&advertised.iter().join(","))
     );
     let Some(port) = &config.standby.peer_port else {
-        let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
+        let is_whole = config.replica.scope.is_whole();
         if is_whole && config.replica.revisions == RevisionMode::Same {
             suggest(&option, report);
         }
