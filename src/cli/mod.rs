@@ -63,7 +63,7 @@ enum Command {
     Attach(Box<attach::Attach>),
     /// Replicate the primary to the standby, resuming from the checkpoint if there is one.
     #[command(alias = "sync")]
-    Run(Box<crate::config::RunArgs>),
+    Run(Box<run::Args>),
     /// Show the replication status of a running instance or, with --standby-endpoints on the
     /// command line, of all streams of a standby. Exits with code 0 if they are in sync.
     Status(Box<status::Args>),
@@ -211,6 +211,7 @@ mod tests {
                 "Limits:",
                 "ZooKeeper:",
                 "Process:",
+                "Moving clients:",
                 "Retired:",
                 "Example:"
             ]

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::RunArgs;
+use crate::command::switchover::check_hook;
+use crate::config::{HookArgs, RunArgs};
 use crate::exit::{Exit, Fatal};
 use crate::source::Control;
 use crate::status::{Board, Events};
@@ -13,12 +14,29 @@ use crate::status::{Board, Events};
 /// How long the shutdown waits for blocking file operations.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> {
-    let config = args.check()?;
+/// Options of `run`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    run: RunArgs,
+    #[command(flatten)]
+    hook: HookArgs,
+}
+
+pub(super) fn main(args: Args, file: Option<PathBuf>) -> Result<Exit, Fatal> {
+    let (config, hook) = (args.run.check()?, args.hook.hook());
     let events = Events::default();
     super::signals_and_logging::start_log(config.log_format, config.log_level, events.clone());
     let runtime = super::runtime()?;
     let ended = runtime.block_on(async {
+        if let Some(hook) = &hook
+            && let Err(error) = check_hook(hook).await
+        {
+            tracing::warn!(
+                event = "hook-cannot-run",
+                "a promotion on this host would not move the clients: {error}"
+            );
+        }
         let scope = config.replica.scope.prefixes().to_string();
         let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
         board.url = config.url();

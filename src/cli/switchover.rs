@@ -70,9 +70,9 @@ pub(super) struct Promote {
     /// Fail over without recovering unreplicated entries from the members at --primary-endpoints.
     #[arg(long)]
     accept_loss: bool,
-    /// Remove etcd-syncer's keys and user from a promoted cluster. Failback with `switch --back` is
-    /// then no longer possible.
-    #[arg(long, conflicts_with_all = ["abort", "all_streams"])]
+    /// Remove the stream's keys from a promoted cluster, and etcd-syncer's user if no other stream
+    /// is left. Failback with `switch --back` is then no longer possible.
+    #[arg(long, conflicts_with = "abort")]
     forget: bool,
     /// Freeze the old primary if it accepts writes, now or when it returns. Freezing it later
     /// requires a running etcd-syncer whose --primary-user has role root. Can also be set by
@@ -89,7 +89,7 @@ pub(super) struct Switch {
     /// Start a failback: make the old primary (--standby-endpoints) the standby of the cluster that
     /// replaced it (--primary-endpoints), by writing only the differences. Unreplicated writes on
     /// the old primary are listed and saved first.
-    #[arg(long, conflicts_with_all = ["abort", "hold", "all_streams"])]
+    #[arg(long, conflicts_with_all = ["abort", "hold"])]
     back: bool,
     /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
     /// old primary if it has unreplicated writes.
@@ -200,7 +200,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
     let runtime = super::runtime()?;
     runtime.block_on(log_if_slow(
         "reading the promotion record",
-        Box::pin(switchover::check_forget(options)),
+        Box::pin(switchover::check_forget(options, args.all_streams)),
     ))?;
     if args.dry_run {
         let what = "etcd-syncer's user and its keys under -etcd-syncer-meta-/ would be removed.";
@@ -212,7 +212,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
                         --back` and the guard of the old primary need them.";
         confirm(question, "nothing was removed")?;
     }
-    let forgetting = switchover::forget(options, printer(args.verbose));
+    let forgetting = switchover::forget(options, args.all_streams, printer(args.verbose));
     runtime.block_on(log_if_slow(
         "removing etcd-syncer's keys and user",
         forgetting,

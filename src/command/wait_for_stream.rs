@@ -177,6 +177,7 @@ pub(crate) fn options(
         batch_ops_max: 1_000,
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::None,
+        users: None,
         revisions: RevisionMode::Same,
         exact_replay_max: replica::FILES_REPLAY_LIMIT,
         check_every: None,

@@ -1,4 +1,4 @@
-//! The options of `--on-open`, which `promote` and `switch` also read from the configuration file.
+//! The options of `--on-open`, which `promote` and `switch` use, and `run` checks.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use super::period;
 pub struct HookArgs {
     /// Shell command that moves the clients, for example by changing DNS or stopping the old
     /// primary's members. promote and switch run it as soon as the standby accepts writes, pass the
-    /// details in ON_OPEN_* variables, and exit with code 1 if it fails.
+    /// details in ON_OPEN_* variables, and exit with code 1 if it fails. `run` only checks that it
+    /// could run. An empty value disables it.
     #[arg(long, env = "ETCD_SYNCER_ON_OPEN", value_name = "COMMAND")]
     on_open: Option<String>,
 
@@ -33,7 +34,8 @@ pub struct Hook {
 impl HookArgs {
     #[must_use]
     pub fn hook(&self) -> Option<Hook> {
-        self.on_open.clone().map(|command| Hook {
+        let command = self.on_open.clone().filter(|it| !it.is_empty());
+        command.map(|command| Hook {
             command,
             timeout: self.on_open_timeout,
         })

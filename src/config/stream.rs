@@ -8,6 +8,7 @@ use super::values::{choice, stream};
 use super::{ClusterConfig, ConfigError};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
+use crate::pipeline::plan::auth::UserSelection;
 use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
 use crate::replica::{self, ReplayLimit, RevisionMode};
 
@@ -55,7 +56,8 @@ pub struct StreamArgs {
     exclude_prefix: Vec<String>,
 
     /// Replace the key prefix FROM with TO in the standby. May be repeated; the longest matching
-    /// FROM applies. An empty FROM matches every key. Role permissions are not rewritten.
+    /// FROM applies. An empty FROM matches every key. Role permissions are rewritten only with
+    /// --users=scope.
     #[arg(
         long,
         env = "ETCD_SYNCER_REWRITE_PREFIX",
@@ -69,6 +71,16 @@ pub struct StreamArgs {
     /// be changed later.
     #[arg(long, env = "ETCD_SYNCER_SHARED")]
     shared: bool,
+
+    /// Which users and roles of the primary to replicate: all, none, or the roles whose permissions
+    /// all lie in the scope, with their users (scope). Only for a stream with prefix options.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_USERS",
+        default_value = "all",
+        value_parser = choice(USERS)
+    )]
+    users: UserSelection,
 
     /// Which changes to write when a key changes several times in one batch: every change (keep),
     /// only the last (last), or every change while the lag is small and only the last while
@@ -103,7 +115,8 @@ pub struct StreamArgs {
     )]
     batch_bytes_max: usize,
 
-    /// Whether to compact the standby when the primary is compacted.
+    /// Whether to compact the standby when the primary is compacted. With prefix options or
+    /// --shared, none also keeps a promotion from compacting.
     #[arg(
         long,
         env = "ETCD_SYNCER_COMPACTION",
@@ -150,12 +163,19 @@ const HISTORY: &[(&str, HistoryPolicy)] = &[
     ("keep", HistoryPolicy::Keep),
     ("last", HistoryPolicy::Last),
 ];
+const USERS: &[(&str, UserSelection)] = &[
+    ("all", UserSelection::All),
+    ("scope", UserSelection::Scope),
+    ("none", UserSelection::None),
+];
 const COMPACTION: &[(&str, CompactionPolicy)] = &[
     ("follow", CompactionPolicy::Follow),
     ("none", CompactionPolicy::None),
 ];
 const REVISIONS: &[(&str, RevisionMode)] =
     &[("same", RevisionMode::Same), ("any", RevisionMode::Any)];
+
+const NEEDS_PREFIXES: &str = "a stream of all keys replicates all users; set --include-prefix";
 
 impl StreamArgs {
     /// Validates the options, and builds the settings for writing to `standby`.
@@ -168,8 +188,20 @@ impl StreamArgs {
         } else {
             Mode::Exclusive
         };
+        let scope = Scope::new(Prefixes { mode, ..prefixes })?;
+        let invalid = match self.users {
+            UserSelection::Scope if self.shared => Some(("scope", "--shared replicates no users")),
+            UserSelection::Scope if scope.is_whole() => Some(("scope", NEEDS_PREFIXES)),
+            UserSelection::None if scope.is_whole() => Some(("none", NEEDS_PREFIXES)),
+            UserSelection::All | UserSelection::Scope | UserSelection::None => None,
+        };
+        if let Some((value, why)) = invalid {
+            let (option, value) = ("users", value.to_owned());
+            return Err(ConfigError::Value { option, value, why });
+        }
         Ok(replica::ReplicaOptions {
-            scope: Arc::new(Scope::new(Prefixes { mode, ..prefixes })?),
+            scope: Arc::new(scope),
+            users: Some(self.users),
             stream: self.stream.name,
             history: self.history,
             batch_ops_max: self.batch_ops_max,

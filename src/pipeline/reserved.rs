@@ -80,6 +80,18 @@ pub fn status_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/status").into()
 }
 
+/// Stores the options of a stream with a partial scope that commands must honour too.
+#[must_use]
+pub fn options_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/options").into()
+}
+
+/// Stores which primary owns which users and roles. It belongs to no stream.
+#[must_use]
+pub fn owners_key() -> Bytes {
+    format!("{PREFIX}owners").into()
+}
+
 /// The range of all ledger keys of a stream, of every generation.
 #[must_use]
 pub fn ledger(stream: &str) -> KeyRange {

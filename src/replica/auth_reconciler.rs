@@ -18,19 +18,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::exactly_once_writer::WriteError;
+use super::{StoredOwners, Tenancy, auth_log};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;
 use crate::pipeline::plan::auth::{
-    AuthCall, AuthNotReplicated, KnownPasswords, Plan, ROOT, ReconcileOptions, StandbyLogin, Store,
-    reconcile,
+    AuthCall, AuthNotReplicated, KnownPasswords, Name, Owners, Plan, ROOT, ReconcileOptions, Share,
+    StandbyLogin, Store, reconcile,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey};
 use crate::standby::{Auth, Failure, read_store};
-use crate::text::{Escape as _, Message, ToMessage as _};
+use crate::text::{Message, ToMessage as _};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthSyncStatus {
@@ -48,6 +50,8 @@ pub struct AuthReconciler {
     access: StandbyLogin,
     given: KnownPasswords,
     store: Option<Store>,
+    /// `None` if the stream owns the whole standby.
+    tenancy: Option<Box<Tenancy>>,
     recheck_at: Option<Instant>,
     not_carried: BTreeSet<String>,
     /// The response to a change was lost, and its endpoint has not responded since.
@@ -83,6 +87,10 @@ const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
 /// The same while all changes are postponed, when the check sends no auth request.
 const POSTPONED_PERIOD: Duration = Duration::from_millis(100);
 
+const NOT_ENABLED_FOR_OTHERS: &str = "this stream does not own the whole standby, and could lock \
+                                      out its other clients; hint: give them users, then run \
+                                      `etcdctl auth enable` there";
+
 /// Whether an earlier instance has applied changes that follow the checkpoint. They must not be
 /// undone while their entries are on their way again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +99,12 @@ enum Lead {
     /// The standby differs from the checkpoint's state.
     Suspected,
     None,
+}
+
+enum Outcome {
+    Done,
+    /// Another stream has changed the record of owners, so the attempt must be repeated.
+    Overtaken,
 }
 
 struct Failed {
@@ -115,6 +129,7 @@ impl AuthReconciler {
             access,
             given,
             store: None,
+            tenancy: None,
             recheck_at: None,
             not_carried: BTreeSet::new(),
             is_lost: false,
@@ -126,6 +141,19 @@ impl AuthReconciler {
             view,
             trouble,
         }
+    }
+
+    #[must_use]
+    pub(super) fn within(self, tenancy: Option<Tenancy>) -> Self {
+        let tenancy = tenancy.map(Box::new);
+        Self { tenancy, ..self }
+    }
+
+    /// Sets the mod revision of the stream's checkpoint.
+    pub(super) fn set_guard(&mut self, written_at: i64) {
+        self.tenancy
+            .iter_mut()
+            .for_each(|it| it.set_guard(written_at));
     }
 
     /// Makes the standby's auth store match `wanted`. Retries transient failures indefinitely.
@@ -151,12 +179,13 @@ impl AuthReconciler {
         }
         self.late_until = self.late_until.filter(|until| *until > now);
         loop {
-            let Err(failed) = self.attempt(standby, wanted, digest_key).await else {
-                self.backoff.reset();
-                if self.trouble.send_replace(None).is_some() {
-                    tracing::info!("the standby accepts changes to users and roles again");
+            let failed = match Box::pin(self.attempt(standby, wanted, digest_key)).await {
+                Ok(Outcome::Done) => break,
+                Ok(Outcome::Overtaken) => {
+                    tokio::time::sleep(self.backoff.next_wait()).await;
+                    continue;
                 }
-                return Ok(());
+                Err(failed) => failed,
             };
             self.store = None;
             match failed.failure {
@@ -171,6 +200,11 @@ impl AuthReconciler {
                 | Failure::Refused(_)) => return Err(WriteError::Refused(failure)),
             }
         }
+        self.backoff.reset();
+        if self.trouble.send_replace(None).is_some() {
+            tracing::info!("the standby accepts changes to users and roles again");
+        }
+        Ok(())
     }
 
     /// Sets whether the next wanted states may be outdated. An outdated state must not disable
@@ -215,61 +249,106 @@ impl AuthReconciler {
     async fn attempt<S: Auth>(
         &mut self,
         standby: &mut S,
-        wanted: &AuthState,
+        auth: &AuthState,
         digest_key: &DigestKey,
-    ) -> Result<(), Failed> {
-        let terms = ReconcileOptions {
-            own_user: &self.own_user,
-            access: self.access,
-            digest_key,
-            is_outdated: self.is_outdated,
-        };
-        let mut is_fresh = self.store.is_none();
-        let mut store = match self.store.take() {
-            Some(mut store) => {
-                if !store.accepts_hashes {
-                    store.accepts_hashes = standby
-                        .supports_password_hashes()
-                        .await
-                        .map_err(read_failed)?;
-                }
-                store
+    ) -> Result<Outcome, Failed> {
+        let (mut store, mut share, mut plan) = loop {
+            let is_fresh = self.store.is_none();
+            let (store, share, plan) = self.plan(standby, auth, digest_key).await?;
+            let is_guest = share.as_ref().is_some_and(|it| it.0.managed.is_some());
+            if is_fresh || !(is_guest || plan.calls.contains(&AuthCall::Enable)) {
+                self.is_lost &= !is_fresh;
+                break (store, share, plan);
             }
-            None => read(standby).await?,
         };
-        // Other users with an unknown password option are deleted and added again. For root that
-        // would require disabling auth, so it is probed instead.
-        let stays_enabled = store.enabled && (wanted.is_enabled() || self.is_outdated);
-        if stays_enabled && !self.given.knows(ROOT) {
-            let may_log_in = standby.root_has_password().await.map_err(read_failed)?;
-            self.given.adopt(ROOT, may_log_in);
-        }
-        let mut plan = reconcile(wanted, &self.given, &store, &terms);
+        let wanted = share.as_ref().map_or(auth, |it| &it.0.wanted);
         // The checkpoint does not wait after auth is enabled or disabled.
         let may_be_ahead = self.lead == Lead::Possible && store.enabled == wanted.is_enabled();
         if may_be_ahead && !plan.calls.is_empty() {
             self.lead = Lead::Suspected;
             self.recheck_at = Some(Instant::now() + POSTPONED_PERIOD);
-            return Ok(());
+            return Ok(Outcome::Done);
         }
-        if plan.calls.contains(&AuthCall::Enable) && !is_fresh {
-            is_fresh = true;
-            store = read(standby).await?;
-            plan = reconcile(wanted, &self.given, &store, &terms);
+        if auth.is_enabled() && !wanted.is_enabled() {
+            plan.shortfall.enable = Some(NOT_ENABLED_FOR_OTHERS);
         }
-        if is_fresh {
-            self.is_lost = false;
+        if let Some((share, stored)) = share.as_mut().filter(|_| !plan.calls.is_empty())
+            && !self.record(stored, share.claimed.clone()).await?
+        {
+            return Ok(Outcome::Overtaken);
         }
         for calls in plan.calls.chunk_by(AuthCall::can_run_with) {
             self.change(standby, &mut store, calls).await?;
+        }
+        if let Some((share, stored)) = &mut share {
+            if let Some(settled) =
+                share.settled(&stored.owners, plan.shortfall.passwords.is_empty())
+                && !self.record(stored, settled).await?
+            {
+                return Ok(Outcome::Overtaken);
+            }
+            plan.shortfall.ownership = share.warnings();
+            self.tenancy.iter_mut().for_each(|it| it.note_applied(auth));
         }
         let period = recheck_period(&plan, &store);
         self.recheck_at = self.late_until.or(Some(Instant::now() + period));
         let short = plan.shortfall.passwords.iter();
         self.not_carried = short.map(|(user, _)| user.clone()).collect();
         self.publish(&store, plan.shortfall);
-        self.store = Some(store);
-        Ok(())
+        // Others change a shared store too.
+        self.store = share
+            .is_none_or(|it| it.0.managed.is_none())
+            .then_some(store);
+        Ok(Outcome::Done)
+    }
+
+    /// Plans the calls. Uses up the cached store, or else reads the store.
+    async fn plan<S: Auth>(
+        &mut self,
+        standby: &mut S,
+        auth: &AuthState,
+        digest_key: &DigestKey,
+    ) -> Result<(Store, Option<(Share, StoredOwners)>, Plan), Failed> {
+        let store = match self.store.take() {
+            Some(mut store) if !store.accepts_hashes => {
+                let asking = standby.supports_password_hashes();
+                store.accepts_hashes = asking.await.map_err(read_failed)?;
+                store
+            }
+            Some(store) => store,
+            None => read_store(standby).await.map_err(read_failed)?,
+        };
+        let sharing = self.tenancy.as_mut();
+        let sharing = sharing.map(|it| it.share(auth, &store, &self.own_user));
+        let shared = OptionFuture::from(sharing).await.transpose();
+        let shared = shared.map_err(read_failed)?;
+        let share = shared.as_ref().map(|it| &it.0);
+        share.iter().for_each(|it| it.inform(&mut self.given));
+        let wanted = share.map_or(auth, |it| &it.wanted);
+        // Other users with an unknown password option are deleted and added again. For root that
+        // would require disabling auth, so it is probed instead.
+        let stays_enabled = store.enabled && (wanted.is_enabled() || self.is_outdated);
+        let is_own = share.is_none_or(|it| it.manages(&Name::User(ROOT.to_owned())));
+        if stays_enabled && is_own && !self.given.knows(ROOT) {
+            let may_log_in = standby.root_has_password().await.map_err(read_failed)?;
+            self.given.adopt(ROOT, may_log_in);
+        }
+        let terms = ReconcileOptions {
+            own_user: &self.own_user,
+            access: self.access,
+            digest_key,
+            is_outdated: self.is_outdated,
+            managed: share.and_then(|it| it.managed.as_ref()),
+        };
+        let plan = reconcile(wanted, &self.given, &store, &terms);
+        Ok((store, shared, plan))
+    }
+
+    /// Stores the record of owners. False if another stream was first.
+    async fn record(&self, stored: &mut StoredOwners, new: Owners) -> Result<bool, Failed> {
+        let writing = self.tenancy.as_ref().map(|it| it.write(stored, new));
+        let written = OptionFuture::from(writing).await.unwrap_or(Ok(true));
+        written.map_err(read_failed)
     }
 
     /// Applies a set of independent calls.
@@ -280,7 +359,7 @@ impl AuthReconciler {
         calls: &[AuthCall],
     ) -> Result<(), Failed> {
         for call in calls {
-            tracing::debug!(call = call.kind(), "changing the standby's users and roles");
+            auth_log::sending(call, &self.given);
             // From here on the call may have been applied, even if it fails or is cancelled.
             self.given.note_uncertain(call);
         }
@@ -288,7 +367,7 @@ impl AuthReconciler {
         for (call, answer) in calls.iter().zip(standby.change_auth(calls).await) {
             match answer {
                 Ok(()) => {
-                    self.log_access_change(call);
+                    auth_log::applied(call, &self.own_user);
                     self.given.note(call);
                     store.apply(call);
                 }
@@ -309,57 +388,9 @@ impl AuthReconciler {
         }
     }
 
-    /// Logs the calls that change who can access the standby at all.
-    fn log_access_change(&self, call: &AuthCall) {
-        if *call == AuthCall::Enable {
-            tracing::info!("enabled auth on the standby");
-        } else if *call == AuthCall::Disable {
-            tracing::info!(event = "auth-disabled", "disabled auth on the standby");
-        } else if let AuthCall::AddUser { name, .. } = call
-            && *name == self.own_user
-        {
-            tracing::info!(user = name, "created etcd-syncer's user on the standby");
-        }
-    }
-
     fn publish(&self, store: &Store, shortfall: AuthNotReplicated) {
-        let old = self.view.borrow().clone();
-        let old = old.map(|view| view.shortfall).unwrap_or_default();
-        for (user, why) in &shortfall.passwords {
-            if !old.passwords.contains(&(user.clone(), *why)) {
-                tracing::warn!(
-                    user = %user.escaped(),
-                    reason = %why,
-                    "cannot replicate this user's password"
-                );
-            }
-        }
-        for refused @ (role, permission) in &shortfall.permissions {
-            if !old.permissions.contains(refused) {
-                let key = permission.key.escaped();
-                let range_end = permission.range_end.escaped();
-                tracing::warn!(
-                    role = %role.escaped(),
-                    %key,
-                    %range_end,
-                    "cannot replicate this permission: the standby would reject it"
-                );
-            }
-        }
-        if shortfall.is_own_user_taken && !old.is_own_user_taken {
-            tracing::warn!(
-                user = self.own_user,
-                "a user of the primary is not replicated because it has the same name as \
-                 etcd-syncer's user on the standby; hint: to replicate it, set a different \
-                 --standby-user"
-            );
-        }
-        if let Some(why) = shortfall.enable.filter(|why| Some(*why) != old.enable) {
-            tracing::warn!(
-                reason = %why,
-                "auth is enabled on the primary but not yet on the standby"
-            );
-        }
+        let old = self.view.borrow().clone().unwrap_or_default();
+        auth_log::shortfall(&old.shortfall, &shortfall, &self.own_user);
         self.view.send_replace(Some(AuthSyncStatus {
             enabled: store.enabled,
             users: store.users.len(),
@@ -385,6 +416,7 @@ impl AuthReconciler {
                 self.late_until = Some(Instant::now() + LATE_AFTER);
             }
             standby.leave_endpoint();
+            self.tenancy.iter().for_each(|it| it.switch_endpoint());
         }
         tokio::time::sleep(wait).await;
     }
@@ -401,10 +433,6 @@ fn recheck_period(plan: &Plan, store: &Store) -> Duration {
     } else {
         REREAD_PERIOD
     }
-}
-
-async fn read<S: Auth>(standby: &mut S) -> Result<Store, Failed> {
-    read_store(standby).await.map_err(read_failed)
 }
 
 fn read_failed(failure: Failure) -> Failed {

@@ -13,22 +13,22 @@ use super::audit::Auditor;
 use super::bulk_delete::BulkDelete;
 use super::compactor::Compactor;
 use super::exactly_once_writer::StreamWriter;
-use super::inspect::{Claim, Contact, StandbyRetry, first_contact, load_ledger};
+use super::inspect::{Claim, Contact, StandbyRetry, contact_error, first_contact, load_ledger};
 use super::legacy::revoke_leases::LegacyLeases;
 use super::query_primary::ttl_checks::TtlChecks;
 use super::stray::{self, StrayRepair};
 use super::{
     AuthReconciler, LedgerCache, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus,
-    RevisionMode, pipeline,
+    RevisionMode, StoredOptions, Tenancy, pipeline,
 };
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Fatal;
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
-use crate::pipeline::plan::Nested;
 use crate::pipeline::plan::auth::KnownPasswords;
+use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::Rules;
+use crate::pipeline::resolve::{PrimaryState, Rules};
 use crate::standby::{Guard, Leases, Standby};
 use crate::text::Message;
 
@@ -172,14 +172,18 @@ impl<S: Standby + Leases> Claimable<S> {
     ) -> Result<Option<Replica<S>>, Fatal> {
         let Self {
             mut standby,
-            options,
+            mut options,
             contact,
             mut checkpoint,
             stored,
             control,
         } = self;
-        let reading = Box::pin(stray::initial_watermark(&mut standby, &options));
-        let Some(verified) = stop.run_until_cancelled(reading).await.transpose()? else {
+        let reading = Box::pin(async {
+            let changed = sync_options(&mut standby, &mut options).await?;
+            let verified = stray::initial_watermark(&mut standby, &options).await?;
+            Ok::<_, Fatal>((changed, verified))
+        });
+        let Some((changed, verified)) = stop.run_until_cancelled(reading).await.transpose()? else {
             return Ok(None);
         };
         (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
@@ -190,11 +194,11 @@ impl<S: Standby + Leases> Claimable<S> {
         // cost a revision, and relies on the lock until the first batch. Another process may have
         // written its last batch after `contact.revision` was read.
         let mut at = contact.revision.max(writer.written_at().unwrap_or(0));
-        let is_first = contact.guard == Guard::EmptyScope;
+        let must_write = contact.guard == Guard::EmptyScope || changed.is_some();
         let record = first_record(&contact, &checkpoint);
-        if is_first || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
+        if must_write || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
             let watermark = verified.map(|it| it.to_write(&options.stream));
-            let writes = [watermark, status.addresses_write(&options.stream)].into_iter();
+            let writes = [watermark, changed, status.addresses_write(&options.stream)].into_iter();
             let writing = writer.write(writes.flatten().map(Nested::Op).collect(), record.encode());
             let Some(written) = stop.run_until_cancelled(writing).await else {
                 return Ok(None);
@@ -207,12 +211,11 @@ impl<S: Standby + Leases> Claimable<S> {
             return Ok(None);
         };
         let ledger::Loaded { state, ledger, .. } = stored;
-        let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
-        let auth = auth_reconciler(&options, passwords, &status);
         let (client, strays) = (writer.standby().client(), status.strays.clone());
-        let stray_repair = Box::new(StrayRepair::new(client, &options, verified, strays));
+        let tenancy = client.and_then(|it| Tenancy::new(it, &options, checkpoint.primary));
+        let auth = auth_reconciler(&options, (&state, &ledger), &status, tenancy);
         let mut replica = Replica {
-            stray_repair,
+            stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
             writer,
             aligner: Aligner::new(at, options.exact_replay_max),
             compactor: Compactor::new(options.compaction, &checkpoint, at),
@@ -230,20 +233,56 @@ impl<S: Standby + Leases> Claimable<S> {
             status,
         };
         replica.count_keys_in_scope();
-        let detaching = Box::pin(replica.detach_keys());
-        let detached = stop.run_until_cancelled(detaching).await.transpose();
-        let detached = detached.map_err(|error| Fatal::new(error.cause(), error))?;
-        Ok(detached.map(|()| replica))
+        Ok(detach(&mut replica, stop).await?.map(|()| replica))
     }
+}
+
+/// `None` if cancelled.
+async fn detach<S: Standby + Leases>(
+    replica: &mut Replica<S>,
+    stop: &CancellationToken,
+) -> Result<Option<()>, Fatal> {
+    let detaching = Box::pin(replica.detach_keys());
+    let detached = stop.run_until_cancelled(detaching).await.transpose();
+    detached.map_err(|error| Fatal::new(error.cause(), error))
+}
+
+/// Gives a command the stream's stored options. For an instance whose options differ from those,
+/// returns the write that stores them.
+async fn sync_options(
+    standby: &mut impl Standby,
+    options: &mut ReplicaOptions,
+) -> Result<Option<Write>, Fatal> {
+    let mut retry = StandbyRetry::default();
+    let stored = loop {
+        let Some(cluster) = standby.client().filter(|_| !options.scope.is_whole()) else {
+            return Ok(None);
+        };
+        let wait = match StoredOptions::read(cluster, &options.stream).await {
+            Ok(stored) => break stored,
+            Err(failure) => retry.after(contact_error(failure), standby, |_| {})?,
+        };
+        tokio::time::sleep(wait).await;
+    };
+    let Some(users) = options.users else {
+        options.users = Some(stored.users);
+        return Ok(None);
+    };
+    let compaction = options.compaction;
+    let own = StoredOptions { users, compaction };
+    Ok((own != stored).then(|| own.to_write(&options.stream)))
 }
 
 fn auth_reconciler(
     options: &ReplicaOptions,
-    passwords: KnownPasswords,
+    (state, ledger): (&PrimaryState, &ledger::Ledger),
     status: &ReplicaStatus,
+    mut tenancy: Option<Tenancy>,
 ) -> AuthReconciler {
+    tenancy.iter_mut().for_each(|it| it.inherit(state.auth()));
+    let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
     let (view, write_error) = (status.auth.clone(), status.write_error.clone());
-    AuthReconciler::new(&options.user, options.access, passwords, view, write_error)
+    AuthReconciler::new(&options.user, options.access, passwords, view, write_error).within(tenancy)
 }
 
 /// The first checkpoint to write. If a resync is only requested, the stored checkpoint continues to

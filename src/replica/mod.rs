@@ -28,6 +28,7 @@
 mod align;
 mod apply_update;
 mod audit;
+mod auth_log;
 mod auth_reconciler;
 mod bulk_delete;
 mod checkpoint_edits;
@@ -57,6 +58,7 @@ mod revision_verifier;
 mod shared_keys;
 mod status;
 mod stray;
+mod tenancy;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,7 +67,7 @@ use std::time::{Duration, SystemTime};
 use crate::etcd::ids::Revision;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::ledger::{Ledger, LedgerSizes};
-use crate::pipeline::plan::auth::StandbyLogin;
+use crate::pipeline::plan::auth::{StandbyLogin, UserSelection};
 use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
 use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
@@ -98,14 +100,14 @@ pub use promotion::lease_keeper::LeaseKeeper;
 pub use promotion::rejoin::Rejoining;
 pub use promotion::revision_scan::RevisionScan;
 pub use promotion::switchover_precheck::{ClientImpact, client_impact, scan_revisions};
-pub use promotion::{
-    Attached, PADDING_MAX, Promoting, is_replaceable, promoted_user, restore_stream_user,
-};
+pub use promotion::users::{is_replaceable, promoted_user, restore_stream_user};
+pub use promotion::{Attached, PADDING_MAX, Promoting};
 pub use revision_verifier::{Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier};
 pub use status::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use stray::{
     StrayStatus, Watermark, WatermarkReading, stray_file_in, temporary_stray_file, unverified_keys,
 };
+pub use tenancy::{StoredOptions, StoredOwners, Tenancy, update_owners};
 
 #[derive(Clone, Debug)]
 pub struct ReplicaOptions {
@@ -115,6 +117,8 @@ pub struct ReplicaOptions {
     pub batch_ops_max: usize,
     pub batch_bytes_max: usize,
     pub compaction: CompactionPolicy,
+    /// `None` for a command, which follows the stored options, and does not replace them.
+    pub users: Option<UserSelection>,
     pub revisions: RevisionMode,
     /// An aligned standby's backlog is merged if exact replay would take longer than this.
     pub exact_replay_max: ReplayLimit,
@@ -130,6 +134,15 @@ pub struct ReplicaOptions {
     /// The name of etcd-syncer's user in the standby. `access` is how that user authenticates.
     pub user: String,
     pub access: StandbyLogin,
+}
+
+impl ReplicaOptions {
+    /// True if the stream replicates any users. A shared scope has other writers' keys, whom the
+    /// primary's permissions were not meant for.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        !self.scope.is_shared() && self.users != Some(UserSelection::None)
+    }
 }
 
 /// Exclusive write access to one stream of a standby, together with the stream's checkpoint, ledger
@@ -252,18 +265,23 @@ impl<S: Standby> Replica<S> {
     where
         S: crate::standby::Auth,
     {
-        // The users of a shared standby also belong to its other writers.
-        if self.options.scope.is_shared() {
+        if !self.options.has_users() {
             return Ok(());
         }
         self.writer.check_fence().await?;
+        self.auth
+            .set_guard(self.writer.written_at().unwrap_or_default());
         let state = self.pipeline.state();
         let (auth, digest_key) = (state.auth(), state.digest_key());
         let current_from = *self.control.current_from.borrow();
         self.auth
             .set_outdated(state.position().index < current_from);
         let standby = self.writer.standby();
-        self.auth.reconcile_to(standby, auth, digest_key).await?;
+        if let Err(error) = self.auth.reconcile_to(standby, auth, digest_key).await {
+            // A takeover or a promotion is the better explanation.
+            self.writer.check_fence().await?;
+            return Err(error);
+        }
         // The next journal record lists the users whose passwords could not be replicated.
         if !self.auth.is_postponed() {
             let not_carried = self.auth.not_carried().clone();

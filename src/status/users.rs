@@ -21,6 +21,9 @@ pub struct UsersPage {
     /// True if the primary has a user with the same name as etcd-syncer's. That user is not
     /// replicated.
     pub our_name_is_taken: bool,
+    /// About the users and roles that are not replicated, because others use the standby too.
+    #[serde(default)]
+    pub ownership_warnings: Vec<String>,
 }
 
 /// A user whose password could not be replicated.
@@ -64,6 +67,7 @@ impl From<AuthSyncStatus> for UsersPage {
                 })
                 .collect(),
             our_name_is_taken: shortfall.is_own_user_taken,
+            ownership_warnings: shortfall.ownership,
         }
     }
 }

@@ -154,7 +154,7 @@ fn as_known(from: &AuthState, to: &AuthState) -> AuthState {
     known
 }
 
-fn store_of(model: &Model) -> Store {
+pub(super) fn store_of(model: &Model) -> Store {
     let users = model.users.iter();
     Store {
         enabled: model.enabled,
@@ -173,6 +173,7 @@ fn plan(wanted: &AuthState, given: &KnownPasswords, model: &Model, access: Stand
         access,
         digest_key: &digest_key,
         is_outdated: false,
+        managed: None,
     };
     reconcile(wanted, given, &store_of(model), &terms)
 }

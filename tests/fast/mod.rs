@@ -6,6 +6,7 @@ mod aligned;
 mod auth_crash;
 mod auth_faults;
 pub(crate) mod auth_model;
+mod auth_ownership;
 mod auth_transitions;
 mod bad_input;
 mod crash;

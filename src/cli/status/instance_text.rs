@@ -360,6 +360,7 @@ fn warnings(page: &Page) -> Vec<String> {
             lost.range_end
         ));
     }
+    warnings.extend(users.ownership_warnings.iter().cloned());
     if users.our_name_is_taken {
         let text = "a user of the primary has the name of etcd-syncer's own, and is not replicated";
         warnings.push(text.into());

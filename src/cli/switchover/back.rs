@@ -3,9 +3,11 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use super::Common;
+use serde_json::{Value, json};
+
 use super::progress::printer;
 use super::summary::row;
+use super::{Common, several};
 use crate::cli::confirm::confirm;
 use crate::cli::output;
 use crate::client::log_if_slow;
@@ -39,33 +41,60 @@ pub(super) fn main(args: &Common, directory: PathBuf) -> Result<Exit, Fatal> {
 }
 
 fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
-    let runtime = super::super::runtime()?;
-    let mut show = printer(args.verbose);
-    let found = {
-        let mut steps = Steps::new(&mut show);
-        let inspecting = Box::pin(options.inspect(args.dry_run, &mut steps));
-        runtime.block_on(log_if_slow("comparing both clusters", inspecting))?
+    let (runtime, mut show) = (super::super::runtime()?, printer(args.verbose));
+    let streams = match args.all_streams {
+        true => runtime.block_on(log_if_slow("listing the streams", options.of_all_streams()))?,
+        false => vec![options.clone()],
     };
-    let shown = if args.dry_run { usize::MAX } else { SHOWN };
-    describe(&found, shown, &mut io::stderr()).map_err(output::output_error)?;
+    // The first rejoin unfreezes the old primary, so all streams are inspected before it.
+    let (mut found, mut texts) = (Vec::new(), Vec::new());
+    for options in &streams {
+        let (mut steps, mut text) = (Steps::new(&mut show), Vec::new());
+        let inspecting = Box::pin(options.inspect(args.dry_run, &mut steps));
+        let one = runtime.block_on(log_if_slow("comparing both clusters", inspecting))?;
+        let shown = if args.dry_run { usize::MAX } else { SHOWN };
+        describe(&one, shown, &mut text).map_err(output::output_error)?;
+        texts.push((options.stream.as_str(), text));
+        found.push(one);
+    }
+    write!(io::stderr(), "{}", several::merge(texts)).map_err(output::output_error)?;
     if args.dry_run {
         if args.json {
-            output::print_json(&serde_json::json!({ "lost_writes": found.lost_writes }))?;
+            let lost = streams.iter().zip(&found);
+            let lost =
+                lost.map(|(of, it)| json!({"stream": of.stream, "lost_writes": it.lost_writes}));
+            output::print_json(&one_or_all(args, lost.collect()))?;
         }
         writeln!(io::stderr(), "Dry run: nothing was changed.").map_err(output::output_error)?;
         return Ok(Exit::Ok);
     }
-    if !args.yes && !found.is_standby() {
+    if !args.yes && !found.iter().all(OldPrimary::is_standby) {
         confirm(
             "Overwrite the old primary, and make it the standby of the new primary?",
             "failback cancelled: nothing was overwritten, and the old primary stays frozen",
         )?;
     }
-    let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
-    let what = "updating the old primary";
-    let report = runtime.block_on(log_if_slow(what, rejoining))?;
-    output::print(&report, args.json, print)?;
+    let (mut reports, mut texts) = (Vec::new(), Vec::new());
+    for (options, found) in streams.iter().zip(found) {
+        let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
+        let report = runtime.block_on(log_if_slow("updating the old primary", rejoining))?;
+        let mut text = Vec::new();
+        print(&report, &mut text).map_err(output::output_error)?;
+        texts.push((options.stream.as_str(), text));
+        reports.push(json!(report));
+    }
+    let text = several::merge(texts);
+    output::print(&one_or_all(args, reports), args.json, |_, out| {
+        out.write_all(text.as_bytes())
+    })?;
     Ok(Exit::Ok)
+}
+
+fn one_or_all(args: &Common, mut reports: Vec<Value>) -> Value {
+    match args.all_streams {
+        true => json!({ "streams": reports }),
+        false => reports.pop().unwrap_or_default(),
+    }
 }
 
 fn describe(found: &OldPrimary, shown: usize, out: &mut impl Write) -> io::Result<()> {

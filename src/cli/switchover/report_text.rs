@@ -147,7 +147,8 @@ fn print_warnings(
             "this cluster is missing {keys} whose lease expired"
         ))?;
     }
-    report.lost_keys.iter().try_for_each(|keys| warn(keys))?;
+    let mut texts = report.lost_keys.iter().chain(&report.ownership_warnings);
+    texts.try_for_each(|text| warn(text))?;
     if let Some(user) = &report.elevated_user {
         warn(&user.warning())?;
     }

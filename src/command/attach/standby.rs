@@ -1,6 +1,7 @@
 //! The checks of `attach` on the standby: whether the stream may write to it, whether it keeps the
 //! primary's revisions, and whether its limits allow everything that the primary accepts.
 
+mod beyond_scope;
 mod limits;
 mod ordered_writes;
 
@@ -16,7 +17,6 @@ use crate::config::Config;
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::exit::Fatal;
-use crate::pipeline::scope::Prefixes;
 use crate::replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
 use crate::standby::Space;
 use crate::text::{Command, Escape as _, message};
@@ -57,6 +57,9 @@ pub(super) async fn check(
         None if config.replica.scope.is_shared() => {
             "does not have this stream yet; its existing keys and users are kept"
         }
+        None if !config.replica.scope.is_whole() => {
+            "is writable, and has no key in the stream's scope"
+        }
         None => "is empty and writable",
         Some(checkpoint) => &format!(
             "has replicated this primary up to index {}; replication resumes from there",
@@ -75,6 +78,14 @@ pub(super) async fn check(
         super::learner_checks::check_acknowledged(config, primary, held, report);
     }
     check_seed(config, &contact, report);
+    let checking = beyond_scope::check(config, (primary.cluster, checkpoint.is_none()), report);
+    if let Err(failure) = Box::pin(checking).await {
+        report.error(
+            "standby",
+            message!["cannot look for other clients: ", failure],
+            None,
+        );
+    }
     if let Err(fatal) = check_limits(config, &contact, primary, used_bytes, report).await {
         report.error("standby", fatal.message, None);
     }
@@ -137,8 +148,7 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checkl
 
 /// Reports whether the standby is aligned, so that clients can move to it without noticing.
 fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
-    let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
-    if !is_whole || config.replica.revisions != RevisionMode::Same {
+    if !config.replica.scope.is_whole() || config.replica.revisions != RevisionMode::Same {
         return report.ok(
             "revisions",
             "the standby has its own revisions: clients must re-list after a move",

@@ -19,9 +19,9 @@ use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::liveness_probe;
-use crate::pipeline::plan::auth::{Permissions, ROOT, Store};
+use crate::pipeline::plan::auth::{Name, Permissions, ROOT, Store, UserSelection};
 use crate::pipeline::resolve::{AuthState, PrimaryState};
-use crate::replica::{LedgerParts, read_recorded_state};
+use crate::replica::{LedgerParts, RecordedState, Tenancy, read_recorded_state};
 use crate::standby::{Auth, EtcdStandby, Failure, read_users};
 use crate::text::Escape as _;
 
@@ -91,13 +91,6 @@ impl CheckOptions {
     }
 
     async fn compare_round(&self, quiet: Option<IdleRange>) -> Result<State, Fatal> {
-        let unread = |who: &'static str| {
-            move |failure: Failure| {
-                let why = failure.reason();
-                let message = format!("cannot read the users of the {who}: {why}");
-                Fatal::new(Cause::CannotTell, message)
-            }
-        };
         let primary = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let first = primary.index().await?;
         let first = match quiet {
@@ -139,8 +132,8 @@ impl CheckOptions {
         // If the primary has no users or the scope is shared, the standby's users are its own.
         let has_users = !users.users.is_empty() || !users.roles.is_empty();
         if has_users && !known.checkpoint.scope.mode.is_shared() {
-            let comparing = self.compare_users(&users, &known.state, &mut standby, reached);
-            let (there, recorded) = Box::pin(comparing).await.map_err(unread("standby"))?;
+            let comparing = self.compare_users(users, &known, &mut standby, reached);
+            let (there, recorded) = Box::pin(comparing).await?;
             state.standby.extend(there);
             state.ledger.extend(recorded);
         }
@@ -152,19 +145,40 @@ impl CheckOptions {
     /// Returns how the standby, and how its ledger, differ from the primary's `users`.
     async fn compare_users(
         &self,
-        users: &Store,
-        known: &PrimaryState,
+        mut users: Store,
+        known: &RecordedState,
         standby: &mut EtcdStandby,
         reached: LedgerProgress,
-    ) -> Result<(BTreeSet<Finding>, BTreeSet<Finding>), Failure> {
-        let (ledger, there) = (store_of(known.auth()), read_users(standby).await?);
-        let mut differing = differing_users(users, &there, &self.standby.user, "the standby");
-        let mut recorded = differing_users(users, &ledger, "", "the ledger");
+    ) -> Result<(BTreeSet<Finding>, BTreeSet<Finding>), Fatal> {
+        let (ours, ledger) = (&self.standby.user, store_of(known.state.auth()));
+        let mut recorded = differing_users(&users, &ledger, "", "the ledger");
+        let tenancy =
+            Tenancy::of_stream(standby.cluster(), &self.stream, &known.checkpoint).await?;
+        if tenancy
+            .as_ref()
+            .is_some_and(|it| it.selection() == UserSelection::None)
+        {
+            return Ok(Default::default());
+        }
+        let mut there = read_users(standby).await.map_err(unread("standby"))?;
+        users.enabled = ledger.enabled;
+        if let Some(mut tenancy) = tenancy {
+            tenancy.inherit(known.state.auth());
+            let (share, _) = tenancy.share(&users.to_state(), &there, ours).await?;
+            there
+                .users
+                .retain(|it, _| share.manages(&Name::User(it.clone())));
+            there
+                .roles
+                .retain(|it, _| share.manages(&Name::Role(it.clone())));
+            users = store_of(&share.wanted);
+        }
+        let mut differing = differing_users(&users, &there, ours, "the standby");
         // The ledger records a change of users late. If it is wrong, the standby is wrong too.
         if reached == LedgerProgress::ButEntriesWithoutRevision {
             recorded.retain(|it| differing.iter().any(|other| other.content == it.content));
         }
-        if ledger.enabled && !standby.is_auth_enabled().await? {
+        if users.enabled && !standby.is_auth_enabled().await.map_err(unread("standby"))? {
             differing.insert(Finding {
                 text: "auth is enabled on the primary, but not on the standby".to_owned(),
                 content: String::new(),
@@ -206,6 +220,13 @@ impl CheckOptions {
             None => Ok(LedgerProgress::ButEntriesWithoutRevision),
             Some(why) => Err(Fatal::new(Cause::CannotTell, why)),
         }
+    }
+}
+
+fn unread(who: &'static str) -> impl Fn(Failure) -> Fatal {
+    move |failure| {
+        let message = format!("cannot read the users of the {who}: {}", failure.reason());
+        Fatal::new(Cause::CannotTell, message)
     }
 }
 

@@ -4,8 +4,9 @@
 use itertools::Itertools as _;
 
 use super::assessment::Assessment;
+use super::caveat::Caveat;
 use super::clusters::Clusters;
-use super::refuse_stray_writes;
+use super::{beyond_scope, refuse_stray_writes};
 use crate::client::Failure;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
@@ -16,34 +17,6 @@ use crate::text::Escape as _;
 
 const RESTORED: &str = "the primary has a different history, as after a restore: nothing is \
                         recovered from its members";
-
-#[derive(Debug, serde::Serialize)]
-pub struct Caveat {
-    /// `primary`, `keys`, `scope`, `space`, `streams` or `users`.
-    pub subject: &'static str,
-    pub text: String,
-    /// True if keys of the primary will not be in the promoted standby.
-    pub is_loss: bool,
-}
-
-impl Caveat {
-    #[must_use]
-    pub fn new(subject: &'static str, text: String) -> Self {
-        Self {
-            subject,
-            text,
-            is_loss: false,
-        }
-    }
-
-    #[must_use]
-    pub fn loss(subject: &'static str, text: String) -> Self {
-        Self {
-            is_loss: true,
-            ..Self::new(subject, text)
-        }
-    }
-}
 
 /// `is_planned` is true for a switchover, which reads the users of a watched primary itself.
 pub(super) async fn caveats(
@@ -73,10 +46,17 @@ pub(super) async fn caveats(
             Box::pin(refuse_stray_writes::caveat(clusters)).await?,
         ));
     }
+    let mut as_guest = None;
+    if !scope.is_shared() && !scope.is_whole() {
+        let found = Box::pin(beyond_scope::users(clusters, assessment)).await;
+        as_guest = unless_failover(found, is_planned)?;
+    }
     if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
         let (mut standby, _) = clusters.standby().await?;
         let users = if scope.is_shared() {
             Some(shared_users_caveat(standby.is_auth_enabled().await?))
+        } else if is_planned && as_guest.is_some() {
+            None
         } else if is_planned {
             Box::pin(removed_users_caveat(clusters, &mut standby)).await?
         } else {
@@ -86,7 +66,22 @@ pub(super) async fn caveats(
     }
     let caveats = caveats.into_iter();
     let caveats = caveats.filter_map(|(subject, text)| Some(Caveat::new(subject, text?)));
-    Ok(lost.into_iter().chain(caveats).collect())
+    let as_guest = as_guest.into_iter().flatten();
+    Ok(lost.into_iter().chain(caveats).chain(as_guest).collect())
+}
+
+/// A failover does not stop because a caveat cannot be determined.
+fn unless_failover(
+    found: Result<Option<Vec<Caveat>>, Fatal>,
+    is_planned: bool,
+) -> Result<Option<Vec<Caveat>>, Fatal> {
+    found.or_else(|error| match is_planned {
+        true => Err(error),
+        false => {
+            let text = format!("could not check the standby's users: {error}");
+            Ok(Some(vec![Caveat::new("users", text)]))
+        }
+    })
 }
 
 /// Warns about keys of a shared scope that another client wrote in the standby. A promotion keeps

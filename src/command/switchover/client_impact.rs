@@ -22,6 +22,9 @@ pub enum ClientImpact {
     /// The standby's revision is below what clients have seen: a resumed watch hangs without an
     /// error.
     Below,
+    /// Like `Merged` or `Ahead`, but the standby is not compacted: a resumed watch misses events
+    /// without an error.
+    Uncompacted,
 }
 
 const KUBERNETES: &str = "Kubernetes controllers and kubelets recover by themselves once the API \
@@ -43,6 +46,9 @@ const ALL_LOCKS: &str = "leases are kept, but locks and elections of etcd's conc
 const RESTART: &str = "RESTART EVERY CLIENT before moving it: the new cluster's revision is below \
                        what clients have seen, so watches and informers would hang without an \
                        error";
+const NOT_CANCELLED: &str = "RESTART EVERY CLIENT before moving it: --compaction=none keeps the \
+                             standby's history, so watches and informers would miss changes without \
+                             an error";
 const LEASED: &str = "keys with a lease get a new mod revision and version: a comparison with the \
                       old values fails once";
 const WITH_PASSWORD: &str = "write-only clients that log in with a password may hang: restart \
@@ -57,6 +63,14 @@ impl ClientImpact {
             (false, _) => Self::SameButLocks,
             (true, 0) => Self::Merged,
             (true, _) => Self::MergedButLocks,
+        }
+    }
+
+    /// The impact if the promotion compacts nothing, should `keeps_history` be set.
+    pub(super) fn unless_compacted(self, keeps_history: bool) -> Self {
+        match self.keeps_watches() || self == Self::Below || !keeps_history {
+            true => self,
+            false => Self::Uncompacted,
         }
     }
 
@@ -84,6 +98,7 @@ impl ClientImpact {
                 "watches are cancelled, and locks and elections are lost; leases are kept"
             }
             Self::Below => "EVERY CLIENT MUST BE RESTARTED, or its watches hang",
+            Self::Uncompacted => "EVERY CLIENT MUST BE RESTARTED, or its watches miss changes",
         }
     }
 
@@ -99,6 +114,7 @@ impl ClientImpact {
             Self::Beyond => &[WATCHES, TWO_OWNERS, KUBERNETES],
             Self::Ahead => &[WATCHES, ALL_LOCKS, KUBERNETES],
             Self::Below => return vec![RESTART],
+            Self::Uncompacted => return vec![NOT_CANCELLED],
         };
         let lines = lines.iter().copied();
         let lines = lines.filter(|line| has_leases || *line != LEASED);

@@ -39,8 +39,18 @@ pub struct Clusters {
     pub force: bool,
     pub handover: Handover,
     pub margins: Margins,
+    pub surroundings: Surroundings,
     /// The streams that are promoted together.
     pub group: Arc<Group>,
+}
+
+/// What a promotion must spare in a standby that others use.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Surroundings {
+    /// Streams outside the command still replicate, and may need its login.
+    pub has_other_streams: bool,
+    /// A stream of the command has `--compaction=none`.
+    pub keeps_history: bool,
 }
 
 /// The actions that accompany the opening of the standby.
@@ -113,6 +123,7 @@ impl Clusters {
             force: false,
             handover: Handover::default(),
             margins: Margins::default(),
+            surroundings: Surroundings::default(),
             group: Group::of(Vec::new(), Vec::new()),
         }
     }

@@ -15,7 +15,7 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use super::clusters::Clusters;
+use super::clusters::{Clusters, Surroundings};
 use super::preflight::assess;
 use super::prepare_switch::CatchUpMode;
 use super::report::PromotionReport;
@@ -25,7 +25,9 @@ use super::step_timings::{FinishedStep, StepKind, Steps};
 use crate::client::Role;
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
+use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::plan::auth::StandbyLogin;
+use crate::replica::StoredOptions;
 use crate::text::without_hints;
 use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
@@ -77,8 +79,14 @@ pub async fn drill(
         peer_port: None,
         ..clusters.standby.clone()
     };
+    let (original, _) = clusters.standby().await?;
+    let stored = StoredOptions::read(original.cluster(), &clusters.stream).await?;
     let rehearsal = Clusters {
         force: true,
+        surroundings: Surroundings {
+            keeps_history: stored.compaction == CompactionPolicy::None,
+            ..Surroundings::default()
+        },
         ..Clusters::of_standby(standby, clusters.stream.clone())
     };
     let assessment = loop {

@@ -1,70 +1,125 @@
 //! Implements `promote --forget`: removes etcd-syncer's keys and user from a promoted cluster.
 
+use std::collections::BTreeSet;
+
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
+use itertools::Itertools as _;
 
 use super::clusters::Clusters;
 use super::step_timings::{FinishedStep, Steps};
+use super::streams::{Streams, Wanted, list_of_streams, naming};
 use crate::client::{Cluster, Role};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
-use crate::pipeline::plan::auth::{AuthCall, ROOT};
+use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::pipeline::plan::auth::{AuthCall, Owners, ROOT};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::User;
-use crate::replica::{Promoting, is_replaceable, promoted_user};
+use crate::replica::{Promoting, is_replaceable, promoted_user, update_owners};
+use crate::standby::shared::stream_names;
 use crate::standby::{Auth as _, EtcdStandby, Guard};
 use crate::text::{Command, Escape as _, Side, message};
 
-/// Removes the stream's records and etcd-syncer's user. Without the records, `switch --back` can no
-/// longer make the old primary a standby by writing only the differences.
-pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&FinishedStep)) -> Result<(), Fatal> {
+/// The streams to forget: that of `--stream`, or with `is_all` every stream from etcd.
+async fn selected(base: &Clusters, is_all: bool) -> Result<Vec<Clusters>, Fatal> {
+    // Without any stream, an interrupted command may still have left the user.
+    if !is_all
+        || stream_names(base.standby().await?.0.cluster())
+            .await?
+            .is_empty()
+    {
+        return Ok(vec![base.clone()]);
+    }
+    Ok(Box::pin(Streams::select(base, Wanted::All)).await?.selected)
+}
+
+/// Removes the streams' records, and etcd-syncer's user once no stream is left. Without the
+/// records, `switch --back` can no longer reuse the old primary by writing only the differences.
+pub async fn forget(
+    base: &Clusters,
+    is_all: bool,
+    mut show: impl FnMut(&FinishedStep),
+) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
-    let (client, mut standby, _) = clusters.connect_standby().await?;
-    let (record, guard) = clusters.promotion(&mut standby).await?.unzip();
-    if record.as_ref().is_some_and(|record| !record.is_open()) {
-        let message = message![
+    let (client, mut standby, _) = base.connect_standby().await?;
+    let cluster = client.connect(Role::STANDBY.with_name("promoted cluster"));
+    let cluster = cluster.await?;
+    let mut users = BTreeSet::from_iter(base.user().map(promoted_user));
+    let mut count = 0;
+    for clusters in selected(base, is_all).await? {
+        let (record, guard) = finished_promotion(&clusters, &mut standby).await?.unzip();
+        if let Some(record) = record {
+            let (primary, stream) = (record.checkpoint.primary, &clusters.stream);
+            update_owners(&cluster, |owners| owners.release(primary, stream)).await?;
+            // The promotion has kept the stream's user if other streams still needed it.
+            let is_ours = !record.checkpoint.scope.mode.is_shared();
+            let kept = base.user().filter(|_| is_ours).map(str::to_owned);
+            users.extend(Some(record.user).filter(|it| !it.is_empty()).or(kept));
+        }
+        count += delete_records(&clusters, &cluster, guard).await?;
+    }
+    let keys = pluralize(count, "key");
+    steps.progress(
+        "metadata-deleted",
+        format!("deleted {keys} of replication metadata"),
+    );
+    let others = stream_names(&cluster).await?;
+    if !others.is_empty() {
+        let what = format!("kept etcd-syncer's user for {}", list_of_streams(&others));
+        base.user()
+            .iter()
+            .for_each(|_| steps.progress("user-kept", &what));
+        return Ok(());
+    }
+    update_owners(&cluster, |owners| *owners = Owners::default()).await?;
+    // A user that deletes itself can send no further requests, so it is deleted last.
+    let login = client.session.credentials().map(|it| &it.name);
+    for user in users.iter().sorted_by_key(|it| Some(*it) == login) {
+        remove_user(&mut standby, user, &mut steps).await?;
+    }
+    Ok(())
+}
+
+/// The stream's promotion, or `None` if the standby has no record of the stream.
+async fn finished_promotion(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<Option<(Promotion, Guard)>, Fatal> {
+    let message = match clusters.record(standby).await? {
+        None => return Ok(None),
+        Some((StreamRecord::Promoted(it), guard)) if it.is_open() => return Ok(Some((it, guard))),
+        Some((StreamRecord::Promoted(_), _)) => message![
             "the promotion is not finished; hint: run ",
             Command::syncer("promote"),
             " again, or roll back with --abort"
-        ];
-        return Err(Fatal::new(Cause::Failed, message));
-    }
-    let recorded = record.map(|record| record.user);
-    let recorded = recorded.filter(|user| !user.is_empty());
-    let user = recorded.or_else(|| clusters.user().map(promoted_user));
-    let login = client
-        .session
-        .credentials()
-        .map(|credentials| &credentials.name);
-    let is_login = login == user.as_ref();
-    // A user that deletes itself can send no further requests, so in that case it is deleted last.
-    if !is_login {
-        remove_user(&mut standby, user.as_deref(), &mut steps).await?;
-    }
-    let cluster = client
-        .connect(Role::STANDBY.with_name("promoted cluster"))
-        .await?;
-    let count = delete_records(clusters, &cluster, guard).await?;
-    steps.progress(
-        "metadata-deleted",
-        format!(
-            "deleted {} of replication metadata",
-            pluralize(count, "key")
-        ),
-    );
-    if is_login {
-        remove_user(&mut standby, user.as_deref(), &mut steps).await?;
+        ],
+        Some((StreamRecord::Following(_), _)) => return Err(not_promoted(clusters)),
+    };
+    Err(naming(clusters, Fatal::new(Cause::Failed, message)))
+}
+
+fn not_promoted(clusters: &Clusters) -> Fatal {
+    let stream = &clusters.stream;
+    let message = format!("stream {stream:?} is not promoted: this cluster is still a standby");
+    Fatal::new(Cause::Failed, message)
+}
+
+/// Fails if one of the streams must not be forgotten.
+pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
+    for clusters in selected(base, is_all).await? {
+        Box::pin(check_root_login(&clusters)).await?;
     }
     Ok(())
 }
 
 /// Fails if etcd-syncer's user may be the only one with role root that can log in.
-pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
+async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let promotion = clusters.promotion(&mut standby).await?;
-    let Some(open) = promotion.filter(|(record, _)| record.is_open() && !clusters.force) else {
+    let promotion = finished_promotion(clusters, &mut standby).await?;
+    let Some(open) = promotion.filter(|_| !clusters.force && clusters.user().is_some()) else {
         return Ok(());
     };
-    if open.0.user.is_empty() {
+    if !is_replaceable(&mut standby, &clusters.standby.user).await? {
         return Ok(());
     }
     // Resuming a finished promotion only reads.
@@ -119,11 +174,7 @@ async fn delete_records(
     let response = response
         .map_err(|failure| cluster.fatal("delete the replication metadata from", &failure))?;
     if !response.succeeded() {
-        let message = format!(
-            "stream {:?} is not promoted: this cluster is still a standby",
-            clusters.stream
-        );
-        return Err(Fatal::new(Cause::Failed, message));
+        return Err(not_promoted(clusters));
     }
     let deleted = response
         .op_responses()
@@ -137,13 +188,11 @@ async fn delete_records(
 
 async fn remove_user(
     standby: &mut EtcdStandby,
-    name: Option<&str>,
+    name: &str,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let Some(name) = name else {
-        return Ok(());
-    };
-    if !is_replaceable(standby, name).await? {
+    if !is_replaceable(standby, name).await? || !standby.users().await?.iter().any(|it| it == name)
+    {
         return Ok(());
     }
     let remove = AuthCall::DeleteUser {

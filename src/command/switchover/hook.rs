@@ -5,7 +5,7 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, setsid};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::Command;
@@ -48,7 +48,7 @@ impl Drop for RunningGroup {
 }
 
 /// Fails if there is no shell, or the command has a syntax error. Does not run the command.
-pub(super) async fn check(hook: &Hook) -> Result<(), Fatal> {
+pub async fn check(hook: &Hook) -> Result<(), Fatal> {
     let mut shell = Command::new(SHELL);
     shell.args(["-n", "-c", "--", &hook.command]);
     let why = match shell.stdin(Stdio::null()).output().await {
@@ -86,18 +86,16 @@ async fn execute(
     variables: &[(&str, String)],
     output: &mut Vec<u8>,
 ) -> io::Result<Option<ExitStatus>> {
-    let (writer, reader) = pipe::pipe()?;
+    let (writer, mut reader) = pipe::pipe()?;
     let writer = writer.into_blocking_fd()?;
-    let mut child = Command::new(SHELL)
-        .args(["-c", "--", &hook.command])
+    let mut child = shell(&hook.command)
         .envs(variables.iter().map(|(name, value)| (name, value)))
         .stdin(Stdio::null())
         .stdout(writer.try_clone()?)
         .stderr(writer)
-        .process_group(0)
         .spawn()?;
     let mut group = RunningGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
-    let mut reading = std::pin::pin!(read_end(reader, output));
+    let mut reading = Box::pin(read_end(&mut reader, output));
     let mut waiting = std::pin::pin!(timeout(hook.timeout, child.wait()));
     let (ended, is_read) = tokio::select! {
         ended = &mut waiting => (ended, false),
@@ -110,13 +108,37 @@ async fn execute(
     // A command that exited in time may have left background processes on purpose, so keep them.
     group.0 = group.0.filter(|_| ended.is_err());
     drop(group);
-    if !is_read && let Ok(read) = timeout(OUTPUT_ENDS_WITHIN, reading).await {
-        read?;
+    let rest = match is_read {
+        true => Ok(Ok(())),
+        false => timeout(OUTPUT_ENDS_WITHIN, &mut reading).await,
+    };
+    drop(reading);
+    match rest {
+        Ok(read) => read?,
+        Err(_) => discard(reader)?,
     }
     ended.ok().transpose()
 }
 
-async fn read_end(mut reader: pipe::Receiver, output: &mut Vec<u8>) -> io::Result<()> {
+/// A shell in a new session. It has no terminal, so a prompt fails at once instead of waiting.
+#[expect(unsafe_code, reason = "Rust's standard library has no stable setsid")]
+fn shell(command: &str) -> Command {
+    let mut shell = Command::new(SHELL);
+    shell.args(["-c", "--", command]);
+    // SAFETY: setsid is async-signal-safe, and the closure allocates nothing.
+    unsafe { shell.pre_exec(|| Ok(setsid().map(drop)?)) };
+    shell
+}
+
+/// Leaves a reader for the output of background processes, which a closed pipe would kill.
+fn discard(reader: pipe::Receiver) -> io::Result<()> {
+    let mut draining = shell("cat || while read -r _; do :; done");
+    draining.stdin(reader.into_blocking_fd()?);
+    draining.stdout(Stdio::null()).stderr(Stdio::null());
+    draining.spawn().map(drop)
+}
+
+async fn read_end(reader: &mut pipe::Receiver, output: &mut Vec<u8>) -> io::Result<()> {
     while reader.read_buf(output).await? > 0 {
         output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
     }
@@ -212,6 +234,28 @@ mod tests {
         let report = run(&hook("sleep 15 & echo done"), &[]).await;
         assert_eq!((report.exit_code, &*report.output), (Some(0), "done\n"));
         assert!(report.seconds < 10.0, "{report:?}");
+    }
+
+    #[tokio::test]
+    async fn a_background_process_can_write_after_the_report() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("survived");
+        let variables = [("FILE", file.display().to_string())];
+        let hook = hook("(sleep 0.5; seq 100000 && touch \"$FILE\") &");
+        assert_eq!(run(&hook, &variables).await.exit_code, Some(0));
+        let waiting = async {
+            while !file.exists() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(hook.timeout, waiting).await.unwrap();
+    }
+
+    /// A session leader has no terminal to prompt on.
+    #[tokio::test]
+    async fn the_command_leads_its_own_session() {
+        let report = run(&hook("test $(cut -d ' ' -f 6 /proc/$$/stat) = $$"), &[]).await;
+        assert_eq!(report.exit_code, Some(0), "{report:?}");
     }
 
     #[tokio::test]

@@ -60,9 +60,12 @@ pub(super) async fn report(
         on_open: None,
         standby_revision: about.revision,
         clients: opened.clients,
-        told_up_to: record.watches_cancelled_up_to(),
+        told_up_to: record
+            .watches_cancelled_up_to()
+            .filter(|_| !promoting.keeps_history()),
         is_planned: checkpoint.frozen.is_some(),
         lost_keys: Vec::new(),
+        ownership_warnings: Vec::new(),
         are_keys_checked: opened.are_keys_checked,
         seconds_without_writes: None,
         steps: Vec::new(),

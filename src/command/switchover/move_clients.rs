@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{OptionFuture, try_join_all};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::abort::abort_promotion;
 use super::assessment::Assessment;
 use super::beyond_primary::failover_impact;
-use super::caveats::{Caveat, caveats};
+use super::caveat::Caveat;
+use super::caveats::caveats;
 use super::clusters::Clusters;
 use super::elevated_user::elevated_user;
 use super::leased_size::{LeasedSize, SAMPLE_KEYS};
-use super::left_behind;
 use super::preflight::assess;
 use super::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::promotion_signal::PromotionSignal;
@@ -24,6 +24,7 @@ use super::step::MoveKind;
 use super::step_timings::{FinishedStep, Steps};
 use super::streams::{Streams, Wanted, naming};
 use super::take_over::preload_ledger;
+use super::{beyond_scope, hook, left_behind};
 use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
 use crate::exit::Fatal;
@@ -118,6 +119,9 @@ impl Move {
             let losses = losses.filter(|it| left.is_err() || it.subject != LEFT_BEHIND);
             let losses = losses.map(|it| &it.text).chain(left.iter().flatten());
             report.lost_keys = losses.cloned().collect();
+            let caveats = check.forecast.caveats.iter();
+            let users = caveats.filter(|it| it.subject == beyond_scope::OWNERSHIP);
+            report.ownership_warnings = users.map(|it| it.text.clone()).collect();
         }
         Ok(reports)
     }
@@ -209,6 +213,18 @@ async fn check_together(
     checks: &mut [Preflight],
     kind: MoveKind,
 ) -> Result<(), Fatal> {
+    let (clusters, check) = streams.with_primary(checks);
+    let is_new = check.assessment.promotion.is_none();
+    let mut caveats = Vec::from_iter(check_hook(clusters, is_new, kind).await?);
+    if is_new {
+        let finding = Box::pin(beyond_scope::history(clusters, &check.assessment));
+        let found = log_if_slow("looking for other clients of the standby", finding).await;
+        let unknown = |why| format!("the promotion may compact the history of others: {why}");
+        caveats.extend(found.unwrap_or_else(|why| Some(Caveat::new("history", unknown(why)))));
+    }
+    for check in checks.iter_mut() {
+        check.forecast.caveats.extend(caveats.iter().cloned());
+    }
     let estimating = Box::pin(check_leased_keys(streams, checks, kind));
     log_if_slow("checking the standby's space", estimating).await?;
     let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
@@ -217,6 +233,25 @@ async fn check_together(
         log_if_slow("checking the other streams", Box::pin(checking)).await?;
     }
     Ok(())
+}
+
+/// A hook that cannot run stops only a new switchover, whose clients are still being served.
+async fn check_hook(
+    clusters: &Clusters,
+    is_new: bool,
+    kind: MoveKind,
+) -> Result<Option<Caveat>, Fatal> {
+    let checking = OptionFuture::from(clusters.handover.on_open.as_ref().map(hook::check));
+    match checking.await {
+        None | Some(Ok(())) => Ok(None),
+        Some(Err(error)) if is_new && kind == MoveKind::Switchover => {
+            Err(error.followed_by("; hint: correct the command, or disable it with --on-open="))
+        }
+        Some(Err(error)) => {
+            let text = format!("{error}; hint: move the clients manually after the promotion");
+            Ok(Some(Caveat::new("hook", text)))
+        }
+    }
 }
 
 /// Adds the way back to a refusal, if an earlier switchover has left the primary frozen.
@@ -292,8 +327,9 @@ async fn forecast(
         Some(mode) => Some(switchover_impact(clusters, assessment, mode).await?).unzip(),
         None => (Some(failover_impact(clusters, assessment).await?), None),
     };
+    let keeps_history = clusters.surroundings.keeps_history;
     let forecast = Forecast {
-        clients,
+        clients: clients.map(|it| it.unless_compacted(keeps_history)),
         missing_at_least: assessment.missing().filter(|_| mode.is_none()),
         missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,

@@ -140,7 +140,7 @@ impl Opening {
             promoting.state().leases().len() > 0 || record.checkpoint.scope.mode.is_shared();
         Ok(Opened {
             leases,
-            clients: client_impact(record, is_whole),
+            clients: client_impact(record, is_whole).unless_compacted(promoting.keeps_history()),
             are_keys_checked: self.is_own || !may_lose_keys,
         })
     }
@@ -155,6 +155,12 @@ async fn raise_revision<S: Standby>(
     let raising = promoting.raise_revision(seen);
     let raised = log_if_slow("raising the revision", raising).await?;
     match raised {
+        Some(revision) if promoting.keeps_history() => {
+            steps.detail(
+                "revision-raised",
+                format!("raised the revision to {revision}"),
+            );
+        }
         Some(revision) => steps.detail(
             "revision-raised",
             format!("raised the revision to {revision} and compacted there"),

@@ -5,7 +5,7 @@ use super::assessment::{Assessment, half_installed, require_free_space};
 use super::clusters::Clusters;
 use super::recover_entries::{can_complete, check_survivor};
 use super::refuse_live_primary::check_primary_is_lost;
-use super::{hook, wait_for_instance};
+use super::wait_for_instance;
 use crate::command::old_primary;
 use crate::command::primary_status::PrimaryStatus;
 use crate::exit::{Cause, Fatal};
@@ -17,9 +17,6 @@ use crate::text::{Command, message};
 
 /// Inspects the standby and the primary, and fails if the standby must not be promoted.
 pub(super) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
-    if let Some(on_open) = &clusters.handover.on_open {
-        hook::check(on_open).await?;
-    }
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
     let (mut checkpoint, promotion) =
@@ -72,7 +69,9 @@ pub(super) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
         check_emptied(clusters, &assessment)?;
         check_survivor(clusters, &assessment)?;
         require_free_space(&mut standby).await?;
-        check_may_compact(&mut standby).await?;
+        if !clusters.surroundings.keeps_history {
+            check_may_compact(&mut standby).await?;
+        }
     }
     Ok(assessment)
 }

@@ -350,7 +350,11 @@ async fn raise_revision(
         return Ok(Some(("revision-not-raised-early", what)));
     }
     let to = revision + i64::from(clusters.margins.later_revisions);
-    let raised = standby.raise_revision(&padding, None, to).await?;
+    // The checkpoint keeps changing, so the guard is that the standby has not been opened.
+    let unopened = (reserved::open_key(&clusters.stream), 0);
+    let raised = standby
+        .raise_revision(&padding, Some(&unopened), to)
+        .await?;
     let what = format!("raised the standby's revision to {raised}");
     Ok(Some(("revision-raised-early", what)))
 }

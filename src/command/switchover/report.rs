@@ -1,7 +1,7 @@
 //! The report of a promotion and the result of `--dry-run`, which the command line prints as text
 //! or JSON. Pure.
 
-use super::caveats::Caveat;
+use super::caveat::Caveat;
 use super::client_impact::ClientImpact;
 use super::elevated_user::ElevatedUser;
 use super::hook::HookReport;
@@ -33,6 +33,8 @@ pub struct PromotionReport {
     /// False if an earlier command opened the standby, and only it could tell whether keys expired
     /// or were shadowed.
     pub are_keys_checked: bool,
+    /// The warnings about users and roles that were not replicated into a standby that others use.
+    pub ownership_warnings: Vec<String>,
     /// Users that need a new password.
     pub users_without_password: Vec<String>,
     pub alarms: Vec<String>,

@@ -55,6 +55,9 @@ pub(super) async fn run_move<'a>(
     let mut promoting = Box::pin(run.fence()).await?;
     promoting.set_lease_keeper(keeper);
     promoting.set_revision_scan(clusters.revision_scan());
+    if clusters.surroundings.keeps_history {
+        promoting.keep_history();
+    }
     let mut index = IndexRaise::new(clusters, assessment, &promoting.record().checkpoint);
     Box::pin(run.prepare_opening(&mut promoting, &mut index)).await?;
     Box::pin(run.open(&mut promoting, index)).await

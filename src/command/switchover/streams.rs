@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use itertools::Itertools as _;
 
 use super::assessment::Assessment;
-use super::clusters::Clusters;
+use super::clusters::{Clusters, Surroundings};
 use super::group::Group;
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::is_replaceable;
-use crate::standby::{Auth as _, EtcdStandby};
+use crate::pipeline::plan::CompactionPolicy;
+use crate::replica::StoredOptions;
 use crate::status::{StoredState, StoredStream, stored_streams};
 use crate::text::{Escape as _, message};
 
@@ -37,15 +36,13 @@ pub struct Streams {
     pub selected: Vec<Clusters>,
     /// The streams that are not selected and still replicate into the standby.
     pub others: Vec<String>,
-    /// The cluster ids of the primaries whose users those streams replicate.
-    pub user_sources: Vec<String>,
 }
 
 impl Streams {
     pub(super) async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
         let (standby, cluster) = base.standby().await?;
         let stored = Box::pin(stored_streams(standby.cluster())).await;
-        let (selected, stored) = match stored {
+        let (mut selected, stored) = match stored {
             Ok(stored) if wanted == Wanted::One => (vec![base.clone()], stored),
             // The list is only for a warning, which must not block a failover.
             Err(failure) if wanted == Wanted::One => {
@@ -65,13 +62,21 @@ impl Streams {
         let others = stored.into_iter();
         let others = others.filter(|it| it.state != StoredState::Promoted);
         let others = others.filter(|it| selected.iter().all(|own| own.stream != it.name));
-        let (others, checkpoints): (_, Vec<_>) = others.map(|it| (it.name, it.checkpoint)).unzip();
-        let exclusive = checkpoints.into_iter().flatten().filter(|it| !it.is_shared);
-        Ok(Self {
-            others,
-            user_sources: exclusive.map(|it| it.primary_cluster_id).collect(),
-            selected,
-        })
+        let others: Vec<_> = others.map(|it| it.name).collect();
+        let options = selected
+            .iter()
+            .map(|it| StoredOptions::read(standby.cluster(), &it.stream));
+        let options = try_join_all(options).await?;
+        let surroundings = Surroundings {
+            has_other_streams: !others.is_empty(),
+            keeps_history: options
+                .iter()
+                .any(|it| it.compaction == CompactionPolicy::None),
+        };
+        for clusters in &mut selected {
+            clusters.surroundings = surroundings;
+        }
+        Ok(Self { selected, others })
     }
 
     /// A stream of the cluster at `--primary-endpoints` if there is one, with its item of `items`.
@@ -89,7 +94,7 @@ impl Streams {
     pub async fn require_none_left_behind(&self, assessment: &Assessment) -> Result<(), Fatal> {
         match self.is_all_streams() {
             true => self.require_all_failed_back(assessment.cluster).await,
-            false => self.require_no_shared_login(&assessment.checkpoint).await,
+            false => Ok(()),
         }
     }
 
@@ -106,29 +111,6 @@ impl Streams {
         results
             .map(|(clusters, result)| result.map_err(|error| naming(clusters, error)))
             .collect()
-    }
-
-    /// Fails if switching one stream would delete the login of other streams of the frozen primary.
-    /// Streams that replicate users necessarily have the same login.
-    async fn require_no_shared_login(&self, checkpoint: &Checkpoint) -> Result<(), Fatal> {
-        let has_siblings = self.user_sources.contains(&checkpoint.primary.to_string());
-        let first = self.selected.first();
-        let first = first.filter(|_| has_siblings && !checkpoint.scope.mode.is_shared());
-        let Some((first, user)) = first.and_then(|it| Some((it, it.user()?))) else {
-            return Ok(());
-        };
-        let mut primary = EtcdStandby::new(first.connect_primary().await?);
-        if primary.users().await?.is_empty()
-            || !is_replaceable(&mut first.standby().await?.0, user).await?
-        {
-            return Ok(());
-        }
-        let message = format!(
-            "a switchover of one stream would remove user {}, which the primary's other streams \
-             need to replicate its last writes; hint: pass --all-streams",
-            user.in_quotes()
-        );
-        Err(Fatal::new(Cause::Failed, message))
     }
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
@@ -169,8 +151,7 @@ impl Streams {
         };
         (!self.others.is_empty()).then(|| {
             format!(
-                "the standby has {} that will keep writing keys, and any users and roles that they \
-                 replicate: {}; hint: keep clients away from those keys{alternative}",
+                "the standby has {} that will keep writing keys: {}; hint: keep clients away from those keys{alternative}",
                 pluralize(self.others.len(), "other stream"),
                 list_of_streams(&self.others)
             )

@@ -88,7 +88,7 @@ pub(super) async fn resume(
     Box::pin(Promoting::resume(standby, &clusters.stream, record, writer)).await
 }
 
-/// Replaces the command's user, once for all streams.
+/// Replaces the command's user, once for all streams, unless other streams may still need it.
 pub(super) async fn replace_user(
     clusters: &Clusters,
     promoting: &mut Promoting<EtcdStandby>,
@@ -98,7 +98,8 @@ pub(super) async fn replace_user(
         promoting.expect_siblings();
     }
     let is_shared = promoting.record().checkpoint.scope.mode.is_shared();
-    let Some(user) = clusters.user().filter(|_| !is_shared) else {
+    let is_needed = is_shared || clusters.surroundings.has_other_streams;
+    let Some(user) = clusters.user().filter(|_| !is_needed) else {
         return Ok(());
     };
     let was_replaced = !promoting.record().user.is_empty();

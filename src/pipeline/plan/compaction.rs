@@ -13,9 +13,11 @@ use std::collections::VecDeque;
 
 use crate::etcd::ids::Revision;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum CompactionPolicy {
     /// Compact the standby whenever the primary is compacted, up to the corresponding revision.
+    #[default]
     Follow,
     /// Leave the standby's compaction to other tools.
     None,

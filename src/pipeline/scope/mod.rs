@@ -104,6 +104,12 @@ impl Scope {
         &self.prefixes
     }
 
+    /// True if the stream owns every key of the standby, which nobody else can then use.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.prefixes == Prefixes::default()
+    }
+
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.prefixes.mode.is_shared()

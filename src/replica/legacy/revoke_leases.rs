@@ -10,7 +10,7 @@
 
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::resolve::{Lease, PrimaryState};
-use crate::pipeline::scope::{Prefixes, Scope};
+use crate::pipeline::scope::Scope;
 use crate::replica::exactly_once_writer::{LeaseCall, StreamWriter, WriteError};
 use crate::replica::query_primary::ttl_checks::MIN_TTL_UPPER_BOUND;
 use crate::standby::{Leases, Standby};
@@ -34,7 +34,7 @@ impl LegacyLeases {
         scope: &Scope,
         state: &PrimaryState,
     ) {
-        if *scope.prefixes() != Prefixes::default() || state.leases().len() == 0 {
+        if !scope.is_whole() || state.leases().len() == 0 {
             return;
         }
         match standby.list_leases().await {

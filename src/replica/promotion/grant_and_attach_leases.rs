@@ -10,7 +10,6 @@ use crate::client::RetryTimer;
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::resolve::Lease;
-use crate::pipeline::scope::Prefixes;
 use crate::replica::lease_attach::LeaseAttacher;
 use crate::replica::promotion::lease_keeper::LeaseKeeper;
 use crate::replica::{Signal, WriteError, key_diff};
@@ -148,7 +147,7 @@ impl<S: Standby + Leases> Promoting<S> {
         &mut self,
         others: impl IntoIterator<Item = LeaseId>,
     ) -> Result<(), Failure> {
-        if self.record.checkpoint.scope != Prefixes::default() {
+        if !self.scope.is_whole() {
             return Ok(());
         }
         let command = Signal::Promoting.lease(&self.stream);

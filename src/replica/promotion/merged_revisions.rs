@@ -95,7 +95,11 @@ impl<S: Standby> Promoting<S> {
     /// Compacts the standby past its merged revisions, unless `raise_revision` has done so. Returns
     /// the compact revision.
     pub async fn compact_merged(&mut self) -> Result<Option<i64>, WriteError> {
-        let merged = self.record.checkpoint.merged();
+        let merged = self
+            .record
+            .checkpoint
+            .merged()
+            .filter(|_| !self.keeps_history);
         let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {
             return Ok(None);
         };

@@ -1,6 +1,6 @@
 //! Promotes a standby, so that clients can write to it. The `promote` and `switch` commands call
 //! these steps. The directory also contains the checks before a switchover, lease handling, the
-//! treatment of merged revisions and stray writes, and rejoining the old primary.
+//! treatment of users, merged revisions and stray writes, and rejoining the old primary.
 //!
 //! ```text
 //! Replica --fence--> Promoting: grant leases --> attach keys --> open
@@ -18,6 +18,7 @@ mod repair_stray_writes;
 mod revision_diff;
 pub(super) mod revision_scan;
 pub(super) mod switchover_precheck;
+pub(super) mod users;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +40,6 @@ use crate::exit::Fatal;
 use crate::ledger::HistorySample;
 use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
@@ -70,6 +70,8 @@ pub struct Promoting<S> {
     is_resumed: bool,
     /// Set by `--all-streams`.
     has_siblings: bool,
+    /// The standby must not be compacted, because others need its history.
+    keeps_history: bool,
     /// Stray writes up to this point have been repaired or reported.
     verified: Option<super::Watermark>,
     /// The error that currently blocks a write, if any.
@@ -91,12 +93,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_FOR: Duration = Duration::from_secs(60);
 /// The most revisions that a promotion pads. Padding writes about 4,000 per second.
 pub const PADDING_MAX: i64 = 200_000;
-
-/// The name of the user that replaces the stream's user in a promoted standby.
-#[must_use]
-pub fn promoted_user(ours: &str) -> String {
-    format!("{ours}-promoted")
-}
 
 impl<S: Standby> Replica<S> {
     /// Ends the stream. Afterwards no instance can write it, not even with a request that is
@@ -126,6 +122,7 @@ impl<S: Standby> Replica<S> {
             missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,
+            keeps_history: false,
             is_resumed: false,
             verified: None,
             trouble: self.status.write_error.subscribe(),
@@ -167,6 +164,7 @@ impl<S: Standby> Promoting<S> {
             missing: BTreeSet::new(),
             fences_primary: false,
             has_siblings: false,
+            keeps_history: false,
             is_resumed: true,
             verified: None,
             trouble: receiver,
@@ -259,6 +257,16 @@ impl<S: Standby> Promoting<S> {
         }
     }
 
+    /// Keeps all later steps from compacting the standby.
+    pub fn keep_history(&mut self) {
+        self.keeps_history = true;
+    }
+
+    #[must_use]
+    pub fn keeps_history(&self) -> bool {
+        self.keeps_history
+    }
+
     /// Raises the standby's revision above `seen` and compacts there, so that watches that resume
     /// from a revision of the primary are cancelled instead of hanging. `None` if that would take
     /// too long.
@@ -269,6 +277,8 @@ impl<S: Standby> Promoting<S> {
 
     async fn try_raise_revision(&mut self, seen: i64) -> Result<Option<i64>, Failure> {
         let padding = reserved::padding_key(&self.stream);
+        let record = reserved::checkpoint_key(&self.stream);
+        let guard = self.writer.written_at().map(|at| (record, at));
         let standby = self.writer.standby();
         // etcd does not cancel a watch that starts exactly at the compact revision, and a watch
         // resumes at `seen + 1`.
@@ -277,8 +287,15 @@ impl<S: Standby> Promoting<S> {
         if to - standby.about().await?.revision > PADDING_MAX {
             return Ok(None);
         }
-        let raised = standby.raise_revision(&padding, None, to).await?;
-        standby.compact(raised).await?;
+        let raised = standby.raise_revision(&padding, guard.as_ref(), to).await?;
+        if raised < to {
+            return Err(Failure::NotApplied(
+                "the promotion's record has changed".to_owned(),
+            ));
+        }
+        if !self.keeps_history {
+            standby.compact(raised).await?;
+        }
         self.record.raised_to = raised;
         Ok(Some(raised))
     }
@@ -333,49 +350,6 @@ impl<S: Standby> Promoting<S> {
 }
 
 impl<S: Standby + Auth> Promoting<S> {
-    /// Switches to a new user and deletes the stream's user, whose delayed unguarded requests could
-    /// otherwise still be applied. Does nothing if auth is disabled, for root, which cannot be
-    /// deleted, or for a user without the root role, which cannot manage users.
-    pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, WriteError> {
-        self.retry(async |this| this.try_change_user(ours).await)
-            .await
-    }
-
-    /// Switches to the user that another stream's promotion has created.
-    pub fn adopt_user(&mut self, name: &str) {
-        self.writer.standby().log_in_as_user(name);
-        name.clone_into(&mut self.record.user);
-    }
-
-    async fn try_change_user(&mut self, ours: &str) -> Result<Option<String>, Failure> {
-        let standby = self.writer.standby();
-        if self.scope.is_shared() || !is_replaceable(standby, ours).await? {
-            return Ok(None);
-        }
-        let name = promoted_user(ours);
-        replace_user(standby, ours, &name).await?;
-        self.record.user.clone_from(&name);
-        Ok(Some(name))
-    }
-
-    /// Enables auth if it was enabled on the primary. Returns true if auth had to stay disabled,
-    /// because no client could log in as root, or the users were not replicated.
-    pub async fn enable_auth(&mut self) -> Result<bool, WriteError> {
-        if !self.state.auth().is_enabled() {
-            return Ok(false);
-        }
-        let can_root_log_in = !self.not_carried.contains(ROOT) && !self.scope.is_shared();
-        self.retry(async |this| {
-            let standby = this.standby();
-            match standby.is_auth_enabled().await? {
-                true => Ok(false),
-                false if !can_root_log_in => Ok(true),
-                false => change(standby, AuthCall::Enable).await.map(|()| false),
-            }
-        })
-        .await
-    }
-
     /// Aborts the promotion and restores the checkpoint, so that replication can resume. `ours` is
     /// the stream's user, if it has a password. Returns true if a snapshot of the primary is needed
     /// to restore keys whose leases expired.
@@ -389,7 +363,7 @@ impl<S: Standby + Auth> Promoting<S> {
             checkpoint.request_resync();
         }
         if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {
-            restore_stream_user(self.writer.standby(), ours).await?;
+            users::restore_stream_user(self.writer.standby(), ours).await?;
         }
         // The revision may have been raised and compacted before the record was updated.
         let at = self.writer.written_at().unwrap_or_default();
@@ -400,61 +374,5 @@ impl<S: Standby + Auth> Promoting<S> {
         checkpoint.batch = 0;
         self.writer.write(Vec::new(), checkpoint.encode()).await?;
         Ok(checkpoint.resync || checkpoint.is_by_content())
-    }
-}
-
-/// Switches back to the stream's user, and deletes the user that replaced it.
-///
-/// # Errors
-/// The standby's error. Safe to repeat.
-pub async fn restore_stream_user<S: Auth>(standby: &mut S, ours: &str) -> Result<(), Failure> {
-    if !is_replaceable(standby, ours).await? {
-        return Ok(());
-    }
-    replace_user(standby, &promoted_user(ours), ours).await
-}
-
-/// Whether a promotion replaces the stream's user.
-pub async fn is_replaceable<S: Auth>(standby: &mut S, ours: &str) -> Result<bool, Failure> {
-    if ours == ROOT || !standby.is_auth_enabled().await? {
-        return Ok(false);
-    }
-    // Only the root role may list users.
-    match standby.users().await {
-        Err(failure) if failure.is_permission_denied() => Ok(false),
-        listed => listed.map(|_| true),
-    }
-}
-
-/// Creates user `new` with the root role, logs in as that user, and deletes user `old`.
-async fn replace_user<S: Auth>(standby: &mut S, old: &str, new: &str) -> Result<(), Failure> {
-    let add = AuthCall::AddUser {
-        name: new.to_owned(),
-        first: FirstPassword::OwnUser,
-    };
-    let grant = AuthCall::GrantRole {
-        user: new.to_owned(),
-        role: "root".to_owned(),
-    };
-    // The user may already exist with an old password, replicated from a primary that was itself
-    // promoted.
-    let password = AuthCall::SetPassword {
-        name: new.to_owned(),
-        password: NewPassword::OwnUser,
-    };
-    let remove = AuthCall::DeleteUser {
-        name: old.to_owned(),
-    };
-    for call in [add, password, grant] {
-        change(standby, call).await?;
-    }
-    standby.log_in_as_user(new);
-    change(standby, remove).await
-}
-
-async fn change<S: Auth>(standby: &mut S, call: AuthCall) -> Result<(), Failure> {
-    match standby.change_auth(&[call]).await.pop() {
-        Some(Ok(()) | Err(Failure::AlreadyDone(_))) | None => Ok(()),
-        Some(Err(failure)) => Err(failure),
     }
 }

@@ -12,7 +12,6 @@ use crate::client::MemberClients;
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::plan::Write;
-use crate::pipeline::scope::Prefixes;
 use crate::replica::key_diff::{Difference, KeyMismatch};
 use crate::replica::stray::{History, KEYS_PER_REPAIR, StrayStatus, Strays, WatermarkReading};
 use crate::replica::{Watermark, WriteError};
@@ -173,7 +172,7 @@ impl<S: Standby> Promoting<S> {
         keys.extend(found.writes.into_iter().map(|write| write.key));
         if found.is_partial {
             // With a partial scope, other writers are normal, and do not justify reading all keys.
-            if *scope.prefixes() != Prefixes::default() || !self.record.checkpoint.is_consistent() {
+            if !scope.is_whole() || !self.record.checkpoint.is_consistent() {
                 return Ok(Some(keys).filter(|keys| self.has_siblings || !keys.is_empty()));
             }
             let note = |difference: Difference| {

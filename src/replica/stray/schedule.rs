@@ -15,7 +15,7 @@ use crate::client::{Cluster, MemberClients};
 use crate::exit::Fatal;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::{Prefixes, Scope};
+use crate::pipeline::scope::Scope;
 use crate::replica::ReplicaOptions;
 use crate::replica::inspect::{StandbyRetry, contact_error};
 use crate::standby::Standby;
@@ -204,7 +204,7 @@ impl StrayRepair {
         if found.is_partial {
             self.comparison = Comparison::Needed;
             // With a partial scope, the other client most likely wrote keys outside the scope.
-            let is_stray = *scope.prefixes() == Prefixes::default();
+            let is_stray = scope.is_whole();
             let view = &self.strays.view;
             view.send_modify(|view| view.is_comparing = is_stray);
         }

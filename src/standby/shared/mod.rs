@@ -23,7 +23,7 @@ use futures_util::future::BoxFuture;
 
 pub use other_writers::{KeySample, OtherWriters, Survey, SurveyCounts};
 pub use ownership::{Adoption, Copies, KeyAndCopy, KeyState, Owner, Ownership};
-pub use read::{Detail, Pairs, stream_names};
+pub use read::{Detail, Pairs, first_key, more_stream_names, stream_names};
 
 use super::request::Conditional;
 use crate::client::{Cluster, Failure};

@@ -1,6 +1,6 @@
 //! Reads shared keys together with a stream's private copies of them, and determines who owns them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use etcd_client::proto::PbTxnOpResponse;
@@ -12,6 +12,7 @@ use crate::client::{Cluster, Failure, over};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::{BoundedRange, Landmarks, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
+use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
 use crate::standby::lock_lease_id;
 
@@ -203,22 +204,35 @@ impl Copies {
 
 /// Lists the streams that have records in a standby.
 pub async fn stream_names(standby: &Cluster) -> Result<Vec<String>, Failure> {
-    let (mut names, mut rest) = (Vec::new(), Some(reserved::range()));
-    while let Some(range) = rest.map(BoundedRange::unchecked) {
-        let first = over(&range, GetOptions::new().with_keys_only().with_limit(1));
-        let response = standby.get(range.start(), first).await?;
-        let Some(found) = response.kvs().first() else {
-            break;
-        };
-        let from = match reserved::stream_of(found.key()) {
-            Some(name) => {
-                names.push(name.to_owned());
-                // Skip the stream's other records: `0` is the byte after `/`.
-                format!("{}{name}0", reserved::PREFIX).into_bytes()
-            }
-            None => [found.key(), b"\0"].concat(),
-        };
-        rest = range.intersection(&KeyRange::from(from.into()));
+    more_stream_names(standby, &BTreeSet::new()).await
+}
+
+/// Lists the streams that are not `known`. The records of the known ones are not walked.
+pub async fn more_stream_names(
+    standby: &Cluster,
+    known: &BTreeSet<String>,
+) -> Result<Vec<String>, Failure> {
+    let records = |name: &str| KeyRange::prefix(&reserved::stream_prefix(name).into());
+    let (mut names, mut rest) = (Vec::new(), RangeSet::from_iter([reserved::range()]));
+    known.iter().for_each(|name| rest.remove(&records(name)));
+    while let Some(found) = first_key(standby, &mut rest).await? {
+        let name = reserved::stream_of(&found);
+        rest.remove(&name.map_or_else(|| KeyRange::single(&found), records));
+        names.extend(name.map(str::to_owned));
     }
     Ok(names)
+}
+
+/// The first key in `ranges`. Removes the empty ranges before it.
+pub async fn first_key(standby: &Cluster, ranges: &mut RangeSet) -> Result<Option<Bytes>, Failure> {
+    loop {
+        let Some(range) = ranges.iter().next().cloned().map(BoundedRange::unchecked) else {
+            return Ok(None);
+        };
+        let first = over(&range, GetOptions::new().with_keys_only().with_limit(1));
+        match standby.get(range.start(), first).await?.take_kvs().pop() {
+            Some(found) => return Ok(Some(found.into_key_value().0.into())),
+            None => ranges.remove(&range),
+        }
+    }
 }

@@ -145,6 +145,8 @@ function details(status) {
       + (users.auth_enabled ? "enabled" : users.enable_pending ?? "disabled");
     rows.push(["Users of the standby", text, users.enable_pending ? "busy" : null]);
     rows.push(...missing.map((text) => ["User that cannot log in to the standby", text, "busy"]));
+    const kept = users.ownership_warnings ?? [];
+    rows.push(...kept.map((text) => ["Users that are not replicated", text, "busy"]));
   }
   const us = members.find((member) => member.is_us);
   if (us?.peer_urls.length > 1) rows.push(["Instances", us.peer_urls.join(", ")]);

@@ -80,6 +80,7 @@ fn options(revisions: RevisionMode) -> ReplicaOptions {
         batch_ops_max: 100,
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::Follow,
+        users: None,
         revisions,
         exact_replay_max: FILES_REPLAY_LIMIT,
         check_every: None,

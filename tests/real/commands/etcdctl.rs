@@ -224,6 +224,7 @@ impl Scene<'_> {
         let endpoints = self.cluster.client_endpoints();
         let root = ConnectOptions::new().with_user("root", PASSWORD);
         self.client = Client::connect(endpoints, Some(root)).await?;
+        self.client.role_add("blue").await?;
 
         for command in [
             "etcdctl --user root role add syncer",
@@ -235,6 +236,7 @@ impl Scene<'_> {
              -etcd-syncer-meta-/default/open",
             "etcdctl --user root user add haproxy --no-password",
             "etcdctl --user root user grant-role haproxy haproxy",
+            "etcdctl --user root role grant-permission blue read /blue/ --prefix",
         ] {
             self.run(command, &[]).await?;
         }

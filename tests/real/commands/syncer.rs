@@ -15,7 +15,12 @@ use crate::harness::{
 use crate::real::manual_steps;
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
-const ELSEWHERE: [(&str, &str, &[&str]); 19] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 20] = [
+    (
+        "e2e/tenants.rs",
+        "one_tenant_moves_into_a_cluster_whose_residents_keep_working",
+        &["promote --force"],
+    ),
     (
         "e2e/zookeeper/deletion_guard.rs",
         "an_empty_tree_or_another_ensemble_deletes_nothing",

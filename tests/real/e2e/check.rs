@@ -191,7 +191,9 @@ async fn writes_of_other_clients_are_repaired() -> Result<()> {
     intruder
         .role_grant_permission("reader", Permission::write("x"))
         .await?;
-    intruder.user_add("mallory", "password", None).await?;
+    intruder.user_revoke_role("alice", "reader").await?;
+    // The key `not/ours` shows that the standby has other clients, whose users are left alone.
+    intruder.user_add("resident", "password", None).await?;
     intruder
         .delete(
             "copy/001",
@@ -207,6 +209,8 @@ async fn writes_of_other_clients_are_repaired() -> Result<()> {
     );
     let users = repaired["users"].as_array().context("a list")?;
     ensure!(users.len() == 2, "{report}");
+    ensure!(intruder.user_get("alice").await?.roles() == ["reader"]);
+    intruder.user_get("resident").await?;
     pair.syncer.respawn()?;
     pair.syncer
         .wait_status("replication resumes", PATIENCE, |status| {

@@ -38,6 +38,7 @@ mod split_brain;
 mod stray_writes;
 mod suggested_commands;
 mod switch;
+mod tenants;
 mod two_instances;
 mod unknown_patch;
 mod unusual_input;

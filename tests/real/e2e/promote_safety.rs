@@ -81,6 +81,15 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let unparsable = ["--dry-run", "--on-open=echo 'a"];
     let refused = pair.try_move("switch", &unparsable).await?;
     ensure!(refused.status.code() == Some(64), "{refused:?}");
+    // Nothing about a hook stops a failover.
+    let failover = [&unparsable[..], &["--force"]].concat();
+    let forecast = pair.run_move("promote", &failover).await?;
+    let caveats = forecast["caveats"].to_string();
+    ensure!(caveats.contains(r#""subject":"hook""#), "{caveats}");
+    let builder = Syncer::builder(&pair.primary, &pair.standby)?.stream("another");
+    let warning = builder.args([unparsable[1]]).spawn()?;
+    warning.wait_logged("hook-cannot-run").await?;
+    drop(warning);
 
     let started = std::time::UNIX_EPOCH.elapsed()?.as_secs();
     let failing = ["--json", "--on-open=echo no route >&2; exit 7"];

@@ -25,6 +25,7 @@ fn failover() -> PromotionReport {
         missing_about: None,
         leases: Attached::default(),
         lost_keys: Vec::new(),
+        ownership_warnings: Vec::new(),
         are_keys_checked: true,
         users_without_password: Vec::new(),
         alarms: Vec::new(),
@@ -76,7 +77,6 @@ fn result(flags: &[&str], reports: Vec<PromotionReport>, others: &[&str]) -> Str
     let streams = Streams {
         selected: vec![clusters; reports.len()],
         others: strings(others),
-        user_sources: Vec::new(),
     };
     let reports = several::with_common_figures(reports);
     printed(|out| print_result(&args, &streams, &reports, out))

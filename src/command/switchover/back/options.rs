@@ -1,9 +1,11 @@
-//! The options of `switch --back`, as the command line passes them in. Pure.
+//! The options of `switch --back`, as the command line passes them in.
 
 use std::path::PathBuf;
 
 use crate::command::switchover::Clusters;
 use crate::config::ClusterConfig;
+use crate::exit::{Cause, Fatal};
+use crate::status::{StoredState, stored_streams};
 
 /// The two clusters, named by their new roles.
 #[derive(Clone, Debug)]
@@ -18,6 +20,30 @@ pub struct RejoinOptions {
 }
 
 impl RejoinOptions {
+    /// The options for each stream that was moved from the old primary to the new one.
+    pub async fn of_all_streams(&self) -> Result<Vec<Self>, Fatal> {
+        let (_, old) = self.as_standby(&self.standby).standby().await?;
+        let (new, new_id) = self.as_standby(&self.primary).standby().await?;
+        let mut stored = Box::pin(stored_streams(new.cluster())).await?;
+        stored.retain(|it| {
+            let primary = it.checkpoint.as_ref().map(|it| &it.primary_cluster_id);
+            let is_moved = matches!(it.state, StoredState::Promoted | StoredState::Promoting);
+            is_moved && primary == Some(&old.to_string())
+        });
+        if stored.is_empty() {
+            let message = format!(
+                "cluster {new_id} has no record of replacing {old}; hint: pass the old primary as \
+                 --standby-endpoints, and the cluster that clients use now as --primary-endpoints"
+            );
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        let options = stored.into_iter().map(|it| Self {
+            stream: it.name,
+            ..self.clone()
+        });
+        Ok(options.collect())
+    }
+
     /// Wraps either cluster as the standby of a `Clusters`, to reuse its login and record helpers.
     pub(super) fn as_standby(&self, cluster: &ClusterConfig) -> Clusters {
         Clusters::of_standby(cluster.clone(), self.stream.clone())

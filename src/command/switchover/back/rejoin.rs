@@ -21,7 +21,10 @@ use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, Rules};
 use crate::replica::install::SnapshotFile;
-use crate::replica::{Rejoining, ReplicaStatus, read_record, restore_stream_user};
+use crate::replica::{
+    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, read_record, restore_stream_user,
+    update_owners,
+};
 use crate::source::raft::fetch_snapshot;
 use crate::standby::shared::stream_names;
 use crate::standby::{EtcdStandby, Standby as _};
@@ -91,6 +94,7 @@ impl RejoinOptions {
             format!("fetched the new primary's database, up to index {index}"),
         );
         Box::pin(self.unfreeze_as_standby(found.task, &mut steps)).await?;
+        Box::pin(self.reverse_ownership((found.old, found.new))).await?;
         Box::pin(self.install(target, &mut report, &mut steps)).await?;
         drop(file);
         let (_, mut keys, _) = self.as_standby(&self.standby).connect_standby().await?;
@@ -175,6 +179,22 @@ impl RejoinOptions {
         restore_stream_user(&mut keys, user).await?;
         let (client, keys, _) = old.connect_standby().await?;
         Ok((client, keys))
+    }
+
+    /// Lets a stream with a partial scope change only those users of the old primary that it had
+    /// moved from there.
+    async fn reverse_ownership(&self, ids: (ClusterId, ClusterId)) -> Result<(), Fatal> {
+        let (new, _) = self.as_standby(&self.primary).standby().await?;
+        let (old, _) = self.as_standby(&self.standby).standby().await?;
+        let (new, old, stream) = (new.cluster(), old.cluster(), &self.stream);
+        let moved = StoredOwners::read(new).await?.owners;
+        update_owners(old, |owners| owners.reverse(&moved, ids, stream)).await?;
+        let options = StoredOptions::read(new, stream).await?;
+        if options != StoredOptions::read(old, stream).await? {
+            let put = TxnOp::put(reserved::options_key(stream), options.encode(), None);
+            old.txn(&Txn::new().and_then([put])).await?;
+        }
+        Ok(())
     }
 
     async fn install(

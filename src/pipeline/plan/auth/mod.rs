@@ -14,16 +14,25 @@
 //! etcd reveals neither a password nor whether a user has one, so both are known only if this
 //! stream set them: see [`KnownPasswords`]. Any other user is recreated.
 //!
+//! In a standby that others use too, `share` first narrows the wanted state to the names that the
+//! stream owns, according to `owners` and `selection`.
+//!
 //! Permissions are compared by the access that they grant. As in etcd, several permissions of a
 //! role for the same range count as their union.
 
+mod owners;
 mod passwords;
 mod reconcile;
+mod selection;
+mod share;
 mod standby_store;
 
 pub use crate::pipeline::resolve::ROOT;
+pub use owners::{Owners, Version};
 pub use passwords::KnownPasswords;
 pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, StandbyLogin, reconcile};
+pub use selection::{Name, Names, UserSelection, list_of_names, names_of};
+pub use share::{Neighbours, Share, Tenant};
 pub use standby_store::{Permissions, Store};
 
 use bytes::Bytes;

@@ -63,6 +63,11 @@ impl KnownPasswords {
         self.0.insert(name.to_owned(), told);
     }
 
+    /// Records that another stream has given the user its wanted password.
+    pub(super) fn assume(&mut self, name: &str, user: &User) {
+        self.0.insert(name.to_owned(), KnownUser::of(user, true));
+    }
+
     /// Records a call that succeeded.
     pub fn note(&mut self, call: &AuthCall) {
         match call {

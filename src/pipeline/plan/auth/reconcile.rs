@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::passwords::{StandbyPassword, may_log_in};
-use super::{AuthCall, FirstPassword, KnownPasswords, NewPassword, Permissions, ROOT, Store};
+use super::{
+    AuthCall, FirstPassword, KnownPasswords, Name, Names, NewPassword, Permissions, ROOT, Store,
+};
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
 
 /// How etcd-syncer authenticates to the standby.
@@ -29,6 +31,8 @@ pub struct ReconcileOptions<'a> {
     /// enabled on the standby it then stays enabled, and the root user and role that it requires
     /// are kept.
     pub is_outdated: bool,
+    /// In a standby that others use, the names that may be deleted. Auth then stays enabled too.
+    pub managed: Option<&'a Names>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +55,8 @@ pub struct AuthNotReplicated {
     pub enable: Option<&'static str>,
     /// True if the primary has a user with the same name as etcd-syncer's own.
     pub is_own_user_taken: bool,
+    /// See [`Share::warnings`](super::Share::warnings).
+    pub ownership: Vec<String>,
 }
 
 /// Plans the calls that bring `store` to `wanted`. If they are interrupted at any point, a new plan
@@ -119,13 +125,22 @@ impl Draft<'_> {
     fn keeps_user(&self, name: &str) -> bool {
         let wanted = self.wanted.users().get(name);
         name == self.terms.own_user
+            || self.is_foreign(&Name::User(name.to_owned()))
             || self.is_kept_root(name)
             || wanted.is_some_and(|user| self.given.was_created_for(name, user))
     }
 
     /// True for the root user and the root role while auth is being kept enabled.
     fn is_kept_root(&self, name: &str) -> bool {
-        self.plan.keeps_auth && name == ROOT
+        self.keeps_auth() && name == ROOT
+    }
+
+    fn keeps_auth(&self) -> bool {
+        self.plan.keeps_auth || (self.terms.managed.is_some() && self.store.enabled)
+    }
+
+    fn is_foreign(&self, name: &Name) -> bool {
+        self.terms.managed.is_some_and(|it| !it.contains(name))
     }
 
     /// Ensures that etcd-syncer's own user exists and has the root role.
@@ -160,7 +175,7 @@ impl Draft<'_> {
         let root_is_another = store.users.contains_key(ROOT) && !self.keeps_user(ROOT);
         let role_goes = store.roles.contains_key(ROOT) && !self.wanted.roles().contains_key(ROOT);
         let is_needed = !self.wanted.is_enabled() || root_is_another || role_goes;
-        if store.enabled && is_needed && !self.plan.keeps_auth {
+        if store.enabled && is_needed && !self.keeps_auth() {
             self.push(AuthCall::Disable);
         }
     }
@@ -177,7 +192,10 @@ impl Draft<'_> {
     fn remove_roles(&mut self) {
         let names: Vec<String> = self.store.roles.keys().cloned().collect();
         for name in names {
-            if self.wanted.roles().contains_key(&name) || self.is_kept_root(&name) {
+            // Deleting role root would take it away from the users of others.
+            let is_shared_root = self.terms.managed.is_some() && name == ROOT;
+            let is_foreign = is_shared_root || self.is_foreign(&Name::Role(name.clone()));
+            if self.wanted.roles().contains_key(&name) || self.is_kept_root(&name) || is_foreign {
                 continue;
             }
             let had_root = self.store.is_root(self.terms.own_user);

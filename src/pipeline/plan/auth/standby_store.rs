@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{AuthCall, ROOT};
-use crate::pipeline::resolve::Permission;
+use super::{AuthCall, Name, ROOT};
+use crate::pipeline::resolve::{AuthState, Login, Password, Permission, Role, User};
 
 /// The part of the standby's auth store that can be read through the API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,6 +71,32 @@ impl Store {
                 }
             }
         }
+    }
+
+    #[must_use]
+    pub fn has(&self, name: &Name) -> bool {
+        match name {
+            Name::User(name) => self.users.contains_key(name),
+            Name::Role(name) => self.roles.contains_key(name),
+        }
+    }
+
+    /// These users and roles as a state without passwords, which is newer than any other.
+    #[must_use]
+    pub fn to_state(&self) -> AuthState {
+        let mut auth = AuthState::new(self.enabled, u64::MAX);
+        for (name, roles) in &self.users {
+            let user = User {
+                password: Password::None,
+                login: Login::Password,
+                roles: roles.iter().cloned().collect(),
+            };
+            auth.insert_user(name.clone(), user);
+        }
+        for (name, permissions) in &self.roles {
+            auth.insert_role(name.clone(), Role::new(permissions.clone()));
+        }
+        auth
     }
 
     /// True if `user` has the root role.

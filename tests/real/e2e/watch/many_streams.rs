@@ -380,11 +380,6 @@ async fn streams_with_one_login_are_switched_together() -> Result<()> {
     let args = primary_args(&primary)?;
     let mut args = as_strs(&args);
     args.push("--yes");
-    let (code, text) = run(&standby, &[&["switch", "--stream=s0"], &args[..]].concat()).await?;
-    ensure!(
-        code == Some(1) && text.contains("pass --all-streams"),
-        "{text}"
-    );
     args.push("--all-streams");
     let output = command("switch", &standby, &args).await?;
     ensure!(output.status.success(), "{output:?}");

@@ -1,0 +1,117 @@
+//! The checks of `attach` that announce what the stream does outside its keys: to users, roles,
+//! auth and the history of other clients.
+
+use crate::client::{Failure, Role};
+use crate::command::attach::checklist::Checklist;
+use crate::config::Config;
+use crate::etcd::ids::ClusterId;
+use crate::pipeline::plan::CompactionPolicy;
+use crate::pipeline::plan::auth::{Name, Store, UserSelection, list_of_names, names_of};
+use crate::replica::Tenancy;
+use crate::standby::{Auth as _, EtcdStandby, read_users};
+
+const ALL_USERS: &str = "every user and role of the primary is copied, unless its name is taken, \
+                         and its permissions then apply to the keys of the standby's other clients";
+const COMPACTS: &str = "the stream compacts the whole standby, and a promotion also raises its \
+                        revision: other clients lose their history";
+const RAISES: &str = "the standby is never compacted; a promotion raises its revision, and the moved \
+                      clients must be restarted";
+
+/// `is_new` is true if the standby does not have the stream yet.
+pub(super) async fn check(
+    config: &Config,
+    (primary, is_new): (ClusterId, bool),
+    report: &mut Checklist<'_>,
+) -> Result<(), Failure> {
+    let (mut standby, options) = (config.standby_client(None), &config.replica);
+    standby.cluster().find_reachable_endpoint().await?;
+    let mut tenancy = Tenancy::new(standby.cluster(), options, primary);
+    let mut is_shared = false;
+    if let Some(tenancy) = &mut tenancy {
+        is_shared = !tenancy.neighbours().await?.is_empty();
+    }
+    match options.compaction {
+        _ if !is_shared => {}
+        CompactionPolicy::None => report.ok("history", RAISES),
+        CompactionPolicy::Follow => {
+            report.warning("history", COMPACTS, Some("set --compaction=none".into()));
+        }
+    }
+    let is_all = options.users == Some(UserSelection::All);
+    if !options.has_users() || !is_new {
+        return Ok(());
+    }
+    let (theirs, own) = match (primary_users(config).await, read_auth(&mut standby).await) {
+        (Ok(Some(theirs)), _) if theirs.users.is_empty() && theirs.roles.is_empty() => {
+            return Ok(());
+        }
+        (Ok(Some(theirs)), Ok(own)) => (theirs, own),
+        (_, Ok(own)) if !is_shared && is_all => {
+            report_replaced(config, "if the primary has users, ", &own, report);
+            return Ok(());
+        }
+        _ if is_shared && is_all => {
+            report.warning("users", ALL_USERS, Some("set --users=scope".into()));
+            return Ok(());
+        }
+        _ => return Ok(()),
+    };
+    let Some(mut tenancy) = tenancy.filter(|_| is_shared || !is_all) else {
+        report_replaced(config, "", &own, report);
+        return Ok(());
+    };
+    let (share, _) = tenancy
+        .share(&theirs.to_state(), &own, &options.user)
+        .await?;
+    let copied = match names_of(&share.wanted) {
+        names if names.is_empty() => "no user or role".to_owned(),
+        names => list_of_names(&names),
+    };
+    let auth = match (own.enabled, share.wanted.is_enabled()) {
+        (true, _) => "stays enabled",
+        (false, true) => "will be enabled",
+        (false, false) => "stays disabled",
+    };
+    report.ok(
+        "users",
+        format!("replicates {copied}; the standby's auth {auth}"),
+    );
+    if is_all && share.claimed.has_residents(primary) {
+        report.warning("users", ALL_USERS, Some("set --users=scope".into()));
+    }
+    for warning in share.warnings() {
+        report.warning("users", warning, None);
+    }
+    Ok(())
+}
+
+async fn read_auth(cluster: &mut EtcdStandby) -> Result<Store, Failure> {
+    Ok(Store {
+        enabled: cluster.is_auth_enabled().await?,
+        ..read_users(cluster).await?
+    })
+}
+
+/// `None` without `--primary-endpoints`.
+async fn primary_users(config: &Config) -> Result<Option<Store>, Failure> {
+    let Some(primary) = &config.primary else {
+        return Ok(None);
+    };
+    let mut primary = EtcdStandby::new(primary.cluster(Role::PRIMARY, std::time::Duration::ZERO));
+    primary.cluster().find_reachable_endpoint().await?;
+    read_auth(&mut primary).await.map(Some)
+}
+
+/// Warns if a stream that has the standby to itself will replace existing users.
+fn report_replaced(config: &Config, condition: &str, own: &Store, report: &mut Checklist<'_>) {
+    let mut names = names_of(&own.to_state());
+    names.remove(&Name::User(config.replica.user.clone()));
+    if !names.is_empty() {
+        let found = format!(
+            "{condition}the primary's users, passwords and auth setting replace the standby's, \
+             which has {}",
+            list_of_names(&names)
+        );
+        report.warning("users", found, None);
+    }
+}

@@ -1,0 +1,86 @@
+//! What a promotion does outside its streams' keys, in a standby that others use: the caveats about
+//! users, auth and history. Changes nothing.
+
+use super::assessment::Assessment;
+use super::caveat::Caveat;
+use super::clusters::Clusters;
+use crate::exit::Fatal;
+use crate::pipeline::plan::auth::UserSelection;
+use crate::replica::Tenancy;
+use crate::standby::{Auth as _, EtcdStandby, read_users};
+
+/// The subject of the caveats that the final report repeats.
+pub(super) const OWNERSHIP: &str = "ownership";
+
+const NO_USERS: &str = "this stream has --users=none: clients must log in as users of the standby";
+const NO_AUTH: &str = "THE STANDBY OPENS WITHOUT AUTH, because enabling auth could lock out its \
+                       other clients";
+const RAISES: &str = "the promotion raises the revision of the whole standby, also for its other \
+                      clients";
+const COMPACTS: &str = " and compacts their history: their reads and watches at older revisions \
+                        fail; hint: to keep that history, restart the stream with --compaction=none";
+
+async fn tenancy(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    standby: &EtcdStandby,
+) -> Result<Option<Tenancy>, Fatal> {
+    let (cluster, checkpoint) = (standby.cluster(), &assessment.checkpoint);
+    Tenancy::of_stream(cluster, &clusters.stream, checkpoint).await
+}
+
+/// The caveats about the users of one stream, or `None` if it has the standby to itself.
+pub(super) async fn users(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<Option<Vec<Caveat>>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
+        return Ok(None);
+    };
+    let ledger = clusters.ledger();
+    let auth = ledger
+        .read(&mut standby, &clusters.stream)
+        .await?
+        .state
+        .auth()
+        .clone();
+    let lacks_auth = auth.is_enabled() && !standby.is_auth_enabled().await?;
+    let (mut texts, may_enable) = if tenancy.selection() == UserSelection::None {
+        (vec![NO_USERS.to_owned()], false)
+    } else if !auth.is_used() {
+        let is_guest = !tenancy.neighbours().await?.is_empty();
+        return Ok(is_guest.then(Vec::new));
+    } else {
+        tenancy.inherit(&auth);
+        let store = read_users(&mut standby).await?;
+        let (share, _) = tenancy.share(&auth, &store, &clusters.standby.user).await?;
+        if share.managed.is_none() {
+            return Ok(None);
+        }
+        (share.warnings(), share.wanted.is_enabled())
+    };
+    texts.extend((lacks_auth && !may_enable).then(|| NO_AUTH.to_owned()));
+    let caveats = texts.into_iter().map(|text| Caveat::new(OWNERSHIP, text));
+    Ok(Some(caveats.collect()))
+}
+
+/// The caveat about the history of clients and streams that do not take part in the move.
+pub(super) async fn history(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<Option<Caveat>, Fatal> {
+    let (standby, _) = clusters.standby().await?;
+    let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
+        return Ok(None);
+    };
+    let around = clusters.surroundings;
+    if !around.has_other_streams && !tenancy.neighbours().await?.has_residents {
+        return Ok(None);
+    }
+    let text = match around.keeps_history {
+        true => format!("{RAISES}; their history is kept"),
+        false => format!("{RAISES},{COMPACTS}"),
+    };
+    Ok(Some(Caveat::new("history", text)))
+}

@@ -1,0 +1,116 @@
+//! Selects the users and roles of the primary that a stream replicates (`--users`).
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+
+use super::ROOT;
+use crate::etcd::range::KeyRange;
+use crate::etcd::range_set::RangeSet;
+use crate::pipeline::resolve::{AuthState, Permission, Role};
+use crate::pipeline::scope::Scope;
+use crate::text::Escape as _;
+
+/// More names than this are counted instead of listed.
+const LISTED_MAX: usize = 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UserSelection {
+    #[default]
+    All,
+    /// The roles whose permissions all lie in the scope, and the users that have such a role.
+    Scope,
+    None,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Name {
+    User(String),
+    Role(String),
+}
+
+pub type Names = BTreeSet<Name>;
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::User(name) => write!(f, "user {}", name.in_quotes()),
+            Self::Role(name) => write!(f, "role {}", name.in_quotes()),
+        }
+    }
+}
+
+#[must_use]
+pub fn names_of(auth: &AuthState) -> Names {
+    let users = auth.users().keys().cloned().map(Name::User);
+    let roles = auth.roles().keys().cloned().map(Name::Role);
+    users.chain(roles).collect()
+}
+
+/// Formats names for a message.
+#[must_use]
+pub fn list_of_names(names: &Names) -> String {
+    let listed = names.iter().take(LISTED_MAX).join(", ");
+    match names.len().saturating_sub(LISTED_MAX) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+impl UserSelection {
+    /// The selected part of `auth`, and the roles that are left out although some of their
+    /// permissions lie in the scope. A selected user still lists all of its roles.
+    pub(super) fn select(self, auth: &AuthState, scope: &Scope) -> (AuthState, Names) {
+        let mut selected = AuthState::new(auth.is_enabled(), auth.revision());
+        let mut mixed = Names::new();
+        match self {
+            Self::All => return (auth.clone(), mixed),
+            Self::None => return (selected, mixed),
+            Self::Scope => {}
+        }
+        for (name, role) in auth.roles().iter().filter(|(name, _)| *name != ROOT) {
+            let renamed = role.permissions().iter().map(|it| in_standby(it, scope));
+            let renamed: Vec<_> = renamed.collect();
+            if renamed.iter().all(Option::is_none) {
+                continue;
+            }
+            let Some(renamed) = renamed.into_iter().collect::<Option<Vec<_>>>() else {
+                mixed.insert(Name::Role(name.clone()));
+                continue;
+            };
+            let sorted = renamed
+                .into_iter()
+                .flatten()
+                .sorted_by_key(|it| it.key.clone());
+            selected.insert_role(name.clone(), Role::new(sorted.collect()));
+        }
+        for (name, user) in auth.users().iter().filter(|(name, _)| *name != ROOT) {
+            if user
+                .roles
+                .iter()
+                .any(|it| selected.roles().contains_key(it))
+            {
+                selected.insert_user(name.clone(), user.clone());
+            }
+        }
+        (selected, mixed)
+    }
+}
+
+/// The permission for the same keys in the standby. `None` unless all of them are in the scope.
+fn in_standby(permission: &Permission, scope: &Scope) -> Option<Vec<Permission>> {
+    let range = KeyRange::of_request(&permission.key, &permission.range_end)?;
+    let mut outside = RangeSet::from_iter([range.clone()]);
+    scope.parts().for_each(|(part, _)| outside.remove(part));
+    let renamed = scope.ranges_to_standby(&range).into_iter();
+    let renamed = renamed.map(|range| Permission {
+        kind: permission.kind,
+        key: range.start().clone(),
+        range_end: range.request_end(),
+    });
+    outside.is_empty().then(|| renamed.collect())
+}

@@ -1,0 +1,367 @@
+//! Decides which users and roles a stream may change in a standby that it shares with other keys or
+//! streams.
+//!
+//! * A name belongs to the primary whose stream created it. Any other name is a resident's.
+//! * The streams of one primary (siblings) share its names. A stream leaves a name alone if a
+//!   sibling has written it from a newer state, or has been promoted with it.
+//! * Auth is never disabled, and is enabled only if no other client can be locked out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::owners::{Entry, Owner, Owners, Version};
+use super::passwords::may_log_in;
+use super::selection::{Name, Names, UserSelection, list_of_names, names_of};
+use super::{KnownPasswords, ROOT, Store};
+use crate::etcd::ids::ClusterId;
+use crate::pipeline::resolve::{AuthState, User};
+use crate::pipeline::scope::Scope;
+
+/// Who else uses the standby.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Neighbours {
+    /// The other streams, each with its primary and whether it is promoted.
+    pub streams: BTreeMap<String, (ClusterId, bool)>,
+    /// The standby has keys that no replicating stream of this primary owns.
+    pub has_residents: bool,
+}
+
+impl Neighbours {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.streams.is_empty() && !self.has_residents
+    }
+}
+
+/// A stream with a partial scope, and the standby as it has just read it.
+#[derive(Clone, Copy, Debug)]
+pub struct Tenant<'a> {
+    pub stream: &'a str,
+    pub primary: ClusterId,
+    pub scope: &'a Scope,
+    pub selection: UserSelection,
+    pub own_user: &'a str,
+    /// The names in the ledger at the start. Without an entry, an earlier release wrote them.
+    pub inherited: &'a Names,
+    /// The version that the stream last applied. Any other version has just been received.
+    pub applied: Version,
+    pub neighbours: &'a Neighbours,
+    pub owners: &'a Owners,
+    pub store: &'a Store,
+}
+
+/// The stream's part of the standby's users and roles.
+#[derive(Clone, Debug)]
+pub struct Share {
+    pub wanted: AuthState,
+    /// The names that may be changed or deleted. `None` if the stream has the standby to itself.
+    pub managed: Option<Names>,
+    /// Selected names that keep the standby's definition.
+    pub kept: Names,
+    /// Roles that are not selected, although some of their permissions lie in the scope.
+    pub mixed: Names,
+    /// The record to store before any call.
+    pub claimed: Owners,
+    /// A sibling has a newer state of some names.
+    is_behind: bool,
+    /// The managed users that exist, and whether each may log in with a password.
+    existing: BTreeMap<String, bool>,
+    /// The users whose current password a sibling has set.
+    current: BTreeSet<String>,
+    place: (String, String),
+}
+
+impl Tenant<'_> {
+    /// Divides the names, given the primary's users and roles.
+    #[must_use]
+    pub fn share(&self, auth: &AuthState) -> Share {
+        let (key, version) = (self.primary.to_string(), Version::of(auth));
+        let (mut claimed, mut owner) = self.current_record();
+        let earlier = owner.streams.remove(self.stream);
+        let (selected, mixed) = self.selection.select(auth, self.scope);
+        let mut names = names_of(&selected);
+        names.remove(&Name::User(self.own_user.to_owned()));
+        let others = claimed.primaries.values().flat_map(|it| &it.names);
+        let others: Names = others.cloned().collect();
+        if earlier.is_none() {
+            let inherited = self.inherited.iter().filter(|it| self.store.has(it));
+            for name in inherited.filter(|it| !others.contains(it)) {
+                owner.claim(name, auth);
+            }
+            owner.names.remove(&Name::User(self.own_user.to_owned()));
+        }
+        let is_alone = self.neighbours.is_empty() && self.selection == UserSelection::All;
+        let (mut managed, mut kept, mut is_behind) = (Names::new(), Names::new(), false);
+        let unwanted = self.unwanted(&owner, earlier.as_ref(), &names, auth);
+        for name in names.iter().chain(&unwanted) {
+            let is_taken = !owner.names.contains(name) && self.store.has(name);
+            if !is_alone && (is_taken || others.contains(name) || owner.has_released(name)) {
+                kept.extend(names.get(name).cloned());
+            } else if !is_alone && self.is_outdated(&owner, name, version) {
+                is_behind = true;
+            } else {
+                managed.insert(name.clone());
+            }
+        }
+        let existing = owner.existing_users(&managed, self.store);
+        managed.iter().for_each(|name| owner.claim(name, auth));
+        let wanted = match is_alone {
+            true => selected,
+            false => self.restrict(&selected, &owner, &managed, &mut kept),
+        };
+        let is_current = |name: &&String| {
+            let mut siblings = owner.streams.values();
+            let name = Name::User((*name).clone());
+            siblings.any(|it| it.is_applied && it.version == version && it.replicates(&name))
+        };
+        let current = existing.keys().filter(is_current).cloned().collect();
+        let entry = self.entry(&owner, earlier, names, &unwanted, version);
+        owner.streams.insert(self.stream.to_owned(), entry);
+        claimed.primaries.insert(key.clone(), owner);
+        Share {
+            wanted,
+            managed: (!is_alone).then_some(managed),
+            kept,
+            mixed,
+            claimed,
+            is_behind,
+            existing,
+            current,
+            place: (key, self.stream.to_owned()),
+        }
+    }
+
+    /// The other primaries and this stream's, according to the streams that exist now.
+    fn current_record(&self) -> (Owners, Owner) {
+        let (mut others, streams) = (self.owners.clone(), &self.neighbours.streams);
+        let owner = others.primaries.remove(&self.primary.to_string());
+        let mut owner = owner.unwrap_or_default();
+        let has_stream = |id: &String| streams.values().any(|it| it.0.to_string() == *id);
+        others.primaries.retain(|id, _| has_stream(id));
+        for (name, (_, is_promoted)) in streams {
+            match (is_promoted, owner.streams.get_mut(name)) {
+                (true, _) => owner.release(name),
+                // After an aborted promotion.
+                (false, Some(entry)) => entry.is_released = false,
+                (false, None) => {}
+            }
+        }
+        owner.streams.retain(|name, entry| {
+            let is_sibling = streams.get(name).is_some_and(|it| it.0 == self.primary);
+            name == self.stream || is_sibling || entry.is_released
+        });
+        owner.has_residents |= self.neighbours.has_residents;
+        (others, owner)
+    }
+
+    /// The owned names that this stream is responsible for deleting.
+    fn unwanted(
+        &self,
+        owner: &Owner,
+        earlier: Option<&Entry>,
+        selected: &Names,
+        auth: &AuthState,
+    ) -> Names {
+        let on_primary = names_of(auth);
+        let is_unwanted = |name: &&Name| {
+            let mut siblings = owner.streams.values();
+            let was_own = earlier.is_some_and(|it| it.covers(name));
+            let is_own = was_own || self.selection == UserSelection::All;
+            !siblings.any(|it| !it.is_released && it.covers(name))
+                || (is_own && !on_primary.contains(name))
+        };
+        let unselected = owner.names.difference(selected);
+        unselected.filter(is_unwanted).cloned().collect()
+    }
+
+    /// True if a sibling has written `name` from a state that may be newer.
+    fn is_outdated(&self, owner: &Owner, name: &Name, own: Version) -> bool {
+        let mut versions = owner.streams.values().filter(|it| it.covers(name));
+        versions.any(|Entry { version, .. }| {
+            let is_tie = version.revision == own.revision && *version != own;
+            version.revision > own.revision || (is_tie && own == self.applied)
+        })
+    }
+
+    /// The managed part of `selected`. Its users get no role that is not theirs.
+    fn restrict(
+        &self,
+        selected: &AuthState,
+        owner: &Owner,
+        managed: &Names,
+        kept: &mut Names,
+    ) -> AuthState {
+        let is_whole = self.selection == UserSelection::All;
+        let may_enable = is_whole && !owner.has_residents;
+        let may_grant_root = may_enable || (is_whole && owner.names.contains(&user(ROOT)));
+        let is_enabled = self.store.enabled || (may_enable && selected.is_enabled());
+        let mut wanted = AuthState::new(is_enabled, selected.revision());
+        // Role root has no definition that could differ.
+        kept.remove(&role(ROOT));
+        for (name, definition) in selected.roles() {
+            if managed.contains(&role(name)) {
+                wanted.insert_role(name.clone(), definition.clone());
+            }
+        }
+        for (name, definition) in selected.users() {
+            if name != self.own_user && !managed.contains(&user(name)) {
+                continue;
+            }
+            let held = self.store.users.get(name);
+            let is_allowed = |it: &&String| match *it == ROOT {
+                _ if held.is_some_and(|held| held.contains(*it)) => true,
+                true => may_grant_root,
+                false => wanted.roles().contains_key(*it),
+            };
+            let (roles, withheld): (Vec<_>, Vec<_>) = definition.roles.iter().partition(is_allowed);
+            if is_whole && name != self.own_user && withheld.iter().any(|it| *it == ROOT) {
+                kept.insert(role(ROOT));
+            }
+            let roles = roles.into_iter().cloned().collect();
+            let definition = User {
+                roles,
+                ..definition.clone()
+            };
+            wanted.insert_user(name.clone(), definition);
+        }
+        wanted
+    }
+
+    fn entry(
+        &self,
+        owner: &Owner,
+        earlier: Option<Entry>,
+        names: Names,
+        unwanted: &Names,
+        version: Version,
+    ) -> Entry {
+        let is_all = self.selection == UserSelection::All;
+        // A deleted name stays until no sibling with an older state could create it again.
+        let is_needed = |name: &Name| {
+            let mut siblings = owner.streams.values();
+            siblings.any(|it| !it.is_released && it.version != version && it.covers(name))
+        };
+        let earlier = earlier.unwrap_or_default();
+        let former = earlier.names.union(&earlier.former).chain(unwanted);
+        let former = former.filter(|it| !is_all && !names.contains(it) && is_needed(it));
+        Entry {
+            version,
+            is_all,
+            former: former.cloned().collect(),
+            names: if is_all { Names::new() } else { names },
+            ..Entry::default()
+        }
+    }
+}
+
+impl Owner {
+    fn claim(&mut self, name: &Name, auth: &AuthState) {
+        if self.names.insert(name.clone())
+            && let Name::User(name) = name
+        {
+            self.note_login(name, auth);
+        }
+    }
+
+    fn note_login(&mut self, name: &str, auth: &AuthState) {
+        match auth.users().get(name).is_none_or(may_log_in) {
+            true => self.without_password.remove(name),
+            false => self.without_password.insert(name.to_owned()),
+        };
+    }
+
+    fn has_released(&self, name: &Name) -> bool {
+        let mut siblings = self.streams.values();
+        siblings.any(|it| it.is_released && it.names.contains(name))
+    }
+
+    fn existing_users(&self, managed: &Names, store: &Store) -> BTreeMap<String, bool> {
+        let is_owned = |name: &Name| managed.contains(name) && self.names.contains(name);
+        let users = store.users.keys().filter(|it| is_owned(&user(it)));
+        let users = users.map(|it| (it.clone(), !self.without_password.contains(it)));
+        users.collect()
+    }
+}
+
+impl Share {
+    /// Tells `given` about the users that a sibling has written, so that they are not recreated.
+    pub fn inform(&self, given: &mut KnownPasswords) {
+        for (name, may_log_in) in self.existing.iter().filter(|_| self.managed.is_some()) {
+            match self.wanted.users().get(name) {
+                Some(user) if self.current.contains(name) => given.assume(name, user),
+                _ if !given.knows(name) => given.adopt(name, *may_log_in),
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn manages(&self, name: &Name) -> bool {
+        self.managed.as_ref().is_none_or(|it| it.contains(name))
+    }
+
+    /// The record to store once the standby has the wanted state. `stored` is the current record.
+    /// `None` if it needs no change, apart from a version that no other stream depends on.
+    #[must_use]
+    pub fn settled(&self, stored: &Owners, has_passwords: bool) -> Option<Owners> {
+        let ((primary, stream), mut settled) = (&self.place, self.claimed.clone());
+        let (owner, wanted) = (settled.primaries.get_mut(primary)?, names_of(&self.wanted));
+        let is_left = |name: &Name| wanted.contains(name) || !self.manages(name);
+        owner.names.retain(is_left);
+        owner.without_password.retain(|it| is_left(&user(it)));
+        for name in self.wanted.users().keys() {
+            if owner.names.contains(&user(name)) {
+                owner.note_login(name, &self.wanted);
+            }
+        }
+        let mut own = owner.streams.remove(stream)?;
+        own.is_applied = has_passwords && !self.is_behind;
+        let siblings = || owner.streams.values().filter(|it| !it.is_released);
+        let is_needed = siblings().any(|it| it.overlaps(&own))
+            && !siblings().any(|it| it.is_all && it.version == own.version);
+        let earlier = stored.primaries.get(primary);
+        let earlier = earlier.and_then(|it| it.streams.get(stream));
+        let earlier =
+            earlier.filter(|it| !is_needed && it.version.revision <= own.version.revision);
+        let version = own.version;
+        own.version = earlier.map_or(version, |it| it.version);
+        owner.streams.insert(stream.clone(), own);
+        if settled == *stored {
+            return None;
+        }
+        let own = settled
+            .primaries
+            .get_mut(primary)?
+            .streams
+            .get_mut(stream)?;
+        own.version = version;
+        Some(settled)
+    }
+
+    /// What an operator must know about the names that are not replicated.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let kept = (!self.kept.is_empty()).then(|| {
+            format!(
+                "the standby has its own {}: its passwords and permissions are kept, and no \
+                 replicated user gets its roles",
+                list_of_names(&self.kept)
+            )
+        });
+        let mixed = (!self.mixed.is_empty()).then(|| {
+            format!(
+                "--users=scope leaves out {}, with permissions both inside and outside the scope; \
+                 hint: move the permissions for the scope into a separate role",
+                list_of_names(&self.mixed)
+            )
+        });
+        kept.into_iter().chain(mixed).collect()
+    }
+}
+
+fn user(name: &str) -> Name {
+    Name::User(name.to_owned())
+}
+
+fn role(name: &str) -> Name {
+    Name::Role(name.to_owned())
+}

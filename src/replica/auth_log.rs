@@ -1,0 +1,75 @@
+//! Logs the changes to the standby's users and roles, and what cannot be replicated.
+
+use crate::pipeline::plan::auth::{AuthCall, AuthNotReplicated, KnownPasswords};
+use crate::text::Escape as _;
+
+pub(super) fn sending(call: &AuthCall, given: &KnownPasswords) {
+    tracing::debug!(call = call.kind(), "changing the standby's users and roles");
+    if let AuthCall::DeleteUser { name } = call
+        && !given.knows(name)
+    {
+        tracing::info!(
+            event = "standby-user-replaced",
+            user = %name.escaped(),
+            "deleting or replacing a user of the standby, to match the primary"
+        );
+    }
+}
+
+/// Logs the calls that change who can access the standby at all.
+pub(super) fn applied(call: &AuthCall, own_user: &str) {
+    if *call == AuthCall::Enable {
+        tracing::info!("enabled auth on the standby");
+    } else if *call == AuthCall::Disable {
+        tracing::info!(event = "auth-disabled", "disabled auth on the standby");
+    } else if let AuthCall::AddUser { name, .. } = call
+        && name == own_user
+    {
+        tracing::info!(user = name, "created etcd-syncer's user on the standby");
+    }
+}
+
+/// Logs what `new` has in addition to `old`.
+pub(super) fn shortfall(old: &AuthNotReplicated, new: &AuthNotReplicated, own_user: &str) {
+    for (user, why) in new
+        .passwords
+        .iter()
+        .filter(|it| !old.passwords.contains(it))
+    {
+        tracing::warn!(
+            user = %user.escaped(),
+            reason = %why,
+            "cannot replicate this user's password"
+        );
+    }
+    let refused = new.permissions.iter();
+    for (role, permission) in refused.filter(|it| !old.permissions.contains(it)) {
+        tracing::warn!(
+            role = %role.escaped(),
+            key = %permission.key.escaped(),
+            range_end = %permission.range_end.escaped(),
+            "cannot replicate this permission: the standby would reject it"
+        );
+    }
+    for warning in new
+        .ownership
+        .iter()
+        .filter(|it| !old.ownership.contains(it))
+    {
+        tracing::warn!(event = "users-not-replicated", "{warning}");
+    }
+    if new.is_own_user_taken && !old.is_own_user_taken {
+        tracing::warn!(
+            user = own_user,
+            "a user of the primary is not replicated because it has the same name as \
+             etcd-syncer's user on the standby; hint: to replicate it, set a different \
+             --standby-user"
+        );
+    }
+    if let Some(why) = new.enable.filter(|why| Some(*why) != old.enable) {
+        tracing::warn!(
+            reason = %why,
+            "auth is enabled on the primary but not yet on the standby"
+        );
+    }
+}

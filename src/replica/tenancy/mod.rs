@@ -1,0 +1,238 @@
+//! What a stream with a partial scope must know about the others in its standby. The replica and
+//! the commands use it to change only the stream's own users and roles. The directory also contains
+//! the stored options, and the reading and writing of the record of owners.
+
+mod options;
+mod owners;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub use self::options::StoredOptions;
+pub use self::owners::{StoredOwners, update_owners};
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::ClusterId;
+use crate::etcd::range::KeyRange;
+use crate::etcd::range_set::RangeSet;
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::pipeline::plan::auth::{
+    Names, Neighbours, Owners, Share, Store, Tenant, UserSelection, Version, names_of,
+};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::AuthState;
+use crate::pipeline::scope::Scope;
+use crate::replica::ReplicaOptions;
+use crate::standby::shared::{first_key, more_stream_names};
+
+#[derive(Debug)]
+pub struct Tenancy {
+    cluster: Cluster,
+    stream: String,
+    primary: ClusterId,
+    scope: Arc<Scope>,
+    selection: UserSelection,
+    inherited: Names,
+    applied: Version,
+    /// The streams that have been seen, including this one.
+    known: BTreeSet<String>,
+    /// The mod revision of the stream's checkpoint, which guards a write of the record.
+    guard: i64,
+}
+
+impl Tenancy {
+    /// `None` if the stream owns the whole standby.
+    #[must_use]
+    pub fn new(cluster: &Cluster, options: &ReplicaOptions, primary: ClusterId) -> Option<Self> {
+        let (stream, scope) = (&options.stream, Arc::clone(&options.scope));
+        let selection = options.users.unwrap_or_default();
+        Self::with(cluster, stream, (primary, scope, selection))
+    }
+
+    /// Like [`Self::new`], for a command that has the stream's checkpoint.
+    pub async fn of_stream(
+        cluster: &Cluster,
+        stream: &str,
+        checkpoint: &Checkpoint,
+    ) -> Result<Option<Self>, Fatal> {
+        let scope = Arc::new(checkpoint.checked_scope()?);
+        let selection = match scope.is_whole() {
+            true => return Ok(None),
+            false => StoredOptions::read(cluster, stream).await?.users,
+        };
+        Ok(Self::with(
+            cluster,
+            stream,
+            (checkpoint.primary, scope, selection),
+        ))
+    }
+
+    fn with(
+        cluster: &Cluster,
+        stream: &str,
+        (primary, scope, selection): (ClusterId, Arc<Scope>, UserSelection),
+    ) -> Option<Self> {
+        (!scope.is_whole()).then(|| Self {
+            cluster: cluster.another_connection(),
+            stream: stream.to_owned(),
+            primary,
+            scope,
+            selection,
+            inherited: Names::new(),
+            applied: Version::default(),
+            known: BTreeSet::from([stream.to_owned()]),
+            guard: 0,
+        })
+    }
+
+    /// Sets the state in the stream's ledger, which the stream has applied earlier.
+    pub fn inherit(&mut self, auth: &AuthState) {
+        self.inherited = names_of(auth);
+        self.note_applied(auth);
+    }
+
+    #[must_use]
+    pub fn selection(&self) -> UserSelection {
+        self.selection
+    }
+
+    /// The stream's share of `store`, if the primary has `auth`. Read `store` first: a stream
+    /// writes its checkpoint before any user, so no user of a new stream goes unexplained.
+    pub async fn share(
+        &mut self,
+        auth: &AuthState,
+        store: &Store,
+        own_user: &str,
+    ) -> Result<(Share, StoredOwners), Failure> {
+        let stored = StoredOwners::read(&self.cluster).await?;
+        let neighbours = self.neighbours_by(&stored.owners).await?;
+        let tenant = Tenant {
+            stream: &self.stream,
+            primary: self.primary,
+            scope: &self.scope,
+            selection: self.selection,
+            own_user,
+            inherited: &self.inherited,
+            applied: self.applied,
+            neighbours: &neighbours,
+            owners: &stored.owners,
+            store,
+        };
+        Ok((tenant.share(auth), stored))
+    }
+
+    pub async fn neighbours(&mut self) -> Result<Neighbours, Failure> {
+        let stored = StoredOwners::read(&self.cluster).await?;
+        self.neighbours_by(&stored.owners).await
+    }
+
+    async fn neighbours_by(&mut self, owners: &Owners) -> Result<Neighbours, Failure> {
+        self.known.extend(owners.streams().cloned());
+        self.find_new_streams().await?;
+        loop {
+            let (mut found, mut outside) = self.read_streams().await?;
+            found.has_residents |= self.scope.is_shared() || owners.has_residents(self.primary);
+            if found.has_residents || first_key(&self.cluster, &mut outside).await?.is_none() {
+                return Ok(found);
+            }
+            // The key may belong to a stream that has just started.
+            if !self.find_new_streams().await? {
+                found.has_residents = true;
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn find_new_streams(&mut self) -> Result<bool, Failure> {
+        let new = more_stream_names(&self.cluster, &self.known).await?;
+        self.known.extend(new.iter().cloned());
+        Ok(!new.is_empty())
+    }
+
+    /// The other known streams, and the ranges that belong to no stream of this primary.
+    async fn read_streams(&self) -> Result<(Neighbours, RangeSet), Failure> {
+        let mut outside = RangeSet::from_iter([KeyRange::from(Bytes::from_static(b"\0"))]);
+        outside.remove(&reserved::range());
+        let mut remove = |scope: &Scope| {
+            scope
+                .standby_ranges()
+                .iter()
+                .for_each(|it| outside.remove(it))
+        };
+        remove(&self.scope);
+        let others = self.known.iter().filter(|it| **it != self.stream);
+        let keys = others.map(|it| reserved::checkpoint_key(it)).collect();
+        let mut found = Neighbours::default();
+        let reading = self.cluster.read_each(keys, |kv| {
+            let (Some(name), Ok(record)) = (
+                reserved::stream_of(kv.key()),
+                StreamRecord::decode(kv.value()),
+            ) else {
+                found.has_residents = true;
+                return;
+            };
+            let (checkpoint, is_promoted) = (
+                record.checkpoint(),
+                matches!(record, StreamRecord::Promoted(_)),
+            );
+            let scope = checkpoint.checked_scope().ok();
+            match scope
+                .filter(|it| !it.is_shared() && !is_promoted && checkpoint.primary == self.primary)
+            {
+                Some(scope) => remove(&scope),
+                None => found.has_residents = true,
+            }
+            found
+                .streams
+                .insert(name.to_owned(), (checkpoint.primary, is_promoted));
+        });
+        reading.await?;
+        Ok((found, outside))
+    }
+
+    pub(super) fn set_guard(&mut self, checkpoint_written_at: i64) {
+        self.guard = checkpoint_written_at;
+    }
+
+    /// Replaces the record. False if another stream has done so since it was read.
+    pub(super) async fn write(
+        &self,
+        stored: &mut StoredOwners,
+        new: Owners,
+    ) -> Result<bool, Failure> {
+        let guard = (reserved::checkpoint_key(&self.stream), self.guard);
+        if stored
+            .replace(&self.cluster, new, Some(guard.clone()))
+            .await?
+        {
+            return Ok(true);
+        }
+        match self.cluster.read(&guard.0).await?.map(|it| it.mod_revision) == Some(guard.1) {
+            true => Ok(false),
+            false => Err(Failure::Refused(
+                "another process has taken over the stream".into(),
+            )),
+        }
+    }
+
+    pub(super) fn note_applied(&mut self, auth: &AuthState) {
+        self.applied = Version::of(auth);
+    }
+
+    pub(super) fn switch_endpoint(&self) {
+        self.cluster.switch_endpoint();
+    }
+}
+
+/// True if the promotion of a stream with a partial scope may enable auth, as replication would.
+pub(super) async fn may_enable_auth(
+    cluster: &Cluster,
+    stream: &str,
+    primary: ClusterId,
+) -> Result<bool, Failure> {
+    let selection = StoredOptions::read(cluster, stream).await?.users;
+    let owners = StoredOwners::read(cluster).await?.owners;
+    Ok(selection == UserSelection::All && !owners.has_residents(primary))
+}

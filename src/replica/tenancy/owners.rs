@@ -1,0 +1,88 @@
+//! Reads and replaces the record of which primary owns which users and roles.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+use serde::de::DeserializeOwned;
+
+use crate::client::{Cluster, Failure, RetryTimer};
+use crate::pipeline::plan::auth::Owners;
+use crate::pipeline::reserved;
+use crate::text::Escape as _;
+
+const RETRY_FOR: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub struct StoredOwners {
+    pub owners: Owners,
+    /// 0 if the key does not exist.
+    mod_revision: i64,
+}
+
+impl StoredOwners {
+    pub async fn read(cluster: &Cluster) -> Result<Self, Failure> {
+        let key = reserved::owners_key();
+        let Some(stored) = cluster.read(&key).await? else {
+            return Ok(Self::default());
+        };
+        Ok(Self {
+            owners: decode(&key, &stored.value)?,
+            mod_revision: stored.mod_revision,
+        })
+    }
+
+    /// Stores `new`. False if the record has changed, or the key of `guard` was written again.
+    pub(super) async fn replace(
+        &mut self,
+        cluster: &Cluster,
+        new: Owners,
+        guard: Option<(Bytes, i64)>,
+    ) -> Result<bool, Failure> {
+        if new == self.owners {
+            return Ok(true);
+        }
+        let key = reserved::owners_key();
+        let write = match new == Owners::default() {
+            true => TxnOp::delete(key.as_ref(), None),
+            false => TxnOp::put(key.as_ref(), serde_json::json!(new).to_string(), None),
+        };
+        let guards = guard.into_iter().chain([(key, self.mod_revision)]);
+        let guards = guards.map(|(key, at)| Compare::mod_revision(key, CompareOp::Equal, at));
+        let txn = Txn::new().when(Vec::from_iter(guards)).and_then([write]);
+        let response = cluster.txn(&txn).await?;
+        if response.succeeded() {
+            self.owners = new;
+            self.mod_revision = response.header().map_or(0, |it| it.revision());
+        }
+        Ok(response.succeeded())
+    }
+}
+
+/// Changes the record for a command, while streams may be changing it too.
+pub async fn update_owners(cluster: &Cluster, change: impl Fn(&mut Owners)) -> Result<(), Failure> {
+    let mut wait = RetryTimer::new(RETRY_FOR);
+    loop {
+        let mut stored = StoredOwners::read(cluster).await?;
+        let mut new = stored.owners.clone();
+        change(&mut new);
+        if stored.replace(cluster, new, None).await? {
+            return Ok(());
+        }
+        let why = Failure::NotApplied("other streams keep changing it".to_owned());
+        if !wait.wait_for_retry("the record of users", &why).await {
+            return Err(why);
+        }
+    }
+}
+
+pub(super) fn decode<T: DeserializeOwned>(key: &Bytes, value: &[u8]) -> Result<T, Failure> {
+    serde_json::from_slice(value).map_err(|error| {
+        let (key, line) = (key.in_quotes(), error.column());
+        let why = format!(
+            "key {key} of the standby is invalid at byte {line}; hint: upgrade etcd-syncer if a \
+             newer version wrote the key, or else delete the key and restart the streams"
+        );
+        Failure::Refused(why.into())
+    })
+}
