@@ -59,6 +59,14 @@ fn stream(primary: &Cluster, standby: &Cluster, name: &str, more: &[&str]) -> Re
     builder.stream(name).args(more).spawn()
 }
 
+/// The options with which a command logs in to a primary.
+fn as_primary(cluster: &Cluster) -> Result<Vec<String>> {
+    let file = cluster.security().context("no auth")?.password_file()?;
+    let file = file.context("no password")?;
+    let login = format!("--primary-password-file={}", file.display());
+    Ok([primary_args(cluster)?, vec![login]].concat())
+}
+
 /// Runs a command that must succeed, and returns its output.
 async fn run(standby: &Cluster, args: &[&str], more: &[String]) -> Result<String> {
     let output = command_without_stream(standby, &[args, &as_strs(more)].concat()).await?;
@@ -101,7 +109,7 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
         "--users=scope",
         "--compaction=none",
     ];
-    let (from, directory) = (primary_args(source)?, tempfile::tempdir()?);
+    let (from, directory) = (as_primary(source)?, tempfile::tempdir()?);
     let data_dir = format!("--data-dir={}", directory.path().display());
     let attach = ["attach", "--source=watch", "--dry-run", &data_dir];
     let text = run(target, &[&attach[..], &options[..1]].concat(), &from).await?;
@@ -276,7 +284,7 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() 
     for syncer in &mut syncers {
         wait_in_sync(syncer, &old).await?;
     }
-    let (from_old, from_new) = (primary_args(&old)?, primary_args(&new)?);
+    let (from_old, from_new) = (as_primary(&old)?, as_primary(&new)?);
     run(&new, &["switch", "--stream=blue", "--yes"], &from_old).await?;
     ensure!(users(&new).await? == ["blue", "etcd-syncer", "green", "root"]);
     run(&new, &["switch", "--all-streams", "--yes"], &from_old).await?;

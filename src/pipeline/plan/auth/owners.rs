@@ -22,6 +22,8 @@ pub(super) struct Owner {
     pub(super) names: Names,
     /// The users that were created with `no_password`, which etcd does not report.
     pub(super) without_password: BTreeSet<String>,
+    /// The users that are being created again to change that option, so that it is unknown.
+    pub(super) replaced: BTreeSet<String>,
     pub(super) streams: BTreeMap<String, Entry>,
     /// The standby has had keys of other clients or of another primary.
     pub(super) has_residents: bool,
@@ -83,9 +85,10 @@ impl Entry {
         self.replicates(name) || self.former.contains(name)
     }
 
+    /// True if either stream depends on the other's version.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let mut names = self.names.union(&self.former);
-        self.is_all || other.is_all || names.any(|it| other.covers(it))
+        let is_open = |it: &Self| it.is_all || !it.former.is_empty();
+        is_open(self) || is_open(other) || !self.names.is_disjoint(&other.names)
     }
 }
 

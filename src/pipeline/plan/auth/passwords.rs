@@ -68,6 +68,16 @@ impl KnownPasswords {
         self.0.insert(name.to_owned(), KnownUser::of(user, true));
     }
 
+    /// Compares a user with the record that streams share. After a contradiction, or without
+    /// `may_log_in`, the user will be created again.
+    pub(super) fn compare(&mut self, name: &str, may_log_in: Option<bool>) {
+        match (self.0.get(name).map(|it| it.may_log_in), may_log_in) {
+            (None, Some(recorded)) => self.adopt(name, recorded),
+            (known, recorded) if known != recorded => drop(self.0.remove(name)),
+            _ => {}
+        }
+    }
+
     /// Records a call that succeeded.
     pub fn note(&mut self, call: &AuthCall) {
         match call {

@@ -16,6 +16,9 @@ use crate::etcd::ids::ClusterId;
 use crate::pipeline::resolve::{AuthState, User};
 use crate::pipeline::scope::Scope;
 
+/// Whether each user may log in with a password, if that is known.
+type Logins = BTreeMap<String, Option<bool>>;
+
 /// Who else uses the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbours {
@@ -63,8 +66,8 @@ pub struct Share {
     pub claimed: Owners,
     /// A sibling has a newer state of some names.
     is_behind: bool,
-    /// The managed users that exist, and whether each may log in with a password.
-    existing: BTreeMap<String, bool>,
+    /// The managed users that exist.
+    existing: Logins,
     /// The users whose current password a sibling has set.
     current: BTreeSet<String>,
     place: (String, String),
@@ -98,12 +101,17 @@ impl Tenant<'_> {
                 kept.extend(names.get(name).cloned());
             } else if !is_alone && self.is_outdated(&owner, name, version) {
                 is_behind = true;
+                // An interrupted attempt to create it must not reserve the name.
+                if !self.store.has(name) && owner.is_dropped(name) {
+                    owner.names.remove(name);
+                }
             } else {
                 managed.insert(name.clone());
             }
         }
         let existing = owner.existing_users(&managed, self.store);
         managed.iter().for_each(|name| owner.claim(name, auth));
+        owner.note_creations(&selected, &managed, self.store);
         let wanted = match is_alone {
             true => selected,
             false => self.restrict(&selected, &owner, &managed, &mut kept),
@@ -166,7 +174,7 @@ impl Tenant<'_> {
             let mut siblings = owner.streams.values();
             let was_own = earlier.is_some_and(|it| it.covers(name));
             let is_own = was_own || self.selection == UserSelection::All;
-            !siblings.any(|it| !it.is_released && it.covers(name))
+            !siblings.any(|it| !it.is_released && it.replicates(name))
                 || (is_own && !on_primary.contains(name))
         };
         let unselected = owner.names.difference(selected);
@@ -235,14 +243,12 @@ impl Tenant<'_> {
         version: Version,
     ) -> Entry {
         let is_all = self.selection == UserSelection::All;
-        // A deleted name stays until no sibling with an older state could create it again.
-        let is_needed = |name: &Name| {
-            let mut siblings = owner.streams.values();
-            siblings.any(|it| !it.is_released && it.version != version && it.covers(name))
-        };
+        // A dropped name stays while a sibling could select it from an older state.
+        let mut siblings = owner.streams.values();
+        let is_needed = !is_all && siblings.any(|it| !it.is_released && it.version != version);
         let earlier = earlier.unwrap_or_default();
         let former = earlier.names.union(&earlier.former).chain(unwanted);
-        let former = former.filter(|it| !is_all && !names.contains(it) && is_needed(it));
+        let former = former.filter(|it| is_needed && !names.contains(it));
         Entry {
             version,
             is_all,
@@ -269,16 +275,36 @@ impl Owner {
         };
     }
 
+    /// Keeps the record of logins true, wherever the calls that create users are interrupted.
+    fn note_creations(&mut self, selected: &AuthState, managed: &Names, store: &Store) {
+        let users = selected.users().iter();
+        for (name, wanted) in users.filter(|it| managed.contains(&user(it.0))) {
+            if !store.users.contains_key(name) {
+                self.replaced.remove(name);
+                self.note_login(name, selected);
+            } else if may_log_in(wanted) == self.without_password.contains(name) {
+                self.replaced.insert(name.clone());
+            }
+        }
+    }
+
+    /// True if no stream with the newest state replicates `name`, so that none is creating it.
+    fn is_dropped(&self, name: &Name) -> bool {
+        let entries = self.streams.values().filter(|it| it.covers(name));
+        let newest = entries.max_by_key(|it| (it.version.revision, it.replicates(name)));
+        newest.is_some_and(|it| !it.replicates(name))
+    }
+
     fn has_released(&self, name: &Name) -> bool {
         let mut siblings = self.streams.values();
         siblings.any(|it| it.is_released && it.names.contains(name))
     }
 
-    fn existing_users(&self, managed: &Names, store: &Store) -> BTreeMap<String, bool> {
+    fn existing_users(&self, managed: &Names, store: &Store) -> Logins {
         let is_owned = |name: &Name| managed.contains(name) && self.names.contains(name);
         let users = store.users.keys().filter(|it| is_owned(&user(it)));
-        let users = users.map(|it| (it.clone(), !self.without_password.contains(it)));
-        users.collect()
+        let login = |it| (!self.replaced.contains(it)).then(|| !self.without_password.contains(it));
+        users.map(|it| (it.clone(), login(it))).collect()
     }
 }
 
@@ -288,8 +314,7 @@ impl Share {
         for (name, may_log_in) in self.existing.iter().filter(|_| self.managed.is_some()) {
             match self.wanted.users().get(name) {
                 Some(user) if self.current.contains(name) => given.assume(name, user),
-                _ if !given.knows(name) => given.adopt(name, *may_log_in),
-                Some(_) | None => {}
+                Some(_) | None => given.compare(name, *may_log_in),
             }
         }
     }
@@ -308,6 +333,7 @@ impl Share {
         let is_left = |name: &Name| wanted.contains(name) || !self.manages(name);
         owner.names.retain(is_left);
         owner.without_password.retain(|it| is_left(&user(it)));
+        owner.replaced.retain(|it| !self.manages(&user(it)));
         for name in self.wanted.users().keys() {
             if owner.names.contains(&user(name)) {
                 owner.note_login(name, &self.wanted);
