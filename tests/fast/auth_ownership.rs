@@ -329,7 +329,8 @@ impl World {
 #[test]
 fn only_its_owner_changes_a_user_and_never_to_an_older_state() {
     let mut replicated = 0;
-    for seed in 0..1_500 {
+    // The last seeds interrupt a creation, and then let the resident take the name.
+    for seed in (0..1_500).chain([3_293, 3_693, 3_720]) {
         println!("seed {seed}");
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());

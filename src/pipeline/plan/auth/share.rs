@@ -170,11 +170,15 @@ impl Tenant<'_> {
         auth: &AuthState,
     ) -> Names {
         let on_primary = names_of(auth);
+        let is_applied = earlier.is_some_and(|it| it.is_applied);
         let is_unwanted = |name: &&Name| {
             let mut siblings = owner.streams.values();
             let was_own = earlier.is_some_and(|it| it.covers(name));
             let is_own = was_own || self.selection == UserSelection::All;
-            !siblings.any(|it| !it.is_released && it.replicates(name))
+            // After an interruption, only a sibling that is not behind could still create it.
+            let is_pending = was_own && !is_applied && !self.store.has(name);
+            let is_left_out = |it: &Entry| is_pending && it.version.revision < auth.revision();
+            !siblings.any(|it| !it.is_released && it.replicates(name) && !is_left_out(it))
                 || (is_own && !on_primary.contains(name))
         };
         let unselected = owner.names.difference(selected);
