@@ -14,6 +14,7 @@ use etcd_syncer::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
 use etcd_syncer::pipeline::scope::{Prefixes, Scope};
+use etcd_syncer::replica::StoredOptions;
 use fastrand::Rng;
 
 use super::auth_model::{Model, SYNCER_USER, StoredPassword};
@@ -337,4 +338,16 @@ fn only_its_owner_changes_a_user_and_never_to_an_older_state() {
         replicated += world.assert_converges();
     }
     assert!(replicated > 1_000, "{replicated}");
+}
+
+#[test]
+fn the_stored_records_of_tenants_are_read_whole() {
+    let stored = include_str!("../../fixtures/tenants/owners.json").trim();
+    let owners: Owners = serde_json::from_str(stored).unwrap();
+    assert!(owners.streams().eq(["blue", "green"]));
+    assert_eq!(serde_json::json!(owners).to_string(), stored);
+    let stored = include_str!("../../fixtures/tenants/options.json").trim();
+    let options: StoredOptions = serde_json::from_str(stored).unwrap();
+    assert_eq!(options.users, UserSelection::Scope);
+    assert_eq!(options.encode(), stored);
 }
