@@ -389,15 +389,13 @@ impl PairPlan {
                     found.push(format!("no halt: {:?}", resolver.tally.halts));
                 }
             } else if is_history_exact {
-                // The standby also has the users of the entries that wait for a revision.
+                // The standby is at the checkpoint, but users do not wait for the next revision.
+                let mut ours = resolver.contents()?;
                 let fed = usize::try_from(resolver.state().position().index.0)?;
                 resolver.feed_all(&report.log[fed..])?;
-                let lines = standby_check::differences(
-                    &resolver.contents()?,
-                    &theirs,
-                    &reported,
-                    own_hashes,
-                );
+                let last = resolver.contents()?;
+                (ours.users, ours.roles, ours.enabled) = (last.users, last.roles, last.enabled);
+                let lines = standby_check::differences(&ours, &theirs, &reported, own_hashes);
                 found.extend(lines.into_iter().map(|line| format!("resolved: {line}")));
             }
             if usize::try_from(index)? < report.log.len() {
