@@ -170,6 +170,7 @@ impl<S: Standby + Leases> Claimable<S> {
         status: ReplicaStatus,
         stop: &CancellationToken,
     ) -> Result<Option<Replica<S>>, Fatal> {
+        let is_first = self.is_first();
         let Self {
             mut standby,
             mut options,
@@ -179,13 +180,15 @@ impl<S: Standby + Leases> Claimable<S> {
             control,
         } = self;
         let reading = Box::pin(async {
-            let changed = sync_options(&mut standby, &mut options).await?;
+            let stream = (&mut options, checkpoint.primary, is_first);
+            let tenancy = read_tenancy(&mut standby, stream, &status).await?;
             let verified = stray::initial_watermark(&mut standby, &options).await?;
-            Ok::<_, Fatal>((changed, verified))
+            Ok::<_, Fatal>((tenancy, verified))
         });
-        let Some((changed, verified)) = stop.run_until_cancelled(reading).await.transpose()? else {
+        let Some(read) = stop.run_until_cancelled(reading).await else {
             return Ok(None);
         };
+        let ((tenancy, changed), verified) = read?;
         (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
         let key = reserved::checkpoint_key(&options.stream);
         let mut writer = StreamWriter::new(standby, key, contact.guard, status.write_error.clone());
@@ -194,9 +197,9 @@ impl<S: Standby + Leases> Claimable<S> {
         // cost a revision, and relies on the lock until the first batch. Another process may have
         // written its last batch after `contact.revision` was read.
         let mut at = contact.revision.max(writer.written_at().unwrap_or(0));
-        let must_write = contact.guard == Guard::EmptyScope || changed.is_some();
         let record = first_record(&contact, &checkpoint);
-        if must_write || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
+        if is_first || changed.is_some() || !checkpoint.is_aligned() || checkpoint.holder.is_none()
+        {
             let watermark = verified.map(|it| it.to_write(&options.stream));
             let writes = [watermark, changed, status.addresses_write(&options.stream)].into_iter();
             let writing = writer.write(writes.flatten().map(Nested::Op).collect(), record.encode());
@@ -212,7 +215,6 @@ impl<S: Standby + Leases> Claimable<S> {
         };
         let ledger::Loaded { state, ledger, .. } = stored;
         let (client, strays) = (writer.standby().client(), status.strays.clone());
-        let tenancy = client.and_then(|it| Tenancy::new(it, &options, checkpoint.primary));
         let auth = auth_reconciler(&options, (&state, &ledger), &status, tenancy);
         let mut replica = Replica {
             stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
@@ -232,45 +234,62 @@ impl<S: Standby + Leases> Claimable<S> {
             control,
             status,
         };
-        replica.count_keys_in_scope();
-        Ok(detach(&mut replica, stop).await?.map(|()| replica))
+        Ok(prepare(&mut replica, stop).await?.map(|()| replica))
     }
 }
 
-/// `None` if cancelled.
-async fn detach<S: Standby + Leases>(
+/// Counts the keys, and detaches those that an older version has left on leases. `None` if
+/// cancelled.
+async fn prepare<S: Standby + Leases>(
     replica: &mut Replica<S>,
     stop: &CancellationToken,
 ) -> Result<Option<()>, Fatal> {
+    replica.count_keys_in_scope();
     let detaching = Box::pin(replica.detach_keys());
     let detached = stop.run_until_cancelled(detaching).await.transpose();
     detached.map_err(|error| Fatal::new(error.cause(), error))
 }
 
-/// Gives a command the stream's stored options. For an instance whose options differ from those,
-/// returns the write that stores them.
-async fn sync_options(
+/// For a stream with a partial scope: gives a command the stream's stored options, and returns the
+/// write that stores the options of an instance, if they differ.
+async fn read_tenancy(
     standby: &mut impl Standby,
-    options: &mut ReplicaOptions,
-) -> Result<Option<Write>, Fatal> {
+    (options, primary, is_first): (&mut ReplicaOptions, ClusterId, bool),
+    status: &ReplicaStatus,
+) -> Result<(Option<Tenancy>, Option<Write>), Fatal> {
     let mut retry = StandbyRetry::default();
-    let stored = loop {
+    let show = |error| drop(status.write_error.send_replace(Some(error)));
+    loop {
         let Some(cluster) = standby.client().filter(|_| !options.scope.is_whole()) else {
-            return Ok(None);
+            return Ok((None, None));
         };
-        let wait = match StoredOptions::read(cluster, &options.stream).await {
-            Ok(stored) => break stored,
-            Err(failure) => retry.after(contact_error(failure), standby, |_| {})?,
+        let reading = async {
+            let stored = StoredOptions::read(cluster, &options.stream).await?;
+            let compaction = options.compaction;
+            let own = options
+                .users
+                .map(|users| StoredOptions { users, compaction });
+            let changed = own.filter(|own| *own != stored);
+            options.users.get_or_insert(stored.users);
+            let mut tenancy = Tenancy::new(cluster, options, primary);
+            // The first copy would hide the latest writes of other clients.
+            if is_first
+                && options.has_users()
+                && let Some(tenancy) = &mut tenancy
+            {
+                tenancy.neighbours().await?;
+            }
+            Ok((tenancy, changed.map(|own| own.to_write(&options.stream))))
+        };
+        let wait = match reading.await {
+            Ok(read) => {
+                status.write_error.send_replace(None);
+                return Ok(read);
+            }
+            Err(failure) => retry.after(contact_error(failure), standby, show)?,
         };
         tokio::time::sleep(wait).await;
-    };
-    let Some(users) = options.users else {
-        options.users = Some(stored.users);
-        return Ok(None);
-    };
-    let compaction = options.compaction;
-    let own = StoredOptions { users, compaction };
-    Ok((own != stored).then(|| own.to_write(&options.stream)))
+    }
 }
 
 fn auth_reconciler(

@@ -231,7 +231,7 @@ fn reads_span_few_keys() {
         ("standby/etcd/mod", "the standby should be empty"),
         ("standby/shared/mod", "the deletion walks these keys too"),
         ("standby/shared/other_writers", "before the first survey"),
-        ("standby/shared/read", "the streams are unknown"),
+        ("standby/shared/read", "streams and residents are unknown"),
     ];
     let unbounded = ["Landmarks::unavailable", "BoundedRange::unchecked"];
     assert_eq!(files_with(&unbounded), exceptions.map(|(name, _)| name));

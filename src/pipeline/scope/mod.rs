@@ -104,7 +104,7 @@ impl Scope {
         &self.prefixes
     }
 
-    /// True if the stream owns every key of the standby, which nobody else can then use.
+    /// True if the stream owns every key of the standby, which no other client can then use.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.prefixes == Prefixes::default()

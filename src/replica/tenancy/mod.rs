@@ -4,6 +4,7 @@
 
 mod options;
 mod owners;
+mod recent_keys;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 
 pub use self::options::StoredOptions;
 pub use self::owners::{StoredOwners, update_owners};
+use self::recent_keys::has_recent_key;
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::range::KeyRange;
@@ -38,6 +40,8 @@ pub struct Tenancy {
     applied: Version,
     /// The streams that have been seen, including this one.
     known: BTreeSet<String>,
+    /// True once a key of another client has been found.
+    has_residents: bool,
     /// The mod revision of the stream's checkpoint, which guards a write of the record.
     guard: i64,
 }
@@ -83,6 +87,7 @@ impl Tenancy {
             inherited: Names::new(),
             applied: Version::default(),
             known: BTreeSet::from([stream.to_owned()]),
+            has_residents: false,
             guard: 0,
         })
     }
@@ -133,15 +138,16 @@ impl Tenancy {
         self.find_new_streams().await?;
         loop {
             let (mut found, mut outside) = self.read_streams().await?;
-            found.has_residents |= self.scope.is_shared() || owners.has_residents(self.primary);
-            if found.has_residents || first_key(&self.cluster, &mut outside).await?.is_none() {
+            found.has_residents |=
+                self.has_residents || self.scope.is_shared() || owners.has_residents(self.primary);
+            let has_key = !found.has_residents
+                && (has_recent_key(&self.cluster, &outside).await?
+                    || first_key(&self.cluster, &mut outside).await?.is_some());
+            if !has_key {
                 return Ok(found);
             }
             // The key may belong to a stream that has just started.
-            if !self.find_new_streams().await? {
-                found.has_residents = true;
-                return Ok(found);
-            }
+            self.has_residents = !self.find_new_streams().await?;
         }
     }
 

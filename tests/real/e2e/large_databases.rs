@@ -89,6 +89,35 @@ async fn no_request_walks_all_keys_while_clients_write() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tenant_does_not_walk_the_keys_of_residents() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6, logging_requests()).await?;
+    fill(&standby, KEYS, |_| (100, 0)).await?;
+    let mut client = primary.client().await?;
+    client.put("tenant/key", "", None).await?;
+    client.user_add("tenant", "password", None).await?;
+    let earlier = spanning_requests(&standby)?;
+    let scope = [
+        primary_args(&primary)?,
+        vec!["--include-prefix=tenant/".into()],
+    ]
+    .concat();
+    let args = [as_strs(&scope), vec!["--source=watch", "--dry-run"]].concat();
+    let output = command("attach", &standby, &args).await?;
+    let checks = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(checks.contains("history"), "{checks}");
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
+    let _syncer = Box::pin(attach_within(&primary, builder.args(&scope), PATIENCE)).await?;
+    eventually("the user is replicated", PATIENCE, async || {
+        standby.client().await?.user_get("tenant").await?;
+        Ok(())
+    })
+    .await?;
+    let new = spanning_requests(&standby)?.split_off(earlier.len());
+    ensure!(new.is_empty(), "{new:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
     fill(&primary, KEYS, |_| (1, 0)).await?;

@@ -1,0 +1,58 @@
+//! Finds a key of another client in the standby's latest revisions. Asking etcd for the first key
+//! of a range makes it walk the whole range, which blocks the writes of a large cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::client::{Cluster, Failure, WatchMessage};
+use crate::etcd::ids::Revision;
+use crate::etcd::range::KeyRange;
+use crate::etcd::range_set::RangeSet;
+
+const REVISIONS: i64 = 200;
+/// etcd walks the keys of a smaller database in less time than it takes to start a watch.
+const LARGE_BYTES: i64 = 2 << 20;
+/// The latest revision has no event after a restore or a compaction, so the watch may stay silent.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// True if the latest revisions of a large database have left a key in `ranges`.
+pub(super) async fn has_recent_key(cluster: &Cluster, ranges: &RangeSet) -> Result<bool, Failure> {
+    let status = cluster.try_status().await?;
+    if status.db_size() < LARGE_BYTES {
+        return Ok(false);
+    }
+    let last = status.header().map_or(0, |header| header.revision());
+    let reading = tokio::time::timeout(PATIENCE, keys_left(cluster, last)).await;
+    // Without permission to watch all keys, the caller reads them.
+    let keys = reading.ok().and_then(Result::ok).unwrap_or_default();
+    let is_within = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
+    Ok(keys.iter().any(is_within))
+}
+
+/// The keys that the revisions up to `last` have written and not deleted again.
+async fn keys_left(cluster: &Cluster, last: i64) -> Result<BTreeSet<Bytes>, Failure> {
+    let all = KeyRange::from(Bytes::from_static(b"\0"));
+    let first = Revision((last - REVISIONS).max(1));
+    let (mut watch, _) = cluster.watch(&all, Some(first)).await?;
+    let (mut keys, mut seen) = (BTreeSet::new(), 0);
+    while seen < last {
+        match watch.receive().await? {
+            WatchMessage::Compacted(oldest) => {
+                (watch, _) = cluster.watch(&all, Some(oldest)).await?
+            }
+            WatchMessage::Progress(_) => {}
+            WatchMessage::Events(events) => {
+                for event in events {
+                    seen = event.mod_revision;
+                    match event.version {
+                        0 => keys.remove(&event.key),
+                        _ => keys.insert(event.key),
+                    };
+                }
+            }
+        }
+    }
+    Ok(keys)
+}
