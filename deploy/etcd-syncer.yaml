@@ -2,15 +2,17 @@
 # variables override this file. Write a list with commas, or as a YAML list.
 # `etcd-syncer config` prints the resulting settings.
 
-# raft joins the primary as a learner. watch needs primary-endpoints, and no peer URLs.
+# raft joins the primary as a learner; watch uses only its client API.
 source: raft
 
-# Peer URLs of the primary's members. One reachable member is enough.
-primary-peer-urls: http://10.0.0.1:2380,http://10.0.0.2:2380,http://10.0.0.3:2380
+# Client URLs of the primary's members. Their peer URLs are read from the member list, unless
+# primary-peer-urls is set.
+primary-endpoints:
+  - http://10.0.0.1:2379
+  - http://10.0.0.2:2379
+  - http://10.0.0.3:2379
 
-# The URL to listen on for the primary's members, and the URL at which they reach this instance.
-# The advertised URL is the one that attach, or `etcdctl member add --learner`, registers.
-listen-peer-url: http://0.0.0.0:2390
+# The URL at which the primary's members reach this instance. It listens on that port.
 advertise-peer-url: http://10.0.0.9:2390
 
 # With TLS on the peer port, reject a member whose certificate does not include its address.
@@ -23,21 +25,20 @@ standby-endpoints:
   - http://10.1.0.2:2379
   - http://10.1.0.3:2379
 
-# Peer URLs of all members of the standby, for ordered writes. Without them, revisions are merged
-# when the primary exceeds about 1,000 writes per second.
-standby-peer-urls:
-  - http://10.1.0.1:2380
-  - http://10.1.0.2:2380
-  - http://10.1.0.3:2380
-#standby-peer-trusted-ca-file: /etc/etcd-syncer/standby-peer-ca.crt
-#standby-peer-cert-file: /etc/etcd-syncer/standby-peer.crt
-#standby-peer-key-file: /etc/etcd-syncer/standby-peer.key
+# Ordered writes through the standby's peer ports. Without them, revisions are merged when the
+# primary exceeds about 1,000 writes per second. auto reads the URLs from the member list.
+standby-peer-urls: auto
 
-# Client URLs of the primary's members, used to verify the standby's revision continuously.
-primary-endpoints:
-  - http://10.0.0.1:2379
-  - http://10.0.0.2:2379
-  - http://10.0.0.3:2379
+# After a failover, freeze the old primary if it returns. Needs role root there.
+fence-primary: true
+
+# For https:// URLs. The peer connections to each cluster use the same files.
+#primary-cacert: /etc/etcd-syncer/primary-ca.crt
+#primary-cert: /etc/etcd-syncer/primary.crt
+#primary-key: /etc/etcd-syncer/primary.key
+#standby-cacert: /etc/etcd-syncer/standby-ca.crt
+#standby-cert: /etc/etcd-syncer/standby.crt
+#standby-key: /etc/etcd-syncer/standby.key
 
 # The user that etcd-syncer authenticates as on the standby (it needs the root role), and the file
 # with its password. Required if auth is, or will be, enabled on either cluster.
@@ -45,7 +46,7 @@ standby-user: etcd-syncer
 #standby-password-file: /etc/etcd-syncer/standby-password
 
 # The user and password for primary-endpoints, if auth is enabled on the primary.
-#primary-user: etcd-syncer
+#primary-user: syncer
 #primary-password-file: /etc/etcd-syncer/primary-password
 
 # Name of this stream. It is part of the checkpoint's key in the standby.

@@ -349,6 +349,27 @@ tests:
                 load.
               runbook: ordered-writes-fallback.md
 
+  - name: one instance finds a failover at risk
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_failover_risk{job="blocked", instance="a", check="peer_port"}
+        values: 1x10
+      - series: etcd_syncer_failover_risk{job="blocked", instance="b", check="peer_port"}
+        values: 0x10
+      - series: etcd_syncer_failover_risk{job="blocked", instance="a", check="space"}
+        values: 0x10
+    alert_rule_test:
+      - alertname: EtcdSyncerFailoverAtRisk
+        eval_time: 4m
+      - alertname: EtcdSyncerFailoverAtRisk
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blocked, check: peer_port}
+            exp_annotations:
+              summary: >-
+                A failover or recovery of stream blocked may not work: the check peer_port fails.
+              runbook: failover-at-risk.md
+
   - name: deletions from ZooKeeper are held back
     interval: 1m
     input_series:

@@ -11,6 +11,7 @@ use crate::command::attach::{
     look_for_watch,
 };
 use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
+use crate::etcd::command_hints::ConfigFile;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::text::with_hint_lines;
@@ -73,8 +74,9 @@ struct Attached<'a> {
     added: Option<Added>,
 }
 
-pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
-    let config = args.run.check()?;
+pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fatal> {
+    let mut config = args.run.check()?;
+    config.is_failback = file.is_some_and(|file| file.is_reversed);
     let Some(peers) = config.source.learner().cloned() else {
         if let Some(client) = &config.primary {
             return check_watch(&config, client, &args.verb);
@@ -98,13 +100,41 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let added = done.map_err(|fatal| fatal.completed(&attaching.config.connections()))?;
     let member = added.map(|added| added.member).or(known.member());
     if let (false, Some(member)) = (verb.json, member) {
+        let restart = match &known.extension {
+            Some(extension) if extension.member != member => " RESTART THE OTHER INSTANCES.",
+            Some(_) | None => "",
+        };
         let text = format!(
-            "\nLearner {member} is attached. Start `etcd-syncer run` with the same options, \
-             unless it is already running, and monitor it with `etcd-syncer status --watch`."
+            "\nLearner {member} is attached.{restart} Start `etcd-syncer run` with the same \
+             options, unless it is already running, and monitor it with `etcd-syncer status \
+             --watch`."
         );
         print_wrapped(&text)?;
     }
     Ok(Exit::Ok)
+}
+
+/// The last step of `switch --back --reverse`. Prints only the problems, to standard error.
+pub(super) fn for_failback(args: Attach) -> Result<(), Fatal> {
+    let mut config = args.run.check()?;
+    config.is_failback = true;
+    let Some(peers) = config.source.learner().cloned() else {
+        return Ok(());
+    };
+    let attaching = AttachOptions { config, peers };
+    let mut show = |check: &Check| {
+        if !matches!(check.outcome, CheckOutcome::Ok) {
+            // The terminal may be closed; the exit code still reports the outcome.
+            let _gone = row(check, Screen::default(), &mut io::stderr());
+        }
+    };
+    let attached = Box::pin(async {
+        let known = Box::pin(attaching.preflight(&mut show)).await;
+        Box::pin(change(&attaching, &known, &args.verb)).await
+    });
+    super::runtime()?
+        .block_on(log_if_slow("adding the learner", attached))
+        .map(drop)
 }
 
 fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {
@@ -151,20 +181,28 @@ async fn change(
     if !known.has_passed() {
         return stop("not attached: see the errors above. Nothing was changed in the primary");
     }
-    if verb.dry_run || known.member().is_some() {
+    if verb.dry_run || (known.member().is_some() && known.extension.is_none()) {
         return Ok(None);
     }
-    let cluster = known.cluster().map(|cluster| cluster.to_string());
-    let question = format!(
-        "\nAdd a learner with {} to the primary {}?",
-        attaching.learner_urls().join(","),
-        cluster.unwrap_or_default()
-    );
+    let primary = attaching.config.connections().primary;
+    let cluster = known
+        .cluster()
+        .map(|it| primary.name(it))
+        .unwrap_or_default();
+    let (action, urls) = match &known.extension {
+        Some(it) if it.is_replaced => ("Replace the learner by one with", &it.urls[..]),
+        Some(it) => ("Set the learner's URLs to", &it.urls[..]),
+        None => ("Add a learner with", attaching.learner_urls()),
+    };
+    let question = format!("\n{action} {} in the primary {cluster}?", urls.join(","));
     if !verb.yes {
         confirm(
             &question,
             "not attached: nothing was changed in the primary",
         )?;
+    }
+    if let Some(extension) = &known.extension {
+        return attaching.extend(known, extension).await.map(Some);
     }
     let added = attaching.add(known).await?;
     if added.unreached_by.is_empty() {

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::output;
 use super::parse::Sources;
-use crate::config::{self, HookArgs, OptionOrigin, RunArgs, Setting};
+use crate::config::{self, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting};
 use crate::exit::{Exit, Fatal};
 
 /// Options of `config`.
@@ -17,6 +17,8 @@ pub(super) struct Args {
     run: RunArgs,
     #[command(flatten)]
     hook: HookArgs,
+    #[command(flatten)]
+    fence: FenceArgs,
 }
 
 #[derive(serde::Serialize)]

@@ -116,7 +116,7 @@ mod tests {
         for (command, caption, _) in MORE_EXAMPLES {
             assert!(read(&format!("etcd-syncer-{command}.1")).contains(caption));
         }
-        assert!(read("etcd-syncer-run.1").contains("2380 \\e\n    \\-\\-primary\\-endpoints"));
+        assert!(read("etcd-syncer-run.1").contains("2379 \\e\n    \\-\\-advertise"));
         assert!(read("etcd-syncer-dump-wal.1").contains(".SH OPTIONS"));
         assert!(read("etcd-syncer.1").contains(".TP\n64\n"));
     }

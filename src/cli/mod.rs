@@ -53,6 +53,10 @@ struct Cli {
         value_name = "FILE"
     )]
     config: Option<PathBuf>,
+    /// For a failback: exchange the two clusters of --config. The logins stay, the instance's ports
+    /// are 100 higher, and its data directory is a subdirectory. Flags are not exchanged.
+    #[arg(long, global = true, help_heading = PROCESS)]
+    reverse: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -110,7 +114,7 @@ fn command() -> Definition {
 
 /// Parses the arguments and runs the command.
 pub fn main() -> Result<Exit, Fatal> {
-    let Some(given) = parse::parse::<Cli>(command())? else {
+    let Some(given) = parse::parse::<Cli>(command(), std::env::args_os())? else {
         return Ok(Exit::Ok);
     };
     signals_and_logging::note_retired(given.retired);
@@ -135,25 +139,37 @@ fn use_for_temporary_files(data_dir: &Path) {
 }
 
 fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
-    let file = sources.file.absolute_path();
+    let file = sources.config_file.clone();
     match command {
         Command::Config(args) => config::main(*args, sources),
-        Command::Attach(args) => attach::attach(*args),
+        Command::Attach(args) => attach::attach(*args, file.as_ref()),
         Command::Detach(args) => attach::detach(args),
         Command::Run(args) => run::main(*args, file),
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args),
-        Command::Seed(args) => seed::main(*args),
+        Command::Seed(args) => seed::main(*args, file),
         Command::Promote(args) => switchover::promote(args, file),
         Command::Switch(args) => switchover::switch(args, file),
         Command::Drill(args) => switchover::drill(args),
         Command::Check(args) => check::main(*args),
         Command::AllowDeletions(args) => zookeeper::allow_deletions(args),
-        Command::Resync(args) => resync::main(args),
+        Command::Resync(args) => resync::main(args, file),
         Command::Dump(command) => dump::main(&command),
         Command::Version(args) => version::main(&args),
         Command::Completions(args) => version::completions(&args),
         Command::ManPages(args) => man_pages::main(&args),
+    }
+}
+
+/// The options that a suggested `attach` command has.
+fn attach_options(suggested: &crate::text::Command) -> Result<attach::Attach, Fatal> {
+    let parsed = parse::parse::<Cli>(command(), suggested.words().map(Into::into))?;
+    match parsed.map(|it| it.options.command) {
+        Some(Command::Attach(args)) => Ok(*args),
+        _ => Err(Fatal::new(
+            Cause::Failed,
+            format!("not an attach command: {suggested}"),
+        )),
     }
 }
 

@@ -7,17 +7,17 @@ use std::fmt::Write;
 use clap::{Arg, Args, Command};
 
 use crate::config::{
-    EnsembleArgs, HookArgs, PrimaryArgs, RunArgs, SourceName, StandbyArgs, StreamArgs, StreamName,
-    TlsArgs,
+    EnsembleArgs, FenceArgs, HookArgs, PrimaryArgs, RunArgs, SourceName, StandbyArgs, StreamArgs,
+    StreamName, TlsArgs,
 };
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md");
 const HEAD: &str = "\
 # Options
 
-This page lists each command with its own options, followed by the groups of options that several
-commands share. An option that has an environment variable can also be set in the configuration
-file: see [Configuration](configuration.md). The page is generated from `--help`.
+Each command's own options, followed by those that several commands share. An option marked * exists
+only as a flag. Every other can also be [set in the file or the environment](configuration.md). The
+page is generated from `--help`.
 ";
 
 /// Options that several commands share, and that the page lists once.
@@ -75,6 +75,7 @@ fn groups() -> Vec<Group> {
         ("ZooKeeper connection", options_of::<EnsembleArgs>()),
         ("ZooKeeper replication", of_run(&["ZooKeeper"])),
         ("Moving clients", options_of::<HookArgs>()),
+        ("Fencing", options_of::<FenceArgs>()),
     ] {
         options.retain(|option| !groups.iter().any(|group| group.contains(option)));
         groups.push(Group { title, options });
@@ -99,21 +100,36 @@ fn row(text: &mut String, option: &Arg) {
     };
     let help = option.get_help().or(option.get_long_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
-    let variable = option.get_env().and_then(|name| name.to_str());
-    let variable = variable.map_or_else(String::new, |name| format!("`{name}`"));
+    let variable = format!(
+        "ETCD_SYNCER_{}",
+        name.trim_start_matches('-').replace('-', "_")
+    );
+    let mark = option.get_env().map_or("*", |actual| {
+        assert_eq!(actual.to_str(), Some(&*variable.to_uppercase()));
+        ""
+    });
     let defaults = option.get_default_values().iter();
     let defaults = defaults.filter_map(|value| value.to_str());
     let defaults = defaults.filter(|value| !value.is_empty() && *value != "false");
     let defaults: Vec<String> = defaults.map(|value| format!("`{value}`")).collect();
-    let (help, defaults) = (cell(&help), defaults.join(", "));
-    writeln!(text, "| `{name}` | {help} | {defaults} | {variable} |").unwrap();
+    let mut help = cell(&help);
+    if !defaults.is_empty() {
+        write!(help, " [default: {}]", defaults.join(", ")).unwrap();
+    }
+    writeln!(text, "| `{name}`{mark} | {help} |").unwrap();
+}
+
+fn is_retired(option: &Arg) -> bool {
+    option.get_help_heading() == Some("Retired")
 }
 
 fn table<'a>(text: &mut String, options: impl Iterator<Item = &'a Arg>) {
-    let is_listed = |option: &&Arg| !option.is_hide_set() && option.get_long() != Some("help");
+    let is_listed = |option: &&Arg| {
+        !option.is_hide_set() && option.get_long() != Some("help") && !is_retired(option)
+    };
     let mut options = options.filter(is_listed).peekable();
     if options.peek().is_some() {
-        *text += "\n| option | meaning | default | environment |\n| --- | --- | --- | --- |\n";
+        *text += "\n| option | meaning |\n| --- | --- |\n";
         options.for_each(|option| row(text, option));
     }
 }
@@ -144,6 +160,17 @@ fn page() -> String {
         writeln!(text, "\n### {}", group.title).unwrap();
         table(&mut text, group.options.iter());
     }
+    let options = program.get_subcommands().flat_map(Command::get_arguments);
+    let retired = options
+        .filter(|it| is_retired(it) && !it.is_hide_set())
+        .filter_map(Arg::get_long);
+    let retired: BTreeSet<String> = retired.map(|name| format!("`--{name}`")).collect();
+    let retired = Vec::from_iter(retired).join(", ");
+    writeln!(
+        text,
+        "\n## Retired options\n\nAccepted and ignored: {retired}."
+    )
+    .unwrap();
     text
 }
 

@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 
 use super::{help, output};
 use crate::config::{self, File, Retired, is_unset};
+use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Cause, Fatal};
 
 /// The options from the command line, the environment and the file.
@@ -23,13 +25,18 @@ pub(super) struct Parsed<P> {
 pub(super) struct Sources {
     pub(super) matches: ArgMatches,
     pub(super) file: File,
+    /// The file, as suggested commands refer to it.
+    pub(super) config_file: Option<ConfigFile>,
     /// The data directory of `run`, according to the environment or the file.
     pub(super) data_dir: Option<PathBuf>,
 }
 
 /// Returns `None` if only the help or the version was requested.
-pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>, Fatal> {
-    let arguments = without_empty_options(&command, std::env::args_os());
+pub(super) fn parse<P: Parser>(
+    mut command: Command,
+    arguments: impl Iterator<Item = OsString>,
+) -> Result<Option<Parsed<P>>, Fatal> {
+    let arguments = without_empty_options(&command, arguments);
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         command = help::summarised(command);
     }
@@ -40,7 +47,8 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>
         Err(help) => return output::ignore_broken_pipe(help.print()).map(|()| None),
     };
     config::check_variables(&command, &matches)?;
-    let mut file = File::default();
+    let (mut file, mut config_file) = (File::default(), None);
+    let is_reversed = matches.get_flag("reverse");
     let mut data_dir = std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|it| !it.is_empty());
     if let Some(path) = matches.get_one::<PathBuf>("config")
         && let Some((verb, given)) = matches.subcommand()
@@ -49,10 +57,24 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>
         // `config` has every option that the file may set.
         file = File::read(path, &find("config"))?;
         data_dir = data_dir.or_else(|| file.value("data-dir").map(OsString::from));
+        if is_reversed {
+            file = file.reversed();
+        }
+        config_file = file.absolute_path().map(|path| ConfigFile {
+            path,
+            is_reversed,
+            overridden: given_options(&find(verb), given),
+            decides_fencing: file.value("fence-primary").is_some(),
+        });
         file = file.in_effect(&find(verb), given);
         let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
         // The flags and variables were valid, so any error now comes from the file.
         matches = read(command).map_err(|error| file_error(&file, error))?;
+    }
+    if is_reversed && config_file.is_none() {
+        let message = "--reverse needs --config; hint: without a file, exchange the values of the \
+                       --primary-* and --standby-* options";
+        return Err(Fatal::new(Cause::Usage, message));
     }
     let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
     let retired = Retired::given(&matches).collect();
@@ -60,6 +82,7 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>
     let sources = Sources {
         matches,
         file,
+        config_file,
         data_dir: data_dir.map(PathBuf::from),
     };
     Ok(Some(Parsed {
@@ -67,6 +90,17 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Parsed<P>>
         retired,
         sources,
     }))
+}
+
+/// The names of the options that a flag or a variable sets.
+fn given_options(command: &Command, given: &ArgMatches) -> Vec<String> {
+    let options = command.get_arguments().filter(|option| {
+        let source = given.value_source(option.get_id().as_str());
+        source.is_some_and(|source| source != ValueSource::DefaultValue)
+    });
+    options
+        .filter_map(|it| it.get_long().map(str::to_owned))
+        .collect()
 }
 
 /// Reads the options `A` from a configuration file alone, without the environment.

@@ -1,9 +1,13 @@
 //! The arguments and output of `etcd-syncer resync`, which makes a stream start again from a
 //! snapshot.
 
+use std::io::{self, IsTerminal as _};
+
+use super::confirm::confirm;
 use super::output::print_wrapped;
 use crate::client::log_if_slow;
 use crate::config::{StandbyArgs, StreamName};
+use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::ledger::checkpoint::RecordedLearner;
 use crate::replica::resync::{self, ResyncError};
@@ -16,11 +20,24 @@ pub(super) struct Args {
     standby: StandbyArgs,
     #[command(flatten)]
     stream: StreamName,
+    /// Do not prompt for confirmation. Without a terminal, there is no prompt.
+    #[arg(long)]
+    yes: bool,
 }
 
-pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
+pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
-    let connections = standby.connections(None, &args.stream.name);
+    let mut connections = standby.connections(None, &args.stream.name);
+    connections.config = file;
+    // Scripts of earlier releases run without a terminal and without --yes.
+    if !args.yes && io::stdin().is_terminal() {
+        let (stream, host) = (&args.stream.name, standby.connection_flags.host());
+        let question = format!(
+            "Stop stream {stream:?} of the standby at {} until the primary sends a snapshot?",
+            host.unwrap_or_default()
+        );
+        confirm(&question, "resync cancelled: nothing was changed")?;
+    }
     let resyncing = resync::resync(standby.open(), &args.stream.name);
     let done =
         super::runtime()?.block_on(log_if_slow("marking the stream for a resync", resyncing));

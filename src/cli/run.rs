@@ -1,12 +1,12 @@
 //! The entry point of `etcd-syncer run`: sets up logging, status and signal handling, and starts
 //! the daemon.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::switchover::check_hook;
-use crate::config::{HookArgs, RunArgs};
+use crate::config::{FenceArgs, HookArgs, RunArgs};
+use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Exit, Fatal};
 use crate::source::Control;
 use crate::status::{Board, Events};
@@ -21,14 +21,18 @@ pub(super) struct Args {
     run: RunArgs,
     #[command(flatten)]
     hook: HookArgs,
+    #[command(flatten)]
+    fence: FenceArgs,
 }
 
-pub(super) fn main(args: Args, file: Option<PathBuf>) -> Result<Exit, Fatal> {
-    let (config, hook) = (args.run.check()?, args.hook.hook());
+pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+    let (mut config, hook) = (args.run.check()?, args.hook.hook());
+    config.fences_primary = args.fence.fence_primary;
     let events = Events::default();
     super::signals_and_logging::start_log(config.log_format, config.log_level, events.clone());
     let runtime = super::runtime()?;
     let ended = runtime.block_on(async {
+        let mut hook_error = None;
         if let Some(hook) = &hook
             && let Err(error) = check_hook(hook).await
         {
@@ -36,6 +40,7 @@ pub(super) fn main(args: Args, file: Option<PathBuf>) -> Result<Exit, Fatal> {
                 event = "hook-cannot-run",
                 "a promotion on this host would not move the clients: {error}"
             );
+            hook_error = Some(error.to_string());
         }
         let scope = config.replica.scope.prefixes().to_string();
         let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
@@ -43,6 +48,7 @@ pub(super) fn main(args: Args, file: Option<PathBuf>) -> Result<Exit, Fatal> {
         board.source_name = config.source.name();
         board.peer_port = config.standby.peer_port.clone();
         board.events = events;
+        board.checks.send_modify(|it| it.hook_error = hook_error);
         board.check_every = config.replica.check_every;
         board.connections = config.connections();
         board.connections.config = file;

@@ -9,8 +9,10 @@ use super::output;
 use super::replay::cluster;
 use crate::client::log_if_slow;
 use crate::command::seed::{From, SeedOptions, SeedReport};
-use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
-use crate::etcd::command_hints::{ConnectionFlags, Connections};
+use crate::config::{
+    AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs, Urls,
+};
+use crate::etcd::command_hints::{ConfigFile, ConnectionFlags, Connections};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
@@ -29,17 +31,29 @@ pub(super) struct Args {
     /// The primary's cluster ID in hexadecimal, which a saved snapshot does not contain.
     #[arg(long, value_name = "ID", value_parser = cluster, requires = "from")]
     primary_cluster_id: Option<ClusterId>,
-    /// Members of the standby in etcd's format, used in the printed commands. By default, three
-    /// members with placeholder names.
+    /// Members of the standby in etcd's format, for the printed commands. [default: one member for
+    /// each of --standby-peer-urls or --standby-endpoints]
+    #[arg(long, value_name = "NAME=URL,..", value_delimiter = ',', value_parser = member)]
+    initial_cluster: Vec<(String, String)>,
+    /// Future client URLs of the standby, for the printed commands.
     #[arg(
         long,
-        value_name = "NAME=URL,..",
+        env = "ETCD_SYNCER_STANDBY_ENDPOINTS",
         value_delimiter = ',',
-        value_parser = member,
-        hide_default_value = true,
-        default_value = "s1=http://HOST1:2380,s2=http://HOST2:2380,s3=http://HOST3:2380"
+        value_parser = CLIENT_URLS,
+        value_name = "URL,.."
     )]
-    initial_cluster: Vec<(String, String)>,
+    standby_endpoints: Vec<Urls>,
+    /// Future peer URLs of the standby, for the printed commands. [default: the next port after
+    /// each client URL's]
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_STANDBY_PEER_URLS",
+        value_delimiter = ',',
+        value_parser = PEER_URLS,
+        value_name = "URL,.."
+    )]
+    standby_peer_urls: Vec<Urls>,
     /// Overwrite the file if it exists.
     #[arg(long)]
     force: bool,
@@ -56,7 +70,33 @@ pub(super) struct Args {
     stream: StreamName,
 }
 
-pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
+/// The standby's members, with placeholders if no option describes them.
+fn members(args: &Args) -> Vec<(String, String)> {
+    if !args.initial_cluster.is_empty() {
+        return args.initial_cluster.clone();
+    }
+    let mut urls = args.standby_peer_urls.concat();
+    urls.retain(|url| url != AUTO);
+    if urls.is_empty() {
+        let endpoints = args.standby_endpoints.concat().into_iter();
+        urls.extend(endpoints.filter_map(|url| {
+            let (host, port) = url.rsplit_once(':')?;
+            let scheme = if url.contains("://") { "" } else { "http://" };
+            Some(format!(
+                "{scheme}{host}:{}",
+                port.parse::<u16>().ok()?.checked_add(1)?
+            ))
+        }));
+    }
+    if urls.is_empty() {
+        urls.extend((1..=3).map(|number| format!("http://HOST{number}:2380")));
+    }
+    let named = |(number, url)| (format!("s{number}"), url);
+    (1..).zip(urls).map(named).collect()
+}
+
+pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+    let members = members(&args);
     let no_cluster = || Fatal::new(Cause::Usage, NO_CLUSTER);
     let from = match args.from {
         Some(file) => From::Saved {
@@ -89,12 +129,26 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let seeding = log_if_slow("copying the primary's database", Box::pin(options.seed()));
     let report = super::runtime()?.block_on(seeding);
     let report = report.map_err(|fatal| fatal.completed(&connections))?;
-    let next = NextSteps::of(
+    let mut next = NextSteps::of(
         &report,
         options.source,
-        &args.initial_cluster,
-        connections.primary,
+        &members,
+        connections.primary.clone(),
     );
+    if file.is_some() {
+        let standby = ConnectionFlags {
+            endpoints: args.standby_endpoints.concat(),
+            ..ConnectionFlags::default()
+        };
+        let configured = Connections {
+            standby,
+            stream: options.stream,
+            config: file,
+            ..connections
+        };
+        next.attach = Some(configured.connect(Command::syncer("attach")));
+        next.run = configured.connect(Command::syncer("run"));
+    }
     output::print(&next, args.json, print)?;
     Ok(Exit::Ok)
 }
@@ -123,6 +177,8 @@ struct NextSteps<'a> {
     restore: Vec<Command>,
     /// `None` if the source needs no learner.
     add_learner: Option<Command>,
+    /// Replaces `add_learner` if there is a configuration file.
+    attach: Option<Command>,
     run: Command,
 }
 
@@ -163,7 +219,6 @@ impl<'a> NextSteps<'a> {
                 .option("stream", &report.stream)
                 .option("primary-peer-urls", report.primary_peer_urls.join(","))
                 .option("primary-endpoints", endpoints)
-                .option("listen-peer-url", format!("{scheme}://0.0.0.0:2390"))
                 .option("advertise-peer-url", format!("{scheme}://THIS_HOST:2390"))
         } else {
             Command::syncer("run --source")
@@ -177,6 +232,7 @@ impl<'a> NextSteps<'a> {
         Self {
             report,
             restore: restore.collect(),
+            attach: None,
             add_learner: source.needs_learner().then(|| {
                 let primary = ConnectionFlags {
                     endpoints: report.primary_endpoints.clone(),
@@ -212,6 +268,10 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     for restore in &next.restore {
         writeln!(out, "    {restore}")?;
     }
+    if let Some(attach) = &next.attach {
+        let run = &next.run;
+        return writeln!(out, "\nThen start replication:\n\n    {attach}\n    {run}");
+    }
     if let Some(add) = &next.add_learner {
         writeln!(
             out,
@@ -220,9 +280,7 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     }
     writeln!(
         out,
-        "\nWith a configuration file, `etcd-syncer attach` and `etcd-syncer run` are enough. \
-         Otherwise start replication like this, adding any TLS and auth options that the clusters \
-         need:\n\n    {}",
+        "\nStart replication, adding any TLS and auth options that the clusters need:\n\n    {}",
         next.run
     )
 }

@@ -21,7 +21,8 @@ use super::output::{self, output_error};
 use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
 use crate::command::switchover::{self, Clusters, Handover, MoveKind, RecoveryOptions};
-use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
+use crate::config::{self, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
+use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Cause, Exit, Fatal};
 
 /// The options that `promote` and `switch` share.
@@ -37,8 +38,8 @@ struct Common {
     /// streams of the primary at --primary-endpoints.
     #[arg(long)]
     all_streams: bool,
-    /// Roll back an unfinished failover or switchover. Not possible once the standby accepts
-    /// writes.
+    /// Roll back an unfinished failover or switchover. Not possible once the standby has been
+    /// opened for clients.
     #[arg(long)]
     abort: bool,
     /// Do not prompt for confirmation.
@@ -74,13 +75,10 @@ pub(super) struct Promote {
     /// is left. Failback with `switch --back` is then no longer possible.
     #[arg(long, conflicts_with = "abort")]
     forget: bool,
-    /// Freeze the old primary if it accepts writes, now or when it returns. Freezing it later
-    /// requires a running etcd-syncer whose --primary-user has role root. Can also be set by
-    /// repeating the command after the failover.
-    #[arg(long, conflicts_with_all = ["abort", "forget"])]
-    fence_primary: bool,
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    fence: FenceArgs,
 }
 
 /// Options of `switch`.
@@ -88,7 +86,7 @@ pub(super) struct Promote {
 pub(super) struct Switch {
     /// Start a failback: make the old primary (--standby-endpoints) the standby of the cluster that
     /// replaced it (--primary-endpoints), by writing only the differences. Unreplicated writes on
-    /// the old primary are listed and saved first.
+    /// the old primary are listed and saved first. With --reverse, also runs `attach`.
     #[arg(long, conflicts_with_all = ["abort", "hold"])]
     back: bool,
     /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
@@ -147,7 +145,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-pub(super) fn promote(args: Promote, file: Option<PathBuf>) -> Result<Exit, Fatal> {
+pub(super) fn promote(args: Promote, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     if args.forget {
         let options = Clusters {
             force: args.force,
@@ -164,13 +162,13 @@ pub(super) fn promote(args: Promote, file: Option<PathBuf>) -> Result<Exit, Fata
         force: args.force,
         ..options(&args.common)?
     };
-    options.handover.fences_primary = args.fence_primary;
+    options.handover.fences_primary = args.fence.fence_primary;
     run(&args.common, options, (MoveKind::Failover, None), file)
 }
 
-pub(super) fn switch(args: Switch, file: Option<PathBuf>) -> Result<Exit, Fatal> {
+pub(super) fn switch(args: Switch, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     if args.back {
-        return back::main(&args.common, args.dir);
+        return back::main(&args.common, args.dir, file);
     }
     let options = Clusters {
         force: true,

@@ -10,8 +10,8 @@ impl Cluster {
         let user = self.session.credentials().map(|user| user.name.as_str());
         let user = user.unwrap_or_default().in_quotes();
         let mut text = format!(
-            "{what}: the {name} rejected the login of user {user}; hint: set {options}user and \
-             {options}password-file to a user with role root and its password"
+            "{what}: the {name} rejected the login of user {user}; hint: the password is \
+             wrong, or the user does not exist: check {options}user and {options}password-file"
         );
         if let Some(credentials) = self.session.credentials() {
             let password = String::from_utf8_lossy(credentials.password.expose());

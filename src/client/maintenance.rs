@@ -158,6 +158,16 @@ impl Cluster {
         Ok(added.member().map(|member| MemberId(member.id())))
     }
 
+    /// On some etcd versions this makes a learner a voter: see `update_keeps_learner`.
+    pub async fn set_peer_urls(&self, member: MemberId, urls: &[String]) -> Result<(), Fatal> {
+        let asked = self.call_with_retry(|to| async move {
+            let mut client = to.client.cluster_client();
+            client.member_update(member.0, urls).await
+        });
+        let updated = asked.await.map(drop);
+        updated.map_err(|failure| self.fatal("update the learner of", &failure))
+    }
+
     /// Removes a member. Succeeds if the member does not exist.
     pub async fn remove_member(&self, member: MemberId) -> Result<(), Fatal> {
         let asked = self.call(|to| async move {
@@ -176,6 +186,14 @@ impl Cluster {
     pub async fn require_root(&self) -> Result<(), Fatal> {
         let listed = self.try_listing_users().await;
         listed.map_err(|failure| self.fatal("list the users of", &failure))
+    }
+
+    /// The denial, if the user lacks role root. Adds no entry to the raft log, and reads no key:
+    /// etcd checks the permission for a hash before it rejects the future revision.
+    pub async fn root_denial(&self) -> Option<Failure> {
+        let asked =
+            self.call(|to| async move { to.client.maintenance_client().hash_kv(i64::MAX).await });
+        asked.await.err().filter(Failure::is_access_denied)
     }
 
     /// Only role root may list the users.

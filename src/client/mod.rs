@@ -26,6 +26,7 @@ mod failure;
 mod kv;
 mod leases;
 mod maintenance;
+mod peer_urls;
 mod per_member;
 mod retry;
 mod snapshot_download;
@@ -44,6 +45,7 @@ pub use failure::Failure;
 pub use kv::{ClusterHeader, StoredValue, over};
 pub use leases::{GrantedLease, RemainingTtl};
 pub use maintenance::parse_alarm;
+pub use peer_urls::PeerUrls;
 pub use per_member::{MemberClients, StatusReading, StatusSample};
 pub use retry::{RetryTimer, log_if_slow};
 pub use snapshot_download::{SnapshotError, Stalled};
@@ -88,6 +90,11 @@ impl Role {
     #[must_use]
     pub const fn with_name(self, name: &'static str) -> Self {
         Self { name, ..self }
+    }
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.name
     }
 }
 

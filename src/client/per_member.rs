@@ -77,6 +77,16 @@ impl MemberClients {
         })
     }
 
+    /// Each endpoint with its status.
+    pub fn statuses(&self) -> BoxFuture<'_, Vec<(String, Result<StatusResponse, Failure>)>> {
+        let asked = self.0.iter().map(|member| async move {
+            let status = member.try_status().await;
+            let status = status.inspect_err(|_| member.switch_endpoint());
+            (member.endpoint().to_owned(), status)
+        });
+        Box::pin(join_all(asked))
+    }
+
     /// Reads the status of all endpoints concurrently. Omits endpoints that do not respond or that
     /// belong to another cluster.
     ///

@@ -120,8 +120,8 @@ pub struct TlsArgs {
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
 pub struct PrimaryArgs {
-    /// Client URLs of the primary's members, separated by commas. Used to compare the primary's
-    /// revision with the standby's continuously, which is the only verification that they match.
+    /// Client URLs of the primary's members, separated by commas. Needed to verify the standby's
+    /// revision, to discover the peer URLs, and to freeze the primary.
     #[arg(
         long,
         env = "ETCD_SYNCER_PRIMARY_ENDPOINTS",
@@ -257,7 +257,11 @@ impl StandbyArgs {
             timeout: self.standby_timeout,
         };
         let mut client = client.check()?;
-        client.peer_port = self.peers.check(self.tls.min_version)?;
+        let for_discovery = (
+            client.cluster(Role::STANDBY, Duration::ZERO),
+            &client.connection_flags,
+        );
+        client.peer_port = self.peers.check(for_discovery, self.tls.min_version)?;
         Ok(client)
     }
 

@@ -18,7 +18,7 @@ use serde_saphyr::Spanned;
 
 use super::misspelled_names::nearest;
 use super::values::is_unset;
-use super::{ConfigError, Urls, encoding};
+use super::{ConfigError, Urls, encoding, reverse};
 use crate::tls::shown_path as shown;
 
 /// The options in a configuration file. The default value stands for no file.
@@ -31,6 +31,7 @@ pub struct File {
 #[derive(Debug)]
 struct Entry {
     name: String,
+    /// 0 for a default of `--reverse`.
     line: u64,
     /// Empty for an option without a value, as templates often produce. Such an option keeps its
     /// default.
@@ -68,6 +69,28 @@ impl File {
         }
     }
 
+    /// The options for replicating from the standby to the primary.
+    #[must_use]
+    pub fn reversed(mut self) -> Self {
+        let defaults = reverse::defaults(|name| self.value(name));
+        self.entries.retain(|entry| !entry.values.is_empty());
+        for Entry { name, values, .. } in &mut self.entries {
+            *values = values.iter().map(|it| reverse::value(name, it)).collect();
+            *name = reverse::name(name).to_owned();
+        }
+        for (name, value) in defaults {
+            if self.value(name).is_none() {
+                let (name, values) = (name.to_owned(), vec![value]);
+                self.entries.push(Entry {
+                    name,
+                    line: 0,
+                    values,
+                });
+            }
+        }
+        self
+    }
+
     /// The value of a single-valued option.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
@@ -102,7 +125,8 @@ impl File {
 
     /// The file and the line that set an option.
     pub(super) fn place_of(&self, option: &Arg) -> Option<(&Path, u64)> {
-        self.entry(option).map(|entry| (&*self.path, entry.line))
+        let entry = self.entry(option).filter(|entry| entry.line > 0)?;
+        Some((&*self.path, entry.line))
     }
 
     /// Returns a line for an error message, with the file and line of the first option that the
@@ -112,7 +136,8 @@ impl File {
         let mut words = message.split(|c: char| !c.is_ascii_lowercase() && c != '-');
         let named = words.find_map(|word| word.strip_prefix("--"));
         let mut entries = self.entries.iter();
-        let Entry { name, line, values } = entries.find(|it| named == Some(&it.name))?;
+        let Entry { name, line, values } =
+            entries.find(|it| named == Some(&it.name) && it.line > 0)?;
         let state = if values.is_empty() {
             "has no value"
         } else {

@@ -96,6 +96,14 @@ fn derived(config: &Config, name: &str) -> Option<String> {
         "revisions" if scope.is_shared() => Some("any".to_owned()),
         "compaction" if !config.source.has_compactions() => Some("none".to_owned()),
         "data-dir" => Some(config.data_dir.display().to_string()),
+        "listen-peer-url" => config.source.learner().map(|peers| {
+            let scheme = if peers.listens_with_tls {
+                "https"
+            } else {
+                "http"
+            };
+            format!("{scheme}://{}", peers.listen)
+        }),
         "standby-endpoints" => Some(config.standby.endpoints.join(",")),
         "standby-user" => Some(config.standby.user.clone()),
         "primary-endpoints" => Some(primary?.endpoints.join(",")),

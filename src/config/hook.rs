@@ -1,4 +1,4 @@
-//! The options of `--on-open`, which `promote` and `switch` use, and `run` checks.
+//! The options for the moment of a promotion, which `promote` and `switch` use, and `run` checks.
 
 use std::time::Duration;
 
@@ -23,6 +23,16 @@ pub struct HookArgs {
         value_name = "TIME"
     )]
     on_open_timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+#[command(next_help_heading = "Moving clients")]
+pub struct FenceArgs {
+    /// In a failover, freeze the old primary if it accepts writes, now or when it returns. Freezing
+    /// it later requires a running etcd-syncer with role root there, which `run` checks. Can also
+    /// be set by repeating `promote`.
+    #[arg(long, env = "ETCD_SYNCER_FENCE_PRIMARY")]
+    pub fence_primary: bool,
 }
 
 #[derive(Clone, Debug)]

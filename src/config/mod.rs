@@ -16,6 +16,7 @@ mod login;
 mod misspelled_names;
 mod primary_peers;
 mod retired;
+mod reverse;
 mod source;
 mod standby_peers;
 mod stream;
@@ -29,14 +30,17 @@ pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use config_file::File;
 pub use effective::{OptionOrigin, Setting, settings};
 pub use error::ConfigError;
-pub use hook::{Hook, HookArgs};
+pub use hook::{FenceArgs, Hook, HookArgs};
 pub use misspelled_names::{check_variables, unknown_variables};
 pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
 pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
 pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
-pub use url::{ADVERTISED as advertised_url, STATUS as STATUS_URL, Urls};
+pub use url::{
+    ADVERTISED as advertised_url, AUTO, CLIENT as CLIENT_URLS, PEER as PEER_URLS,
+    STATUS as STATUS_URL, Urls,
+};
 pub use values::{is_unset, lenient};
 pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
@@ -256,6 +260,10 @@ pub struct Config {
     pub snapshot_bytes_max: u64,
     pub on_new_history: OnNewHistory,
     pub after_promotion: AfterPromotion,
+    /// A failover is meant to freeze the old primary.
+    pub fences_primary: bool,
+    /// The standby is the old primary, whose limits have been enough for the clients so far.
+    pub is_failback: bool,
     pub dump_state: Option<PathBuf>,
     pub capture: Option<PathBuf>,
 }
@@ -402,6 +410,8 @@ impl RunArgs {
             snapshot_bytes_max: process.snapshot_bytes_max,
             on_new_history: process.on_new_history,
             after_promotion: process.after_promotion,
+            fences_primary: false,
+            is_failback: false,
             dump_state: process.dump_state,
             capture: process.capture,
         })

@@ -3,40 +3,21 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use itertools::Itertools as _;
 
-use super::ConfigError;
 use super::tls_options::TlsOptions;
 use super::url::Listen;
 use super::url::{self, Urls};
-use super::values::{REQUIRED, listed, required, required_list};
+use super::values::{REQUIRED, listed, required};
+use super::{ClusterConfig, ConfigError};
+use crate::client::{PeerUrls, Role};
 use crate::tls::{Link, MinVersion, Target, Tls, TlsSettings};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
 pub struct PeerArgs {
-    /// Peer URLs of the primary's members, separated by commas. One reachable member is enough.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_PRIMARY_PEER_URLS",
-        help_heading = REQUIRED,
-        value_delimiter = ',',
-        value_parser = url::PEER,
-        value_name = "URL,.."
-    )]
-    primary_peer_urls: Vec<Urls>,
-
-    /// URL on which to listen for the primary's members, such as https://0.0.0.0:2390.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_LISTEN_PEER_URL",
-        help_heading = REQUIRED,
-        value_parser = url::LISTEN,
-        value_name = "URL"
-    )]
-    listen_peer_url: Option<Listen>,
-
     /// URL at which the primary's members reach this instance: the peer URL that `attach` or
     /// `etcdctl member add` registers for the learner.
     #[arg(
@@ -47,6 +28,27 @@ pub struct PeerArgs {
         value_name = "URL"
     )]
     advertise_peer_url: Option<String>,
+
+    /// Peer URLs of the primary's members, separated by commas. One reachable member is enough.
+    /// [default: from the member list at --primary-endpoints]
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_PRIMARY_PEER_URLS",
+        value_delimiter = ',',
+        value_parser = url::PEER,
+        value_name = "URL,.."
+    )]
+    primary_peer_urls: Vec<Urls>,
+
+    /// URL on which to listen for the primary's members. [default: the scheme and port of
+    /// --advertise-peer-url, on all interfaces]
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_LISTEN_PEER_URL",
+        value_parser = url::LISTEN,
+        value_name = "URL"
+    )]
+    listen_peer_url: Option<Listen>,
 
     /// Advertised peer URLs of the stream's other instances; this instance's may be among them.
     /// `attach` registers all of them for the learner.
@@ -61,7 +63,8 @@ pub struct PeerArgs {
 
     /// Peer certificate of etcd-syncer, for incoming and outgoing connections. It needs serverAuth
     /// and clientAuth, and must include the host of --advertise-peer-url and the source address
-    /// that the members see.
+    /// that the members see. [default, without any peer TLS option: --primary-cert, with
+    /// --primary-key and --primary-cacert]
     #[arg(long, env = "ETCD_SYNCER_PEER_CERT_FILE", value_name = "FILE")]
     peer_cert_file: Option<PathBuf>,
 
@@ -111,8 +114,8 @@ pub struct PeerArgs {
 /// The validated settings of the raft source.
 #[derive(Clone, Debug)]
 pub struct RaftSettings {
-    /// The peer URLs of the primary's members; never empty.
-    pub urls: Vec<String>,
+    /// The peer URLs of the primary's members.
+    pub urls: PeerUrls,
     pub listen: SocketAddr,
     /// Whether the peer port is served with TLS.
     pub listens_with_tls: bool,
@@ -129,10 +132,23 @@ impl PeerArgs {
         !self.primary_peer_urls.is_empty()
     }
 
-    pub(super) fn check(self, min_version: MinVersion) -> Result<RaftSettings, ConfigError> {
-        let urls = required_list("primary-peer-urls", self.primary_peer_urls)?;
-        let listen = required("listen-peer-url", self.listen_peer_url)?;
+    pub(super) fn check(
+        self,
+        primary: Option<&ClusterConfig>,
+        min_version: MinVersion,
+    ) -> Result<RaftSettings, ConfigError> {
+        let given = self.primary_peer_urls.concat();
+        let given = url::unless_auto("primary-peer-urls", given)?.unwrap_or_default();
+        let client = primary.filter(|_| given.is_empty());
+        required(
+            "primary-endpoints",
+            (client.is_some() || !given.is_empty()).then_some(()),
+        )?;
         let advertise = required("advertise-peer-url", self.advertise_peer_url)?;
+        let listen = self
+            .listen_peer_url
+            .or_else(|| url::listen_url_for(&advertise));
+        let listen = required("listen-peer-url", listen)?;
         let protection = TlsOptions {
             link: Link::Peer,
             cert: self.peer_cert_file,
@@ -142,9 +158,12 @@ impl PeerArgs {
             min_version,
         };
         let listens = listen.is_tls.then_some(&listen.url);
-        let protected = urls.iter().chain([&advertise]);
+        let protected = given.iter().chain([&advertise]);
         let protected = protected.filter(|url| url.starts_with("https:"));
-        let tls = protection.load(protected.chain(listens).next(), |settings| TlsSettings {
+        let protected = protected.chain(listens).next();
+        let files = primary.map(|it| &it.connection_flags);
+        let protection = protection.or_files_of(files, protected.is_some());
+        let tls = protection.load(protected, |settings| TlsSettings {
             revoked: self.peer_crl_file,
             allowed_names: self.peer_cert_allowed_cn.into_iter().flatten().collect(),
             allowed_hosts: self
@@ -159,7 +178,10 @@ impl PeerArgs {
         let learner_urls = [vec![advertise.clone()], self.replica_peer_urls.concat()];
         Ok(RaftSettings {
             learner_urls: learner_urls.into_iter().flatten().unique().collect(),
-            urls,
+            urls: match client.map(|it| it.cluster(Role::PRIMARY, Duration::ZERO)) {
+                Some(client) => PeerUrls::discovered(client, advertise.starts_with("https:")),
+                None => PeerUrls::configured(given),
+            },
             listen: listen.address,
             listens_with_tls: listen.is_tls,
             advertise,

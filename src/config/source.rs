@@ -115,7 +115,7 @@ impl SourceArgs {
             return Ok(SourceConfig::ZooKeeper(settings));
         }
         match self.kind {
-            SourceKind::Raft => Ok(SourceConfig::Raft(self.peers.check(min_version)?)),
+            SourceKind::Raft => Ok(SourceConfig::Raft(self.peers.check(primary, min_version)?)),
             SourceKind::Watch if process.capture.is_some() => Err(ConfigError::Value {
                 option: "source",
                 value: self.kind.name().to_owned(),

@@ -7,15 +7,17 @@ use super::ConfigError;
 use super::config_file::absolute;
 use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
+use crate::client::{Cluster, PeerUrls};
+use crate::etcd::command_hints::ConnectionFlags;
 use crate::standby::PeerPort;
 use crate::tls::{Link, MinVersion, TlsSettings};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Standby")]
 pub(super) struct StandbyPeerArgs {
-    /// Peer URLs of all members of the standby, separated by commas. Recommended: enables ordered
-    /// writes, which send revisions in groups through the leader's peer port and so preserve the
-    /// primary's history at its full write rate. After any failure, the client API is used.
+    /// Peer URLs of all members of the standby, or auto to read them from its member list.
+    /// Recommended: enables ordered writes, which preserve the primary's history at its full write
+    /// rate.
     #[arg(
         long,
         env = "ETCD_SYNCER_STANDBY_PEER_URLS",
@@ -26,7 +28,8 @@ pub(super) struct StandbyPeerArgs {
     standby_peer_urls: Vec<Urls>,
 
     /// Client certificate for --standby-peer-urls. It grants full control of the standby,
-    /// regardless of auth.
+    /// regardless of auth. [default, without any such TLS option: --standby-cert, with
+    /// --standby-key and --standby-cacert]
     #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_CERT_FILE", value_name = "FILE")]
     standby_peer_cert_file: Option<PathBuf>,
 
@@ -73,7 +76,11 @@ impl StandbyPeerArgs {
     }
 
     /// Validates the options. Returns `None` if no peer URL is set.
-    pub(super) fn check(self, min_version: MinVersion) -> Result<Option<PeerPort>, ConfigError> {
+    pub(super) fn check(
+        self,
+        (client, flags): (Cluster, &ConnectionFlags),
+        min_version: MinVersion,
+    ) -> Result<Option<PeerPort>, ConfigError> {
         let urls = self.standby_peer_urls.concat();
         let protection = TlsOptions {
             link: Link::StandbyPeer,
@@ -88,11 +95,23 @@ impl StandbyPeerArgs {
                 |option: &str| ConfigError::TlsNeeds(option.to_owned(), "--standby-peer-urls");
             return protection.given().map(needs_urls).map_or(Ok(None), Err);
         }
-        let protected = urls.iter().find(|url| url.starts_with("https:"));
+        let urls = url::unless_auto("standby-peer-urls", urls)?;
+        // Discovered URLs use TLS if the client URLs do, or if a peer option asks for it.
+        let asked = protection
+            .given()
+            .filter(|_| urls.is_none())
+            .map(str::to_owned);
+        let mut given = urls.as_ref().unwrap_or(&flags.endpoints).iter();
+        let protected = given
+            .find(|url| url.starts_with("https:"))
+            .or(asked.as_ref());
+        let protection = protection.or_files_of(Some(flags), protected.is_some());
         let tls = protection.load(protected, |settings| TlsSettings {
             revoked: self.standby_peer_crl_file,
             ..settings
         })?;
+        let discovered = || PeerUrls::discovered(client, tls.is_some());
+        let urls = urls.map_or_else(discovered, PeerUrls::configured);
         Ok(Some(PeerPort::new(urls, tls)))
     }
 }

@@ -26,7 +26,9 @@ fn parse(command: Command, args: &[&str]) -> Result<Config, String> {
 }
 
 fn command() -> Command {
-    lenient(RunArgs::augment_args(Command::new("run")))
+    lenient(FenceArgs::augment_args(RunArgs::augment_args(
+        Command::new("run"),
+    )))
 }
 
 /// Parses the required options plus `more`. The last occurrence of an option wins.
@@ -74,7 +76,11 @@ fn shipped_file_is_valid_and_matches_the_defaults() {
     let shipped = File::read(&shipped, &command()).unwrap();
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
     let plain = with(&["--data-dir=/var/lib/etcd-syncer"]).unwrap();
-    assert_eq!(config.source.learner().unwrap().urls.len(), 3);
+    assert_eq!(
+        config.source.learner().unwrap().listen.to_string(),
+        "0.0.0.0:2390"
+    );
+    assert_eq!(config.primary.as_ref().unwrap().endpoints.len(), 3);
     assert_eq!(config.standby.endpoints.len(), 3);
     let shown = |options: &replica::ReplicaOptions| format!("{options:?}");
     assert_eq!(shown(&config.replica), shown(&plain.replica));
@@ -104,7 +110,7 @@ fn kubernetes_overlay_files_are_valid() {
 #[test]
 fn file_accepts_comma_separated_strings_and_yaml_lists() {
     let urls = |text: &str| {
-        file(text, &NEEDED[1..]).map(|config| config.source.learner().unwrap().urls.clone())
+        file(text, &NEEDED[1..]).map(|config| config.source.learner().unwrap().urls.known())
     };
     let expected = ["http://a:1", "http://b:2"];
     let commas = "primary-peer-urls: http://a:1, http://b:2";
@@ -167,10 +173,13 @@ fn errors_explain_invalid_values_and_missing_options() {
         let message = with(&[option]).unwrap_err();
         assert!(message.contains(expected), "{message:?} lacks {expected:?}");
     }
-    for (position, option) in NEEDED.iter().enumerate() {
+    for (position, name) in [
+        (0, "--primary-endpoints"),
+        (2, "--advertise-peer-url"),
+        (3, "--standby-endpoints"),
+    ] {
         let mut rest = NEEDED.to_vec();
         rest.remove(position);
-        let name = option.split('=').next().unwrap();
         let message = parse(command(), &rest).unwrap_err();
         assert!(message.contains(&format!("{name} is missing")), "{message}");
     }

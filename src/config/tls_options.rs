@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use super::ConfigError;
+use crate::etcd::command_hints::ConnectionFlags;
 use crate::tls::{KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
 
 /// The TLS options common to all connections.
@@ -17,6 +18,21 @@ pub(super) struct TlsOptions {
 }
 
 impl TlsOptions {
+    /// For a peer connection with TLS and without TLS options: takes the files of the same
+    /// cluster's client connection.
+    pub(super) fn or_files_of(self, client: Option<&ConnectionFlags>, is_tls: bool) -> Self {
+        let Some(client) = client.filter(|_| is_tls && self.given().is_none()) else {
+            return self;
+        };
+        let file = |name| Some(client.files.iter().find(|it| it.0 == name)?.1.clone());
+        Self {
+            cert: file("cert"),
+            key: file("key"),
+            trusted_ca: file("cacert"),
+            ..self
+        }
+    }
+
     /// Loads the TLS configuration. `url` is an `https://` URL of the connection. Without one, TLS
     /// options are an error, because the operator would wrongly rely on them; only the status
     /// address needs no such URL. `more` adds the settings specific to this connection.

@@ -3,12 +3,13 @@
 //! be a password.
 
 use std::ffi::OsStr;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
 
+use super::ConfigError;
 use crate::etcd::url::canonical;
 use crate::tls::{Target, UrlError};
 
@@ -28,8 +29,14 @@ pub(super) struct Listen {
     pub(super) is_tls: bool,
 }
 
-/// Peer URLs of a cluster's members.
-pub(super) const PEER: Url<Urls> = Url(|text| listed(text, |url| with_port(url, PEER_PORT)));
+/// In place of peer URLs: discover them in the cluster's member list.
+pub const AUTO: &str = "auto";
+
+/// Peer URLs of a cluster's members, or [`AUTO`].
+pub const PEER: Url<Urls> = Url(|text| match text.trim().eq_ignore_ascii_case(AUTO) {
+    true => Ok(vec![AUTO.to_owned()]),
+    false => listed(text, |url| with_port(url, PEER_PORT)),
+});
 /// The peer URL at which the members reach this instance.
 pub const ADVERTISED: Url<String> = Url(advertised_url);
 /// The advertised peer URLs of the other instances.
@@ -37,7 +44,7 @@ pub(super) const REPLICAS: Url<Urls> = Url(|text| listed(text, advertised_url));
 /// The peer URL to listen on.
 pub(super) const LISTEN: Url<Listen> = Url(listen_url);
 /// Client URLs. As in etcdctl, HOST:PORT without a scheme is accepted.
-pub(super) const CLIENT: Url<Urls> = Url(|text| listed(text, client_url));
+pub const CLIENT: Url<Urls> = Url(|text| listed(text, client_url));
 /// IP:PORT to listen on.
 pub(super) const ADDRESS: Url<SocketAddr> = Url(socket_address);
 /// HOST:PORT of a status page.
@@ -154,6 +161,35 @@ fn listen_url(url: &str) -> Result<Listen, String> {
         address,
         is_tls: target.is_tls,
     })
+}
+
+/// The URL to listen on for an advertised URL. Its host may be an address of a gateway.
+pub(super) fn listen_url_for(advertised: &str) -> Option<Listen> {
+    let target = Target::parse(advertised).ok()?;
+    let host = match target.host.replace("localhost", "127.0.0.1").parse() {
+        Ok(address) if IpAddr::is_loopback(&address) => address,
+        Ok(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
+        Ok(IpAddr::V4(_)) | Err(_) => Ipv4Addr::UNSPECIFIED.into(),
+    };
+    let scheme = if target.is_tls { "https" } else { "http" };
+    listen_url(&format!(
+        "{scheme}://{}",
+        SocketAddr::new(host, target.port)
+    ))
+    .ok()
+}
+
+/// The peer URLs of an option; `None` for [`AUTO`].
+pub(super) fn unless_auto(option: &'static str, urls: Urls) -> Result<Option<Urls>, ConfigError> {
+    match urls.iter().any(|url| url == AUTO) {
+        false => Ok(Some(urls)),
+        true if urls.len() == 1 => Ok(None),
+        true => Err(ConfigError::Value {
+            option,
+            value: AUTO.to_owned(),
+            why: "cannot be combined with URLs",
+        }),
+    }
 }
 
 fn client_url(text: &str) -> Result<String, String> {

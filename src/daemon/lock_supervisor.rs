@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::instance::Instance;
-use super::waiting_signal::Presence;
+use super::instance_signals::InstanceSignals;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 use crate::pipeline::reserved;
@@ -23,6 +23,8 @@ use crate::status::{Board, Phase};
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A silence of this length is only an election, or the interval of an idle watch.
 const NORMAL_SILENCE: Duration = Duration::from_secs(2);
+/// A passive instance finds a lost primary, and withdraws its signal, within this time.
+const PASSIVE_NOTICES_WITHIN: Duration = Duration::from_secs(8);
 
 impl Instance {
     /// Waits for the lock. Returns an outcome instead on shutdown, or if the source must be opened
@@ -48,15 +50,18 @@ impl Instance {
                 WaitsFor::Holder(reason) => Event::WaitsForLock(reason.into()),
             });
         };
-        let mut presence = Presence::new(config, source.identity());
+        let (mut signals, own) = (
+            InstanceSignals::new(config),
+            (source.identity(), config.url()),
+        );
         let acquired = tokio::select! {
             lock = Box::pin(Lock::acquire(standby, &request, &self.env.shutdown, publish)) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
-            never = Box::pin(presence.announce(board)) => match never {},
+            never = Box::pin(signals.as_passive(board, own)) => match never {},
             () = source.stand_by() => Ok(Err(Outcome::LockLost)),
         };
-        Box::pin(presence.withdraw()).await;
+        Box::pin(signals.withdraw(board)).await;
         board.takeover_blocker.send_replace(None);
         acquired
     }
@@ -82,14 +87,16 @@ impl Instance {
         stop: &CancellationToken,
         mut replicating: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
     ) -> Result<Outcome, Fatal> {
+        let (mut signals, board) = (InstanceSignals::new(&self.env.config), self.env.board());
         let (finished, interrupted) = tokio::select! {
+            never = Box::pin(signals.as_active(board)) => match never {},
             result = &mut replicating => (Some(result), None),
             lost = Box::pin(self.keep_lock(lock, source)) => {
                 tracing::warn!("lost the lock: {lost}");
                 source.on_lock_lost();
                 (None, Some(Outcome::LockLost))
             }
-            () = Box::pin(self.until_cut_off(source)) => (None, Some(Outcome::Yielded)),
+            () = Box::pin(self.until_cut_off()) => (None, Some(Outcome::Yielded)),
         };
         self.data_dir.record_lock_held(false);
         stop.cancel();
@@ -111,6 +118,7 @@ impl Instance {
         if !matches!(result, Ok(Outcome::LockLost)) {
             lock.release().await;
         }
+        Box::pin(signals.withdraw(board)).await;
         result
     }
 
@@ -168,11 +176,11 @@ impl Instance {
         Checkpoint::decode(&stored.value).is_ok_and(|found| found.holder.is_some_and(is_later))
     }
 
-    /// Returns once the primary has been unreachable for two TTLs of the lock, and another instance
-    /// could try to reach it.
-    async fn until_cut_off(&self, source: &dyn Source) {
+    /// Returns once the primary has been unreachable for two TTLs of the lock, and a passive
+    /// instance signals that it could take over.
+    async fn until_cut_off(&self) {
         let (config, board) = (&self.env.config, self.env.board());
-        let (mut since, waiting) = (Instant::now(), Presence::new(config, source.identity()));
+        let mut since = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
             if !waits_for_primary(board) {
@@ -181,14 +189,13 @@ impl Instance {
             if let Some(heard) = board.last_heard() {
                 since = since.max(heard + NORMAL_SILENCE);
             }
-            if since.elapsed() <= config.lock_ttl * 2 {
+            let patience = board
+                .last_heard()
+                .map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
+            if since.elapsed() <= patience.max(config.lock_ttl * 2) {
                 continue;
             }
-            let has_other_instance = match source.identity() {
-                Identity::Client => waiting.is_announced().await,
-                Identity::Member { is_only_instance } => !is_only_instance,
-            };
-            if has_other_instance {
+            if board.checks.borrow().others.can_take_over {
                 // An instance that has never reached the primary yields again and again, and has
                 // logged the reason.
                 if board.last_heard().is_some() {

@@ -12,11 +12,13 @@
 //! `old_primary_guard` keeps the old primary from misleading clients.
 
 mod busy_signal;
+mod check_clusters;
 mod claim_standby;
 mod data_dir;
 mod flush_standby_log;
 mod halt_and_new_history;
 mod instance;
+mod instance_signals;
 mod leader_contact_signal;
 mod lifecycle;
 mod lock_supervisor;
@@ -25,7 +27,6 @@ mod outage_timer;
 mod promotion_watch;
 mod return_memory;
 mod sigterm;
-mod waiting_signal;
 
 use std::sync::Arc;
 
@@ -87,6 +88,7 @@ pub async fn run(
     let standby = config.standby_client(None);
     let result = tokio::select! {
         result = Box::pin(instance.run()) => result,
+        never = Box::pin(check_clusters::run(&config, &instance.env.control)) => match never {},
         never = return_memory::while_idle(instance.env.board()) => match never {},
         never = Box::pin(status::poll_standby_space(&board, standby.cluster())) => match never {},
         never = Box::pin(flush_standby_log::after_each_installation(&config, &board)) => {

@@ -131,6 +131,14 @@ impl AuthSession {
         }
     }
 
+    /// Returns a session with this one's TLS configuration, and the user and password of `other`.
+    #[must_use]
+    pub fn with_login_of(&self, other: &Self) -> Self {
+        Self::new(other.credentials.clone())
+            .with_fallback_password(other.second_password.clone())
+            .with_tls(self.tls.clone())
+    }
+
     #[must_use]
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
@@ -250,10 +258,16 @@ impl AuthSession {
         lock.lock_owned().await
     }
 
+    /// True if the cluster has rejected the password since the last login.
+    #[must_use]
+    pub fn is_password_rejected(&self) -> bool {
+        self.token.lock_state().is_password_rejected
+    }
+
     /// Like `has_unused_password`, because the cluster rejected the password.
     #[must_use]
     pub fn has_rejected_password(&self) -> bool {
-        self.has_unused_password() && self.token.lock_state().is_password_rejected
+        self.has_unused_password() && self.is_password_rejected()
     }
 
     pub fn clear_token(&self) {

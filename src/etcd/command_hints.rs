@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use super::ids::MemberId;
+use super::ids::{ClusterId, MemberId};
 use super::member::Member;
 use super::version::Version;
 use crate::text::{Command, Message, Side, Target, ToMessage, message};
@@ -33,11 +33,63 @@ pub struct Connections {
     pub is_for_all_streams: bool,
     /// The learner's peer URLs, separated by commas.
     pub peer_urls: String,
-    /// The configuration file, which may also set `on-open`.
-    pub config: Option<PathBuf>,
+    pub config: Option<ConfigFile>,
+}
+
+/// The configuration file of this process, which replaces its options in a suggested command.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConfigFile {
+    pub path: PathBuf,
+    pub is_reversed: bool,
+    /// The names of the options that a flag or a variable has set instead.
+    pub overridden: Vec<String>,
+    /// The file sets `fence-primary`, to either value.
+    pub decides_fencing: bool,
+}
+
+impl ConfigFile {
+    fn complete(&self, mut command: Command, mut options: Vec<String>) -> Command {
+        let name = |option: &str| {
+            option
+                .trim_start_matches('-')
+                .split('=')
+                .next()
+                .map(str::to_owned)
+        };
+        let names: Vec<String> = options.iter().filter_map(|it| name(it)).collect();
+        // A user without a password file shows that the command needs the password's variable.
+        let needs_variable = |name: &str| {
+            let side = name.strip_suffix("user");
+            side.is_some_and(|side| !names.contains(&format!("{side}password-file")))
+        };
+        options.retain(|option| {
+            name(option).is_some_and(|it| {
+                it == "all-streams" || self.overridden.contains(&it) || needs_variable(&it)
+            })
+        });
+        options.push(format!("--config={}", self.path.display()));
+        options.extend(self.is_reversed.then(|| "--reverse".to_owned()));
+        if self.decides_fencing {
+            command = command.without("--fence-primary");
+        }
+        command.connected(options)
+    }
 }
 
 impl ConnectionFlags {
+    /// The host and port of the first endpoint.
+    #[must_use]
+    pub fn host(&self) -> Option<String> {
+        Some(self.endpoints.first()?.rsplit('/').next()?.to_owned())
+    }
+
+    /// Names this cluster by its id and a host.
+    #[must_use]
+    pub fn name(&self, id: ClusterId) -> String {
+        let host = self.host().map(|host| format!(" ({host})"));
+        format!("{id}{}", host.unwrap_or_default())
+    }
+
     /// The command that adds a stream's learner to the primary.
     #[must_use]
     pub fn add_learner(&self, stream: &str, urls: &str) -> Command {
@@ -166,8 +218,8 @@ impl Connections {
                 command.connected([cluster.options(""), vec!["--user=root".to_owned()]].concat())
             }
             Some(Target::NewLearner) => self.primary.add_learner(&self.stream, &self.peer_urls),
-            Some(Target::Primary) => command.connected(primary()),
-            Some(Target::Stream) => command.connected(stream()),
+            Some(Target::Primary) => self.with_options(command, primary()),
+            Some(Target::Stream) => self.with_options(command, stream()),
             Some(Target::StreamAndPrimary) => {
                 let mut options = stream();
                 if self.is_for_all_streams && command.is_promotion() {
@@ -177,17 +229,37 @@ impl Connections {
                 if !self.primary.endpoints.is_empty() {
                     options.extend(primary());
                 }
-                let config = self.config.iter();
-                options.extend(config.map(|file| format!("--config={}", file.display())));
-                command.connected(options)
+                self.with_options(command, options)
             }
         }
+    }
+
+    fn with_options(&self, command: Command, options: Vec<String>) -> Command {
+        match &self.config {
+            Some(file) => file.complete(command, options),
+            None => command.connected(options),
+        }
+    }
+
+    /// The command that starts a failback after this stream's promotion. `None` unless the file
+    /// has all connection options.
+    #[must_use]
+    pub fn failback(&self) -> Option<Command> {
+        let is_connection =
+            |name: &String| name.starts_with("primary-") || name.starts_with("standby-");
+        let mut reversed = self.clone();
+        let file = reversed.config.as_mut();
+        let file = file.filter(|it| !it.overridden.iter().any(is_connection))?;
+        file.is_reversed = !file.is_reversed;
+        let command = reversed.connect(Command::syncer("switch --back"));
+        Some(command).filter(|_| !self.is_for_all_streams && !self.primary.endpoints.is_empty())
     }
 }
 
 /// True if `member update` keeps a learner a learner. Other etcd versions turn it into a voter when
 /// its URLs change.
-fn update_keeps_learner(release: Version) -> bool {
+#[must_use]
+pub fn update_keeps_learner(release: Version) -> bool {
     match release.major_minor() {
         (3, 5) => release.patch >= 31,
         (3, 6) => release.patch >= 12,
@@ -216,7 +288,7 @@ mod tests {
             stream: "s".to_owned(),
             is_for_all_streams: false,
             peer_urls: "http://us:2390".to_owned(),
-            config: Some("/c.yaml".into()),
+            config: None,
         }
     }
 
@@ -235,10 +307,7 @@ mod tests {
             ),
             (
                 Command::syncer("switch --abort"),
-                format!(
-                    "etcd-syncer switch --abort {stream} --primary-endpoints=http://p:2379 \
-                     --config=/c.yaml"
-                ),
+                format!("etcd-syncer switch --abort {stream} --primary-endpoints=http://p:2379"),
             ),
             (
                 Command::etcdctl(Side::Primary, "auth disable").as_root(),
@@ -261,6 +330,36 @@ mod tests {
             assert_eq!(*completed, format!("`{typed}`"));
             assert_eq!(connections().complete(&completed), completed);
         }
+    }
+
+    #[test]
+    fn a_configuration_file_replaces_the_options_that_it_has() {
+        let with = |change: fn(&mut ConfigFile)| {
+            let mut file = ConfigFile {
+                path: "/c".into(),
+                ..ConfigFile::default()
+            };
+            change(&mut file);
+            let connections = Connections {
+                config: Some(file),
+                ..connections()
+            };
+            let promote = connections.connect(Command::syncer("promote --fence-primary"));
+            let back = connections.failback().map(|it| format!("; {it}"));
+            format!("{promote}{}", back.unwrap_or_default()).replace("etcd-syncer ", "")
+        };
+        assert_eq!(
+            with(|it| it.decides_fencing = true),
+            "promote --config=/c; switch --back --config=/c --reverse"
+        );
+        assert_eq!(
+            with(|it| it.is_reversed = true),
+            "promote --fence-primary --config=/c --reverse; switch --back --config=/c"
+        );
+        assert_eq!(
+            with(|it| it.overridden = vec!["standby-user".into(), "yes".into()]),
+            "promote --fence-primary --standby-user=us --config=/c"
+        );
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::exit::with_causes;
-use crate::text::{Command, Escape as _, Message, Side, ToMessage, join_failures, message};
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, join_by_cause, message};
 use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +43,8 @@ pub struct Enrollment {
 pub enum JoinError {
     #[error("no peer URL of the primary is set")]
     NoUrls,
+    #[error("cannot discover the primary's peer URLs: {0}")]
+    NotDiscovered(Message),
     #[error("no member of the primary responds: {0}")]
     NoAnswer(Causes),
     #[error(
@@ -76,7 +78,7 @@ impl ToMessage for JoinError {
         let Self::Voter { url, found } = self else {
             let text = Message::plain(self);
             return match self {
-                Self::NoAnswer(_) => text.with_id("primary-unreachable"),
+                Self::NoAnswer(_) | Self::NotDiscovered(_) => text.with_id("primary-unreachable"),
                 Self::DifferentClusters { .. } => text.with_id("peer-urls-of-two-clusters"),
                 Self::RunningMember { .. } => text.with_id("peer-url-of-running-member"),
                 Self::NoUrls | Self::Voter { .. } | Self::Ambiguous { .. } => text,
@@ -99,8 +101,8 @@ pub struct Causes(pub Vec<(String, member_queries::FetchError)>);
 impl fmt::Display for Causes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let failures = self.0.iter();
-        let failures = failures.map(|(url, error)| format!("{url}: {}", with_causes(error)));
-        f.write_str(&join_failures(failures))
+        let failures = failures.map(|(url, error)| (url.as_str(), with_causes(error)));
+        f.write_str(&join_by_cause(failures))
     }
 }
 
@@ -314,8 +316,8 @@ mod tests {
             ),
             (
                 vec![silent("y"), silent("z")],
-                "no member of the primary responds: y: not an etcd member's response: it has no \
-                 cluster id; z: not an etcd member's response: it has no cluster id",
+                "no member of the primary responds: y, z: not an etcd member's response: it has no \
+                 cluster id",
             ),
         ];
         for (answers, wanted) in cases {

@@ -170,7 +170,6 @@ impl<S: Standby + Leases> Claimable<S> {
         status: ReplicaStatus,
         stop: &CancellationToken,
     ) -> Result<Option<Replica<S>>, Fatal> {
-        let is_first = self.is_first();
         let Self {
             mut standby,
             mut options,
@@ -179,9 +178,10 @@ impl<S: Standby + Leases> Claimable<S> {
             stored,
             control,
         } = self;
+        let is_first = contact.guard == Guard::EmptyScope;
         let reading = Box::pin(async {
-            let stream = (&mut options, checkpoint.primary, is_first);
-            let tenancy = read_tenancy(&mut standby, stream, &status).await?;
+            let stream = (checkpoint.primary, is_first);
+            let tenancy = read_tenancy(&mut standby, &mut options, stream, &status).await?;
             let verified = stray::initial_watermark(&mut standby, &options).await?;
             Ok::<_, Fatal>((tenancy, verified))
         });
@@ -197,9 +197,9 @@ impl<S: Standby + Leases> Claimable<S> {
         // cost a revision, and relies on the lock until the first batch. Another process may have
         // written its last batch after `contact.revision` was read.
         let mut at = contact.revision.max(writer.written_at().unwrap_or(0));
+        let must_write = is_first || changed.is_some();
         let record = first_record(&contact, &checkpoint);
-        if is_first || changed.is_some() || !checkpoint.is_aligned() || checkpoint.holder.is_none()
-        {
+        if must_write || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
             let watermark = verified.map(|it| it.to_write(&options.stream));
             let writes = [watermark, changed, status.addresses_write(&options.stream)].into_iter();
             let writing = writer.write(writes.flatten().map(Nested::Op).collect(), record.encode());
@@ -213,9 +213,8 @@ impl<S: Standby + Leases> Claimable<S> {
         let Some((at, checkpoint, stored)) = Box::pin(finishing).await? else {
             return Ok(None);
         };
-        let ledger::Loaded { state, ledger, .. } = stored;
         let (client, strays) = (writer.standby().client(), status.strays.clone());
-        let auth = auth_reconciler(&options, (&state, &ledger), &status, tenancy);
+        let auth = auth_reconciler(&options, (&stored.state, &stored.ledger), &status, tenancy);
         let mut replica = Replica {
             stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
             writer,
@@ -223,11 +222,11 @@ impl<S: Standby + Leases> Claimable<S> {
             compactor: Compactor::new(options.compaction, &checkpoint, at),
             checkpoint,
             is_halted: false,
-            ledger,
+            ledger: stored.ledger,
             auditor: Auditor::new(&options),
             ttl_checks: TtlChecks::default(),
             legacy_leases: LegacyLeases::default(),
-            pipeline: pipeline(&options, contact.txn_ops_max, state),
+            pipeline: pipeline(&options, contact.txn_ops_max, stored.state),
             auth,
             options,
             txn_ops_max: contact.txn_ops_max,
@@ -254,9 +253,10 @@ async fn prepare<S: Standby + Leases>(
 /// write that stores the options of an instance, if they differ.
 async fn read_tenancy(
     standby: &mut impl Standby,
-    (options, primary, is_first): (&mut ReplicaOptions, ClusterId, bool),
+    options: &mut ReplicaOptions,
+    (primary, is_first): (ClusterId, bool),
     status: &ReplicaStatus,
-) -> Result<(Option<Tenancy>, Option<Write>), Fatal> {
+) -> Result<(Option<Box<Tenancy>>, Option<Write>), Fatal> {
     let mut retry = StandbyRetry::default();
     let show = |error| drop(status.write_error.send_replace(Some(error)));
     loop {
@@ -271,7 +271,7 @@ async fn read_tenancy(
                 .map(|users| StoredOptions { users, compaction });
             let changed = own.filter(|own| *own != stored);
             options.users.get_or_insert(stored.users);
-            let mut tenancy = Tenancy::new(cluster, options, primary);
+            let mut tenancy = Tenancy::new(cluster, options, primary).map(Box::new);
             // The first copy would hide the latest writes of other clients.
             if is_first
                 && options.has_users()
@@ -296,8 +296,9 @@ fn auth_reconciler(
     options: &ReplicaOptions,
     (state, ledger): (&PrimaryState, &ledger::Ledger),
     status: &ReplicaStatus,
-    mut tenancy: Option<Tenancy>,
+    tenancy: Option<Box<Tenancy>>,
 ) -> AuthReconciler {
+    let mut tenancy = tenancy.map(|it| *it);
     tenancy.iter_mut().for_each(|it| it.inherit(state.auth()));
     let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
     let (view, write_error) = (status.auth.clone(), status.write_error.clone());

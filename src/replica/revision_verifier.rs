@@ -128,6 +128,8 @@ pub struct RevisionVerifier {
     /// The highest commit index that a member reported. `None` while no member responds.
     pub committed: Option<RaftIndex>,
     pub last: Option<Agreement>,
+    /// The standby's index from before the members reported `committed`.
+    held: RaftIndex,
     /// False until the first round of queries has completed.
     pub has_queried: bool,
 }
@@ -146,7 +148,7 @@ impl RevisionVerifier {
         (history, held): (&RevisionHistory, RaftIndex),
         readings: &[StatusReading],
     ) {
-        self.has_queried = true;
+        (self.has_queried, self.held) = (true, held);
         let figures = readings.iter().map(|reading| reading.second);
         self.committed = figures.map(|f| f.committed.max(f.applied)).max();
         if readings.is_empty() {
@@ -174,6 +176,12 @@ impl RevisionVerifier {
         }
         self.results
             .retain(|_, (_, _, at)| now.saturating_duration_since(*at) < RESULT_EXPIRY);
+    }
+
+    /// True if the members lack entries that the standby had before they were queried.
+    #[must_use]
+    pub fn is_primary_behind(&self) -> bool {
+        self.committed.is_some_and(|it| it < self.held)
     }
 
     /// Explains why the stream is not verified although it continues: a member reported a

@@ -71,7 +71,8 @@ impl Control {
 
     /// Puts the client URLs of members that replaced the configured ones before the configured
     /// URLs.
-    pub(super) fn with_discovered(&self, mut client: ClusterConfig) -> ClusterConfig {
+    #[must_use]
+    pub fn with_discovered(&self, mut client: ClusterConfig) -> ClusterConfig {
         let discovered = self.discovered_endpoints.borrow().clone();
         let endpoints = discovered.into_iter().chain(client.endpoints);
         client.endpoints = endpoints.unique().collect();

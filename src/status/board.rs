@@ -7,8 +7,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::checks::Checks;
 use super::events::Events;
 use super::learner::LearnerStatus;
+use super::members::{MemberPage, members};
 use super::promotion::PromotionPage;
 use super::source::SourceView;
 use super::source_kinds::DEFAULT_SOURCE;
@@ -88,6 +90,7 @@ pub struct Board {
     /// Why this passive instance could not take over from the active one, if the primary reports a
     /// reason.
     pub takeover_blocker: watch::Sender<Option<Message>>,
+    pub checks: watch::Sender<Checks>,
     /// The primary's cluster id and the learner's member id, once known.
     pub joined: watch::Sender<Option<Joined>>,
     /// The standby's cluster id, once known.
@@ -123,6 +126,7 @@ impl Board {
             started: Instant::now(),
             phase: watch::channel(Phase::starting()).1,
             takeover_blocker: watch::Sender::new(None),
+            checks: watch::Sender::default(),
             joined: watch::Sender::new(None),
             standby: watch::Sender::new(None),
             standby_space: watch::Sender::default(),
@@ -142,9 +146,17 @@ impl Board {
         self.phase = watch::channel(phase).1;
     }
 
-    /// Samples the primary's progress for the write rate. Must be called once a second.
+    /// Samples the primary's progress and its connections. Must be called once a second.
     pub fn sample(&self, now: Instant) {
         let joined = self.joined.borrow().clone();
+        let is_streaming = *self.phase.borrow() == Phase::Streaming;
+        let is_blocked = joined.as_ref().filter(|_| is_streaming).is_some_and(|it| {
+            let members = members(&it.transport, it.member, None);
+            members.iter().any(MemberPage::is_blocked)
+        });
+        self.checks.send_modify(|it| {
+            it.port_blocked_since = is_blocked.then(|| it.port_blocked_since.unwrap_or(now));
+        });
         let bytes = joined.map_or(0, |joined| {
             let stats = joined.transport.stats();
             stats.bytes_received(Channel::MsgApp) + stats.bytes_received(Channel::Post)

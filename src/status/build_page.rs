@@ -1,6 +1,7 @@
 //! Builds the status page from the board's current values, converting times to ages. Its only IO is
 //! reading the system clock.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use itertools::Itertools as _;
@@ -19,11 +20,14 @@ use super::phase_name::PhaseName;
 use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
+use super::state::Verdict;
 use super::users::UsersPage;
+use super::verdict::Finding;
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::RaftIndex;
 use crate::peer::stats::Channel;
 use crate::peer::{Stats, Transport};
+use crate::pipeline::Tally;
 use crate::replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
 use crate::standby::PeerPort;
 use crate::text::Message;
@@ -76,6 +80,17 @@ impl BatchesPage {
     }
 }
 
+impl StatePage {
+    fn of(progress: &ReplicationProgress) -> Self {
+        Self {
+            keys: progress.keys,
+            leases: progress.leases,
+            queued_entries: progress.queued,
+            ledger_bytes: progress.ledger_bytes,
+        }
+    }
+}
+
 impl LeasesPage {
     /// Derives the figures from other fields of the page.
     fn of(page: &Page) -> Self {
@@ -93,19 +108,20 @@ impl LeasesPage {
 impl Page {
     #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
-        let phase = board.phase.borrow().clone();
         let joined = board.joined.borrow().clone();
         let apply = board.replica.follow.borrow().clone();
         let learner = board.learner.borrow().clone();
         let proof = board.proof.borrow().clone();
-        let primary = proof.as_ref().and_then(|proof| proof.committed);
-        let (name, waiting_for, halted) = phase_fields(phase);
-        let last_heard_seconds = board.last_heard().map(|at| age(at, now));
+        let (name, waiting_for, halted) = phase_fields(board.phase.borrow().clone());
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
-        let tallies = apply.tallies.iter();
         let mut page = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             stream: board.stream.clone(),
+            verdict: Verdict::default(),
+            failover_risks: Vec::new(),
+            primary_host: board.connections.primary.host(),
+            standby_host: board.connections.standby.host(),
+            has_passive_instance: false,
             source: SourcePage::of(board.source_name, &board.source.borrow()),
             scope: board.scope.clone(),
             scope_keys: KeysPage::of(apply.scope_keys, &name),
@@ -130,24 +146,19 @@ impl Page {
             members: member_pages(joined.as_ref(), &learner),
             is_voter: learner.is_voter,
             is_frozen: apply.is_frozen,
-            raft: raft(board, &learner, &apply, primary, last_heard_seconds),
+            raft: raft(board, &learner, &apply, proof.as_ref(), now),
             lag: None,
             loss: LossPage::default(),
             headroom: None,
             standby_space: board.standby_space.borrow().clone(),
             revision: RevisionPage::of(&apply),
             batches: BatchesPage::of(&apply),
-            entries: tallies.map(|(kind, t)| ((*kind).to_owned(), *t)).collect(),
+            entries: tallies(&apply),
             disagreements: apply.disagreements.iter().map(|index| index.0).collect(),
             check: CheckPage::of(apply.last_audit, now),
             check_every_seconds: board.check_every.map(|every| every.as_secs_f64()),
             stray_writes: board.replica.strays.borrow().clone(),
-            primary_state: StatePage {
-                keys: apply.keys,
-                leases: apply.leases,
-                queued_entries: apply.queued,
-                ledger_bytes: apply.ledger_bytes,
-            },
+            primary_state: StatePage::of(&apply),
             leases: LeasesPage::default(),
             snapshot: SnapshotPage::of(peer_transport, &board.replica, now),
             transport: transport(peer_transport, &learner),
@@ -170,16 +181,19 @@ impl Page {
         learner: &LearnerStatus,
         now: Instant,
     ) {
-        if matches!(self.phase, PhaseName::Promoting | PhaseName::Promoted) {
-            self.derive_promotion_health(board.promotion.borrow().clone());
+        let mut own = if matches!(self.phase, PhaseName::Promoting | PhaseName::Promoted) {
+            Some(self.derive_promotion_health(board.promotion.borrow().clone()))
         } else if self.source.traits().has_learner {
-            self.derive_raft_health(board, proof, learner, now);
+            self.derive_raft_health(board, proof, learner, now)
         } else {
-            self.derive_source_health(&board.source.borrow(), now);
-        }
+            self.derive_source_health(&board.source.borrow(), now)
+        };
         if let Some(counted) = &*board.replica.other_writers.counted.borrow() {
-            self.add_neighbours(counted);
+            own = own.or(self.add_neighbours(counted));
         }
+        let checks = board.checks.borrow().clone();
+        self.has_passive_instance = checks.others.can_take_over || checks.others.cannot_take_over;
+        self.derive_verdict(own, &checks, now);
         self.leases = LeasesPage::of(self);
         self.complete_commands(&board.connections);
         let id = |reason: &Option<Message>| reason.as_ref()?.id().map(str::to_owned);
@@ -194,11 +208,11 @@ impl Page {
         proof: Option<&RevisionVerifier>,
         learner: &LearnerStatus,
         now: Instant,
-    ) {
+    ) -> Option<Finding> {
         let age_now = |at: Option<Instant>| at.map(|at| age(at, now));
         let missing = board.committed().saturating_sub(self.raft.covered);
         let ages = [learner.behind_since, learner.following_since].map(age_now);
-        self.derive_sync_state(proof, missing, ages);
+        let own = self.derive_sync_state(proof, missing, ages);
         // While the standby rejects writes, the learner stops responding, so the leader's commit
         // index is not kept up to date here.
         let has_contact = self.known_lag().is_some() && self.standby_trouble.is_none();
@@ -209,6 +223,7 @@ impl Page {
             is_lag_known.then_some(missing),
             age_now(since),
         );
+        own
     }
 
     /// Adds connection options to the commands in all messages, and lists those commands.
@@ -223,7 +238,8 @@ impl Page {
             self.loss.unknown.as_mut(),
         ];
         let mut commands = Vec::new();
-        for message in messages.into_iter().flatten() {
+        let risks = self.failover_risks.iter_mut().map(|it| &mut it.text);
+        for message in messages.into_iter().flatten().chain(risks) {
             *message = connections.complete(message);
             commands.extend(message.commands().map(ToString::to_string));
         }
@@ -240,6 +256,11 @@ impl From<&BatchStats> for BatchPage {
             txn_seconds: batch.took.as_secs_f64(),
         }
     }
+}
+
+fn tallies(progress: &ReplicationProgress) -> BTreeMap<String, Tally> {
+    let tallies = progress.tallies.iter();
+    tallies.map(|(kind, t)| ((*kind).to_owned(), *t)).collect()
 }
 
 /// Seconds from `at` to `now`.
@@ -282,8 +303,8 @@ fn raft(
     board: &Board,
     learner: &LearnerStatus,
     apply: &ReplicationProgress,
-    primary: Option<RaftIndex>,
-    last_heard_seconds: Option<f64>,
+    proof: Option<&RevisionVerifier>,
+    now: Instant,
 ) -> RaftPage {
     let durable = learner.durable.0.max(apply.durable.0);
     RaftPage {
@@ -296,8 +317,8 @@ fn raft(
         acknowledged: learner.acknowledged.0,
         term: learner.term.0,
         leader: learner.leader.map(|leader| leader.to_string()),
-        last_heard_seconds,
-        primary_index: primary.map(|index| index.0),
+        last_heard_seconds: board.last_heard().map(|at| age(at, now)),
+        primary_index: proof.and_then(|it| it.committed).map(|index| index.0),
     }
 }
 

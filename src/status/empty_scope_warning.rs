@@ -5,13 +5,13 @@ use crate::pipeline::scope::Prefixes;
 use crate::text::with_detail;
 
 impl Page {
-    /// [`Self::sync_summary`], with a warning if the scope matches no key.
+    /// What follows "yes" in [`Self::sync_summary`], with a warning if the scope matches no key.
     #[must_use]
-    pub fn sync_summary_with_warning(&self) -> String {
-        let summary = self.sync_summary();
+    pub fn sync_evidence_with_warning(&self) -> String {
+        let evidence = self.sync_evidence();
         match self.empty_scope_warning() {
-            Some(warning) => with_detail(&summary, &format!(", but {warning}")),
-            None => summary,
+            Some(warning) => with_detail(&evidence, &format!(", but {warning}")),
+            None => evidence,
         }
     }
 

@@ -15,6 +15,7 @@ use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::standby_space::SpacePage;
+use super::state::Verdict;
 use super::users::UsersPage;
 use crate::pipeline::Tally;
 use crate::standby::OrderedStatus;
@@ -24,6 +25,11 @@ use crate::text::Message;
 pub struct Page {
     pub version: String,
     pub stream: String,
+    #[serde(default)]
+    pub verdict: Verdict,
+    /// What would keep a failover, a takeover or a recovery from working.
+    #[serde(default)]
+    pub failover_risks: Vec<RiskPage>,
     #[serde(default)]
     pub source: SourcePage,
     /// The replicated keys and their names in the standby, written as command-line options.
@@ -63,6 +69,14 @@ pub struct Page {
     pub primary_cluster_id: Option<String>,
     /// In hexadecimal.
     pub standby_cluster_id: Option<String>,
+    /// The host and port of each cluster's first configured client URL.
+    #[serde(default)]
+    pub primary_host: Option<String>,
+    #[serde(default)]
+    pub standby_host: Option<String>,
+    /// True if a passive instance is running, as far as the active one knows.
+    #[serde(default)]
+    pub has_passive_instance: bool,
     /// The etcd versions that the primary's voters run, lowest first. With several versions,
     /// members may apply an entry differently.
     pub primary_releases: Vec<String>,
@@ -132,6 +146,13 @@ pub struct Page {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RiskPage {
+    /// The name of the check that has failed.
+    pub check: String,
+    pub text: Message,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LagPage {
     /// Entries known to be committed in the primary that are not yet in the standby.
     pub entries: u64,
@@ -164,6 +185,9 @@ pub struct LossPage {
     pub seconds: Option<f64>,
     /// Why the loss is unknown, or why everything would be lost.
     pub unknown: Option<Message>,
+    /// True if the standby cannot be promoted.
+    #[serde(default)]
+    pub is_everything: bool,
 }
 
 /// How long the primary's leader would retain the entries for an instance that stops now. An

@@ -19,6 +19,7 @@ impl Page {
         self.loss = match self.why_loss_unknown() {
             Some(why) => LossPage {
                 unknown: Some(why),
+                is_everything: self.is_inconsistent(),
                 ..LossPage::default()
             },
             None => LossPage {
@@ -32,7 +33,7 @@ impl Page {
                 } else {
                     seconds
                 },
-                unknown: None,
+                ..LossPage::default()
             },
         };
         let missing = missing.filter(|_| self.raft.durable > 0);
@@ -51,25 +52,31 @@ impl Page {
         });
     }
 
-    fn why_loss_unknown(&self) -> Option<Message> {
+    fn is_inconsistent(&self) -> bool {
         let snapshot = self.snapshot.as_ref();
+        self.phase == PhaseName::Installing
+            && self.waiting_for.is_none()
+            && !snapshot.is_some_and(super::SnapshotPage::is_replayed)
+    }
+
+    fn why_loss_unknown(&self) -> Option<Message> {
         Some(match self.phase {
+            _ if self.is_inconsistent() => message![
+                "everything: the standby is inconsistent and cannot be promoted until the \
+                 snapshot is installed"
+            ],
             // After `resync`, the standby is still consistent until the snapshot arrives.
             PhaseName::Installing if self.waiting_for.is_some() => message![
                 "unknown until the snapshot arrives; hint: run ",
                 Command::syncer("promote --dry-run --force"),
                 " to see whether the standby can be promoted now"
             ],
-            PhaseName::Installing if snapshot.is_some_and(super::SnapshotPage::is_replayed) => {
+            PhaseName::Installing => {
                 message![
                     "the writes after the snapshot: the standby can be promoted, which finishes \
                      the installation first"
                 ]
             }
-            PhaseName::Installing => message![
-                "everything: the standby is inconsistent and cannot be promoted until the \
-                 snapshot is installed"
-            ],
             PhaseName::Waiting => "unknown on a passive instance; hint: query the active \
                 instance"
                 .into(),
@@ -141,6 +148,6 @@ mod tests {
         board.set_phase(Phase::Installing(None));
         let loss = Page::of(&board, now).loss;
         let why = loss.unknown.unwrap();
-        assert!(loss.entries.is_none() && why.starts_with("everything"));
+        assert!(loss.entries.is_none() && loss.is_everything && why.starts_with("everything"));
     }
 }

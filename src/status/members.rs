@@ -23,6 +23,13 @@ pub struct MemberPage {
     pub is_reached: bool,
 }
 
+impl MemberPage {
+    /// True for a voter that is running, but has not connected to this instance.
+    pub(super) fn is_blocked(&self) -> bool {
+        !self.is_learner && self.is_reached && !self.reaches_us
+    }
+}
+
 /// `us` is the learner's member id.
 pub(super) fn members(
     transport: &Transport,

@@ -16,10 +16,13 @@ mod board;
 mod build_page;
 mod certificates;
 mod chart_history;
+mod checks;
 #[cfg(test)]
 mod compatibility_tests;
+mod derive_verdict;
 mod empty_scope_warning;
 mod events;
+mod failover_risks;
 mod json_schema;
 mod learner;
 mod legacy_leases;
@@ -40,15 +43,18 @@ mod source;
 mod source_health;
 mod source_kinds;
 mod standby_space;
+mod state;
 mod stored_streams;
 mod sync_log;
 mod users;
+mod verdict;
 mod web;
 mod write_rate;
 
 pub use board::{Board, Joined, Phase, Unwritten};
+pub use checks::{Checks, ClusterChecks, Others, Reach};
 pub use events::{EventPage, Events};
-pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
+pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage, RiskPage};
 pub use learner::{DiscardCounts, LearnerStatus};
 pub use members::MemberPage;
 pub use phase_name::PhaseName;
@@ -62,6 +68,7 @@ pub use snapshot::SnapshotPage;
 pub use snapshot_stage::SnapshotStage;
 pub use source::{SourcePage, SourceRow, SourceView};
 pub use source_kinds::StatusTraits;
+pub use state::{Severity, State, Verdict};
 pub use stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::state::State;
+
 /// A [`super::Phase`] without its details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
@@ -39,6 +41,18 @@ impl PhaseName {
             return name;
         }
         self.id()
+    }
+
+    /// The state of a stream that is not streaming, if nothing more is known.
+    pub(super) fn state(&self) -> State {
+        match self {
+            Self::Joining | Self::Contacting => State::Starting,
+            Self::Installing => State::Installing,
+            Self::Halted => State::Halted,
+            Self::Promoting => State::Promoting,
+            Self::Promoted => State::Promoted,
+            Self::Waiting | Self::Streaming | Self::Other(_) => State::Unknown,
+        }
     }
 
     /// The identifier of a reason that has no more specific cause than this phase.

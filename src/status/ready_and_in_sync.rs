@@ -1,12 +1,14 @@
-//! The health rules of the status page: whether this instance is ready, whether the standby is in
-//! sync, and how large the lag is. Pure.
+//! What an instance's own replication shows: whether the instance is ready, whether the standby is
+//! in sync, and how large the lag is. Pure.
 
 use std::time::Duration;
 
 use super::json_schema::{LagPage, LossPage, Page};
 use super::phase_name::PhaseName;
-use super::promotion::PromotionPage;
+use super::promotion::{OldPrimaryState, PromotionPage};
 use super::snapshot::SnapshotPage;
+use super::state::State;
+use super::verdict::Finding;
 use crate::etcd::plural::pluralize;
 use crate::replica::{RevisionVerifier, StrayStatus};
 use crate::text::{Command, Message, Side, message};
@@ -27,17 +29,24 @@ impl Page {
     /// States in one sentence whether the standby is in sync, and why.
     #[must_use]
     pub fn sync_summary(&self) -> String {
-        match (&self.not_in_sync, &self.proof) {
-            (Some(why), _) => format!("no: {why}"),
-            (None, _) if !self.source.traits().has_learner => {
-                format!("yes: {}", self.source.evidence)
+        match &self.not_in_sync {
+            Some(why) => format!("no: {why}"),
+            None => format!("yes{}", self.sync_evidence_with_warning()),
+        }
+    }
+
+    pub(super) fn sync_evidence(&self) -> String {
+        match &self.proof {
+            _ if self.phase == PhaseName::Waiting => {
+                ", according to the active instance".to_owned()
             }
-            (None, Some(proof)) => format!(
-                "yes: at index {} member {} had the standby's revision {} (verified {:.1} s ago)",
+            _ if !self.source.traits().has_learner => format!(": {}", self.source.evidence),
+            Some(proof) => format!(
+                ": at index {} member {} had the standby's revision {} (verified {:.1} s ago)",
                 proof.index, proof.member, proof.revision, proof.seconds_ago
             ),
-            (None, None) => "yes, according to the leader (revisions are not verified); hint: set \
-                --primary-endpoints, with a user that may read the members' status"
+            None => ", according to the leader (revisions are not verified); hint: set \
+                     --primary-endpoints, with a user that may read the members' status"
                 .to_owned(),
         }
     }
@@ -50,17 +59,18 @@ impl Page {
         proof: Option<&RevisionVerifier>,
         missing: u64,
         [behind, followed]: [Option<f64>; 2],
-    ) {
+    ) -> Option<Finding> {
         if self.phase != PhaseName::Waiting {
-            self.not_ready = self.why_not_ready();
+            self.not_ready = self.why_not_ready().map(|it| it.why);
         }
-        self.not_in_sync = self.why_not_in_sync(proof, missing, [behind, followed]);
-        self.lag = Some(self.lag_of(missing, behind, self.why_lag_unknown()));
+        let unknown = self.why_lag_unknown().map(|it| it.why);
+        self.lag = Some(self.lag_of(missing, behind, unknown));
+        self.why_not_in_sync(proof, missing, [behind, followed])
     }
 
     /// Sets readiness, sync state, lag and loss for the phases `promoting` and `promoted`. Such an
     /// instance is ready, as restarting it would not help.
-    pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) {
+    pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) -> Finding {
         let why = Message::plain(match self.phase == PhaseName::Promoted {
             true => "the standby was promoted, so replication has ended",
             false => {
@@ -70,15 +80,20 @@ impl Page {
         });
         let why = why.with_id(self.phase.id());
         self.not_ready = None;
-        self.not_in_sync = Some(why.clone());
+        let state = match (&self.phase, promotion.old_primary) {
+            (PhaseName::Promoted, OldPrimaryState::Writable) => State::SplitBrain,
+            (PhaseName::Promoted, _) => State::Promoted,
+            _ => State::Promoting,
+        };
         self.lag = Some(self.lag_of(0, None, Some(why.clone())));
         self.loss = LossPage {
-            unknown: Some(why),
+            unknown: Some(why.clone()),
             ..LossPage::default()
         };
         (self.check_every_seconds, self.ordered_writes) = (None, None);
         (promotion.summary, promotion.warnings) = (promotion.summarize(), promotion.warn());
         self.promotion = Some(promotion);
+        state.because(why)
     }
 
     /// `unknown` is the reason, if the lag is currently unknown.
@@ -110,19 +125,17 @@ impl Page {
         self.lag.as_ref().filter(|lag| lag.unknown.is_none())
     }
 
-    fn why_not_ready(&self) -> Option<Message> {
+    fn why_not_ready(&self) -> Option<Finding> {
         if let Some(why) = self.why_stopped() {
             return Some(why);
         }
         if let Some(snapshot) = self.needed_snapshot()
             && let Some(why) = &snapshot.error
         {
-            return Some(
-                message![
-                    "the standby needs a snapshot of the primary, and the transfer failed: {why}"
-                ]
-                .with_id("snapshot-transfer-failed"),
-            );
+            let why = message![
+                "the standby needs a snapshot of the primary, and the transfer failed: {why}"
+            ];
+            return Some(State::Installing.because(why.with_id("snapshot-transfer-failed")));
         }
         // The standby is inconsistent during an installation.
         let installing = || {
@@ -132,43 +145,33 @@ impl Page {
         self.why_no_leader_contact().or_else(installing)
     }
 
-    pub(super) fn why_stopped(&self) -> Option<Message> {
+    pub(super) fn why_stopped(&self) -> Option<Finding> {
         if let Some(halted) = &self.halted {
-            return Some(message!["halted: ", halted.reason].or_id("halted"));
+            let why = message!["halted: ", halted.reason];
+            return Some(State::Halted.because(why.or_id("halted")));
         }
-        if let Some(what) = &self.waiting_for {
-            return Some(message![self.phase.as_str(), ": ", what].or_id(self.phase.id()));
+        if self.waiting_for.is_some() {
+            return self.why_not_streaming();
         }
-        self.standby_trouble.clone()
+        let why = self.standby_trouble.clone()?;
+        Some(match why.id() {
+            Some("standby-out-of-space") => State::StandbyFull.because(why),
+            _ => State::StandbyUnavailable.because(why),
+        })
     }
 
-    fn why_no_leader_contact(&self) -> Option<Message> {
-        let is_login_rejected = self.primary_login_error.is_some();
-        let (id, why) = match self.raft.last_heard_seconds {
+    fn why_no_leader_contact(&self) -> Option<Finding> {
+        Some(match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= LEADER_LOST_AFTER.as_secs_f64() => return None,
-            // A primary that rejects a login is running, so a failover would cause a split brain.
-            Some(seconds) if is_login_rejected => (
-                "no-leader-contact-primary-responds",
-                message![
-                    "no contact with the primary's leader for {seconds:.0} s, although the \
-                     primary responds at --primary-endpoints; hint: check the connection to its \
-                     peer URLs"
-                ],
+            Some(seconds) => State::PrimaryUnreachable.because(
+                message!["no contact with the primary's leader for {seconds:.0} s"]
+                    .with_id("no-leader-contact"),
             ),
-            Some(seconds) => (
-                "no-leader-contact",
-                message![
-                    "no contact with the primary's leader for {seconds:.0} s; hint: if the \
-                     primary is lost, fail over with ",
-                    Command::syncer("promote")
-                ],
+            None => State::Starting.because(
+                message!["no contact with the primary's leader yet"]
+                    .with_id("no-leader-contact-yet"),
             ),
-            None => (
-                "no-leader-contact-yet",
-                "no contact with the primary's leader yet".into(),
-            ),
-        };
-        Some(why.with_id(id))
+        })
     }
 
     /// Why the standby is not verified to be in sync.
@@ -177,9 +180,11 @@ impl Page {
         proof: Option<&RevisionVerifier>,
         missing: u64,
         [behind, followed]: [Option<f64>; 2],
-    ) -> Option<Message> {
-        let why = self.why_a_voter().or_else(|| self.not_ready.clone());
-        why.or_else(|| self.why_lag_unknown())
+    ) -> Option<Finding> {
+        let voter = self.why_a_voter().map(|why| State::Voter.because(why));
+        voter
+            .or_else(|| self.why_not_ready())
+            .or_else(|| self.why_lag_unknown())
             .or_else(|| self.why_keys_differ())
             .or_else(|| match proof {
                 Some(proof) => self.why_not_proven(proof).or_else(|| {
@@ -207,23 +212,22 @@ impl Page {
         })
     }
 
-    pub(super) fn why_keys_differ(&self) -> Option<Message> {
-        if let Some(why) = why_stray(&self.stray_writes) {
-            return Some(why);
-        }
+    pub(super) fn why_keys_differ(&self) -> Option<Finding> {
         let left = self.check.as_ref().map(|check| check.left);
-        left.filter(|left| *left > 0).map(|left| {
+        let changed = left.filter(|left| *left > 0).map(|left| {
             let keys = pluralize(left, "key");
             message![
                 "another client changed {keys} in the standby, not repaired yet; hint: make sure \
                  that --primary-endpoints is set and reachable, since the repair reads the primary"
             ]
             .with_id("keys-not-repaired")
-        })
+        });
+        let why = why_stray(&self.stray_writes).or(changed)?;
+        Some(State::Differs.because(why))
     }
 
     /// Why the lag is unknown.
-    fn why_lag_unknown(&self) -> Option<Message> {
+    fn why_lag_unknown(&self) -> Option<Finding> {
         if let Some(snapshot) = self.needed_snapshot() {
             let SnapshotPage {
                 stage,
@@ -233,17 +237,18 @@ impl Page {
                 ..
             } = snapshot;
             let keys = pluralize(keys, "key");
-            return Some(
+            return Some(State::Installing.because(
                 message![
                     "the standby needs a snapshot of the primary ({stage}, {received_bytes} bytes, \
                      {keys_compared} of {keys})"
                 ]
                 .with_id("snapshot-needed"),
-            );
+            ));
         }
         let nothing = || {
             (self.raft.durable == 0).then(|| {
-                Message::plain("the primary has sent no entries yet").with_id("no-entries-yet")
+                let why = Message::plain("the primary has sent no entries yet");
+                State::Starting.because(why.with_id("no-entries-yet"))
             })
         };
         self.why_not_streaming()
@@ -251,14 +256,15 @@ impl Page {
             .or_else(nothing)
     }
 
-    pub(super) fn why_not_streaming(&self) -> Option<Message> {
+    pub(super) fn why_not_streaming(&self) -> Option<Finding> {
         if self.phase != PhaseName::Streaming {
             let what = self.waiting_for.clone();
             let what = what.unwrap_or_else(|| "replication is paused".into());
-            return Some(message![self.phase.as_str(), ": ", what].or_id(self.phase.id()));
+            let why = message![self.phase.as_str(), ": ", what].or_id(self.phase.id());
+            return Some(self.phase.state().because(why));
         }
         if self.is_frozen {
-            return Some(
+            return Some(State::Frozen.because(
                 message![
                     "the primary is frozen for a switchover and accepts no writes; hint: if the \
                      switchover was interrupted, finish it with ",
@@ -267,7 +273,7 @@ impl Page {
                     Command::syncer("switch --abort")
                 ]
                 .with_id("primary-frozen"),
-            );
+            ));
         }
         None
     }
@@ -277,48 +283,55 @@ impl Page {
         snapshot.filter(|snapshot| self.raft.covered < snapshot.index)
     }
 
-    fn why_not_proven(&self, proof: &RevisionVerifier) -> Option<Message> {
+    fn why_not_proven(&self, proof: &RevisionVerifier) -> Option<Finding> {
         if let Some(why) = proof.unverified_reason() {
-            return Some(Message::plain(why).with_id("revision-mismatch"));
+            let why = Message::plain(why).with_id("revision-mismatch");
+            return Some(State::Differs.because(why));
         }
         let last = self.proof.as_ref().map(|last| last.seconds_ago);
         if last.is_some_and(|seconds| seconds <= PROVEN_FOR.as_secs_f64()) {
             return None;
         }
+        let unverified = |id, why: Message| Some(State::Unverified.because(why.with_id(id)));
         if let Some(why) = &self.primary_login_error {
             // The error ends with its own hint.
-            return Some(
-                message!["cannot log in to the primary to verify its revision: {why}"]
-                    .with_id("primary-login-rejected"),
-            );
+            let why = message!["cannot log in to the primary to verify its revision: {why}"];
+            return unverified("primary-login-rejected", why);
         }
         let durable = self.raft.durable;
-        Some(match proof.committed {
-            None if !proof.has_queried => {
-                Message::plain("the primary's revision has not been verified yet")
-                    .with_id("revision-not-verified-yet")
+        match proof.committed {
+            None if !proof.has_queried => unverified(
+                "revision-not-verified-yet",
+                message!["the primary's revision has not been verified yet"],
+            ),
+            // The leader was heard just now, so this is no reason for a failover.
+            None => unverified(
+                "primary-endpoints-unreachable",
+                message![
+                    "no member of the primary responds at --primary-endpoints, so its revision \
+                     cannot be verified; hint: check these URLs, and --primary-user if auth is \
+                     enabled"
+                ],
+            ),
+            Some(committed) if proof.is_primary_behind() => unverified(
+                "primary-behind-standby",
+                message![
+                    "the members at --primary-endpoints have no entry after index {committed}, \
+                     but the standby is at index {durable}; hint: if the primary was restored \
+                     from a backup, run ",
+                    Command::syncer("resync"),
+                    " and restart etcd-syncer"
+                ],
+            ),
+            Some(committed) => {
+                let committed = committed.0.max(self.raft.leader_commit).max(durable);
+                let why = message![
+                    "the standby is at index {durable} of {committed}; its revision is verified \
+                     once it has caught up"
+                ];
+                Some(State::Behind.because(why.with_id("catching-up")))
             }
-            None => message![
-                "no member of the primary responds at --primary-endpoints, so its revision cannot \
-                 be verified; hint: check these URLs, and --primary-user if auth is enabled; \
-                 hint: if the primary is lost, fail over with ",
-                Command::syncer("promote")
-            ]
-            .with_id("primary-endpoints-unreachable"),
-            Some(committed) if committed.0 < durable => message![
-                "the members at --primary-endpoints have no entry after index {committed}, but \
-                 the standby is at index {durable}; hint: if the primary was restored from a \
-                 backup, run ",
-                Command::syncer("resync"),
-                " and restart etcd-syncer"
-            ]
-            .with_id("primary-behind-standby"),
-            Some(committed) => message![
-                "the standby is at index {durable} of {committed}; its revision is verified once \
-                 it has caught up"
-            ]
-            .with_id("catching-up"),
-        })
+        }
     }
 }
 
@@ -344,13 +357,11 @@ fn why_stray(strays: &StrayStatus) -> Option<Message> {
 }
 
 /// Why the leader's messages alone do not show that the standby is in sync.
-fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
+fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Option<Finding> {
     let known_after = COMMIT_INDEX_KNOWN_AFTER.as_secs_f64();
     if followed < known_after {
-        return Some(
-            Message::plain("the leader has not reported its commit index yet")
-                .with_id("commit-index-unknown"),
-        );
+        let why = Message::plain("the leader has not reported its commit index yet");
+        return Some(State::Starting.because(why.with_id("commit-index-unknown")));
     }
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were already missing at the start may be much older than `behind`.
@@ -358,9 +369,10 @@ fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Opt
     is_late.then(|| lag_message(missing))
 }
 
-fn lag_message(missing: u64) -> Message {
+fn lag_message(missing: u64) -> Finding {
     let missing = pluralize(missing, "entry");
-    message!["the standby is {missing} behind the primary"].with_id("standby-behind")
+    let why = message!["the standby is {missing} behind the primary"];
+    State::Behind.because(why.with_id("standby-behind"))
 }
 
 #[cfg(test)]
@@ -457,7 +469,7 @@ mod tests {
         });
         let why = |millis| Page::of(&board, start + Duration::from_millis(millis)).not_in_sync;
         assert_eq!(why(1_900), None);
-        assert_eq!(why(2_100), Some(lag_message(5_000)));
+        assert_eq!(why(2_100), Some(lag_message(5_000).why));
     }
 
     /// The sending leader died, and the next leader's log reached back far enough.
@@ -595,9 +607,20 @@ mod tests {
         assert_eq!(
             say(Some(unanswered)),
             "no: no member of the primary responds at --primary-endpoints, so its revision cannot \
-             be verified; hint: check these URLs, and --primary-user if auth is enabled; hint: if \
-             the primary is lost, fail over with `etcd-syncer promote`"
+             be verified; hint: check these URLs, and --primary-user if auth is enabled"
         );
+    }
+
+    /// The standby has advanced beyond the last reading of a slow primary.
+    #[test]
+    fn an_old_reading_is_no_sign_of_a_restore() {
+        let now = Instant::now();
+        let board = board(now);
+        board.proof.send_replace(Some(proof_at(13, 8, now)));
+        let follow = &board.replica.follow;
+        follow.send_modify(|view| view.durable = RaftIndex(20));
+        let id = Page::of(&board, now).not_in_sync_id;
+        assert_eq!(id.as_deref(), Some("catching-up"));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::build_page::since_1970;
 use super::chart_history::{ChartHistory, HistoryPage};
 use super::json_schema::Page;
 use super::metrics::Metrics;
-use super::sync_log::SyncLog;
+use super::sync_log::{RiskLog, SyncLog};
 use super::web::WebPage;
 use crate::tls::{HttpServer, Tls};
 
@@ -96,7 +96,7 @@ pub fn serve(
 
 /// Samples the status for rates, the charts and the log, until the process exits.
 async fn sample_loop(shown: Arc<ServerState>) {
-    let mut announced = SyncLog::default();
+    let (mut announced, mut risks) = (SyncLog::default(), RiskLog::default());
     let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -106,6 +106,7 @@ async fn sample_loop(shown: Arc<ServerState>) {
         let page = Page::of(&shown.board, now);
         shown.history().note(now, &page);
         announced.note(now, &page);
+        risks.note(&page);
     }
 }
 
@@ -135,7 +136,7 @@ async fn in_sync(State(shown): State<Arc<ServerState>>) -> (StatusCode, String) 
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
-    (code, page.sync_summary_with_warning() + "\n")
+    (code, page.sync_summary() + "\n")
 }
 
 async fn metrics_text(State(shown): State<Arc<ServerState>>) -> Response {

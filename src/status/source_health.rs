@@ -8,6 +8,8 @@ use super::json_schema::{LossPage, Page};
 use super::phase_name::PhaseName;
 use super::ready_and_in_sync::LAG_MAX;
 use super::source::SourceView;
+use super::state::State;
+use super::verdict::Finding;
 use crate::etcd::plural::pluralize;
 use crate::text::{Message, message};
 
@@ -16,7 +18,11 @@ const IN_SYNC_WITHIN: Duration = Duration::from_secs(5);
 
 impl Page {
     /// Derives readiness, sync state, lag and loss from a source's status.
-    pub(super) fn derive_source_health(&mut self, view: &SourceView, now: Instant) {
+    pub(super) fn derive_source_health(
+        &mut self,
+        view: &SourceView,
+        now: Instant,
+    ) -> Option<Finding> {
         let behind = view.behind_since.filter(|_| view.missing > 0);
         let behind = behind.map(|since| now.saturating_duration_since(since).as_secs_f64());
         self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
@@ -26,23 +32,28 @@ impl Page {
         self.transport.held_bytes = view.held_bytes;
         self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
         let unknown = self.why_not_following(view);
+        let stopped = self.why_stopped().or_else(|| unknown.clone());
         if self.phase != PhaseName::Waiting {
-            self.not_ready = self.why_stopped().or_else(|| unknown.clone());
+            self.not_ready = stopped.clone().map(|it| it.why);
         }
         let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
         let late = is_late.then(|| {
             let missing = pluralize(view.missing, "update");
-            message!["the standby is {missing} behind the primary"].with_id("standby-behind")
+            let why = message!["the standby is {missing} behind the primary"];
+            State::Behind.because(why.with_id("standby-behind"))
         });
+        // A watch can only be late, whereas some nodes of ZooKeeper cannot be written at all.
+        let state = match self.source.traits().has_revisions {
+            true => State::Behind,
+            false => State::Differs,
+        };
         let reasons = [
-            self.not_ready.clone(),
-            unknown.clone(),
-            view.not_in_sync.clone(),
+            stopped,
+            view.not_in_sync.clone().map(|why| state.because(why)),
             self.why_keys_differ(),
             late,
         ];
-        self.not_in_sync = reasons.into_iter().flatten().next();
-        let lag = self.lag_of(view.missing, behind, unknown);
+        let lag = self.lag_of(view.missing, behind, unknown.map(|it| it.why));
         self.loss = match matches!(self.phase, PhaseName::Streaming | PhaseName::Halted) {
             true => LossPage {
                 entries: lag.unknown.is_none().then_some(view.missing),
@@ -55,21 +66,25 @@ impl Page {
             },
         };
         self.lag = Some(lag);
+        reasons.into_iter().flatten().next()
     }
 
-    fn why_not_following(&self, view: &SourceView) -> Option<Message> {
+    fn why_not_following(&self, view: &SourceView) -> Option<Finding> {
         let silent = match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= IN_SYNC_WITHIN.as_secs_f64() => None,
             Some(seconds) => Some(
-                message!["no contact with the primary for {seconds:.0} s"]
-                    .with_id("no-primary-contact"),
+                State::PrimaryUnreachable.because(
+                    message!["no contact with the primary for {seconds:.0} s"]
+                        .with_id("no-primary-contact"),
+                ),
             ),
-            None => Some(
+            None => Some(State::Starting.because(
                 Message::plain("no contact with the primary yet").with_id("no-primary-contact-yet"),
-            ),
+            )),
         };
+        let error = view.error.clone().map(|it| it.or_id("source-error"));
         self.why_not_streaming()
-            .or_else(|| Some(view.error.clone()?.or_id("source-error")))
+            .or(error.map(|why| State::Disconnected.because(why)))
             .or(silent)
     }
 }
@@ -108,7 +123,12 @@ mod tests {
         );
         assert_eq!(
             summary(&|view| view.last_heard = Some(start)),
-            ("no: no contact with the primary for 6 s".into(), false)
+            (
+                "no: no contact with the primary for 6 s; hint: if the primary is lost, fail over \
+                 with `etcd-syncer promote --fence-primary`"
+                    .into(),
+                false
+            )
         );
         let (late, _) = summary(&|view| (view.missing, view.behind_since) = (2, Some(start)));
         assert!(

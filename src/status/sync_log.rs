@@ -1,11 +1,11 @@
-//! Logs when the standby becomes in sync, and when it falls out of sync. The status server's
-//! sampling task calls it.
+//! Logs when the standby becomes in sync, when it falls out of sync, and each new risk to a
+//! failover. The status server's sampling task calls it.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::json_schema::Page;
+use super::json_schema::{Page, RiskPage};
 use super::phase_name::PhaseName;
 
 /// Being out of sync for a shorter time is not logged.
@@ -16,6 +16,23 @@ pub(super) struct SyncLog {
     in_sync: bool,
     /// When the standby fell out of sync.
     lost: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct RiskLog(Vec<String>);
+
+impl RiskLog {
+    pub(super) fn note(&mut self, page: &Page) {
+        // The code that finds these logs them.
+        let is_logged = |check: &str| ["certificate", "space", "hook"].contains(&check);
+        for RiskPage { check, text } in &page.failover_risks {
+            if !self.0.contains(check) && !is_logged(check) {
+                tracing::warn!(event = "failover-at-risk", check, "{text}");
+            }
+        }
+        let risks = page.failover_risks.iter();
+        self.0 = risks.map(|it| it.check.clone()).collect();
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]

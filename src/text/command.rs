@@ -69,7 +69,9 @@ impl Command {
         let target = match words.split(' ').next() {
             Some("detach" | "seed") => Some(Target::Primary),
             Some("allow-deletions" | "replay" | "resync") => Some(Target::Stream),
-            Some("check" | "promote" | "switch") => Some(Target::StreamAndPrimary),
+            Some("attach" | "check" | "promote" | "run" | "switch") => {
+                Some(Target::StreamAndPrimary)
+            }
             _ => None,
         };
         Self::new("etcd-syncer", words, target)
@@ -95,6 +97,19 @@ impl Command {
     pub fn arg(mut self, value: impl ToString) -> Self {
         self.args.push(value.to_string());
         self
+    }
+
+    #[must_use]
+    pub fn without(mut self, flag: &str) -> Self {
+        self.args.retain(|arg| arg != flag);
+        self
+    }
+
+    /// The program and its arguments, unquoted.
+    pub fn words(&self) -> impl Iterator<Item = &str> {
+        [self.program]
+            .into_iter()
+            .chain(self.args.iter().map(String::as_str))
     }
 
     /// Appends `--name=value`.

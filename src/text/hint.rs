@@ -39,6 +39,30 @@ pub fn join_failures(failures: impl IntoIterator<Item = String>) -> String {
     causes.join("; ") + &hints.concat()
 }
 
+/// Groups the URLs of servers whose errors differ only in the server's own address.
+pub fn by_cause<'a>(errors: impl IntoIterator<Item = (&'a str, String)>) -> Vec<(String, String)> {
+    let mut groups: Vec<(Vec<&str>, String, String)> = Vec::new();
+    for (url, error) in errors {
+        let authority = url.rsplit('/').next().unwrap_or(url);
+        let general = error.replace(url, "each").replace(authority, "each");
+        match groups.iter_mut().find(|it| it.2 == general) {
+            Some(group) => group.0.push(url),
+            None => groups.push((vec![url], error, general)),
+        }
+    }
+    let groups = groups.into_iter().map(|(urls, first, general)| {
+        let error = if urls.len() == 1 { first } else { general };
+        (urls.join(", "), error)
+    });
+    groups.collect()
+}
+
+/// One message for the errors of several servers, with each distinct error once.
+pub fn join_by_cause<'a>(errors: impl IntoIterator<Item = (&'a str, String)>) -> String {
+    let groups = by_cause(errors).into_iter();
+    join_failures(groups.map(|(urls, error)| format!("{urls}: {error}")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,6 +85,19 @@ mod tests {
         }
         let word = crate::text::shell_word(name);
         assert_eq!(with_hint_lines(&word), word);
+    }
+
+    #[test]
+    fn an_error_that_servers_share_is_reported_once() {
+        let errors = [
+            ("http://a:1", "cannot connect to a:1"),
+            ("http://b:1", "b:1 is slow"),
+            ("http://c:1", "cannot connect to c:1"),
+        ];
+        assert_eq!(
+            join_by_cause(errors.map(|(url, error)| (url, error.to_owned()))),
+            "http://a:1, http://c:1: cannot connect to each; http://b:1: b:1 is slow"
+        );
     }
 
     #[test]

@@ -12,6 +12,8 @@ mod message;
 
 pub use command::{Command, Side, Target};
 pub use escape::{Escape, printable, shell_word};
-pub use hint::{join_failures, with_detail, with_hint_lines, without_hints};
+pub use hint::{
+    by_cause, join_by_cause, join_failures, with_detail, with_hint_lines, without_hints,
+};
 pub(crate) use message::message;
 pub use message::{Message, ToMessage};

@@ -33,8 +33,8 @@ pub enum ConnectionError {
     /// The remote end rejected the local certificate, although local checks find no problem with
     /// it.
     #[error(
-        "{who} rejected {name} ({alert:?}); hint: make that host trust {}, the CA that signed \
-         the certificate",
+        "{who} rejected {name} ({alert:?}); hint: it does not trust {}, the CA that signed the \
+         certificate: check that this is the certificate for that cluster",
         issuer.in_quotes()
     )]
     LocalCertificateUntrusted {

@@ -25,6 +25,10 @@ const member = (number, more) => ({
 const streams = {
   version: "0.1.0",
   stream: "orders",
+  verdict: { state: "in_sync", severity: "good", headline: "In sync" },
+  failover_risks: [],
+  primary_host: "10.0.0.1:2379",
+  standby_host: "10.1.0.1:2379",
   source: { name: "raft", evidence: "", rows: [], figures: {} },
   scope: "all keys",
   scope_keys: { primary: 41877, standby: 41877 },
@@ -122,6 +126,7 @@ const trouble = "the standby at https://10.1.0.1:2379 rejects the batch: etcdser
 
 const lags = {
   ...streams,
+  verdict: { state: "standby_full", severity: "bad", headline: "Standby full" },
   not_ready: trouble,
   not_in_sync: trouble,
   standby_trouble: trouble,
@@ -138,6 +143,8 @@ const needed = "the standby needs a snapshot of the primary (writing, 734003200 
 
 const installs = {
   ...streams,
+  verdict: { state: "installing", severity: "busy", headline: "Copying the primary" },
+  not_in_sync_id: "snapshot-needed",
   phase: "installing",
   not_ready: needed,
   not_in_sync: needed,
@@ -148,6 +155,7 @@ const installs = {
     entries: null,
     bytes: null,
     seconds: null,
+    is_everything: true,
     unknown: "everything: the standby is inconsistent and cannot be promoted until the snapshot is installed",
   },
   headroom: null,
@@ -175,6 +183,7 @@ const reason = "entry 812045 (txn) compares the value of \"registry/leases/a\" b
 
 const halts = {
   ...streams,
+  verdict: { state: "halted", severity: "bad", headline: "Halted" },
   phase: "halted",
   halted: { reason, exit_code: 19 },
   not_ready: `halted: ${reason}`,
@@ -193,7 +202,12 @@ const waits = {
   ...streams,
   phase: "waiting",
   waiting_for: "the lock is held by https://10.1.0.9:2390 since 2026-12-14T16:20:11Z",
-  not_in_sync: holder,
+  verdict: { state: "in_sync", severity: "busy", headline: "In sync, but a failover is at risk" },
+  failover_risks: [{
+    check: "peer_port",
+    text: "members of the primary cannot connect to the active instance, so no snapshot could arrive after an outage; "
+      + "hint: check firewalls, --advertise-peer-url and the members' logs",
+  }],
   proof: null,
   primary_cluster_id: null,
   standby_cluster_id: null,
@@ -227,6 +241,8 @@ const add = "no member of the primary cdf818194e3a8c32 has the peer URL https://
 
 const joins = {
   ...waits,
+  verdict: { state: "starting", severity: "busy", headline: "Starting" },
+  failover_risks: [],
   phase: "joining",
   waiting_for: add,
   commands: [add.split("`")[1]],

@@ -61,7 +61,10 @@ impl Real {
     }
 
     pub(crate) fn ordered(mut self) -> Self {
-        self.peer_port = Some(PeerPort::new(self.cluster.peer_urls(), None));
+        self.peer_port = Some(PeerPort::new(
+            etcd_syncer::client::PeerUrls::configured(self.cluster.peer_urls()),
+            None,
+        ));
         self
     }
 }

@@ -6,6 +6,7 @@ streams: {}
 defaults:
   # The options of etcd-syncer, as in its configuration file (docs/options.md). `stream` defaults to
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
+  # Recommended: `standby-peer-urls: auto` and `fence-primary: true`.
   config: {}
 
   # 2 runs an active and a passive instance on different nodes.

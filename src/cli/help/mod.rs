@@ -79,8 +79,8 @@ fn full(command: Command) -> Command {
     command
         .mut_args(|option| {
             // `status` does not require the standby.
-            let is_own =
-                option.get_env().is_none() || is_status && option.get_id() == "standby_endpoints";
+            let is_own = option.get_env().is_none() && !option.is_global_set()
+                || is_status && option.get_id() == "standby_endpoints";
             let option = if is_own {
                 option.help_heading(None)
             } else {
@@ -106,7 +106,7 @@ pub(super) fn summarised(command: Command) -> Command {
     let is_minor = ["completions", "man-pages"].contains(&command.get_name());
     command
         .mut_args(|option| {
-            let has_value = option.get_action().takes_values();
+            let has_value = option.get_action().takes_values() || option.get_env().is_some();
             let mut listed = options.iter().enumerate();
             match listed.find(|(_, (name, _))| option.get_long() == Some(name)) {
                 Some((place, (_, help))) => option

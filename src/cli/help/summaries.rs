@@ -27,12 +27,10 @@ const ON_OPEN: (&str, &str) = ("on-open", "Command that moves the clients");
 const ABORT: Brief = ("abort", "Abort an unfinished attempt");
 const JSON: Brief = ("json", "Print JSON");
 const SOURCE: Brief = ("source", "Source");
-const PEERS: Brief = ("primary-peer-urls", "Peer URLs of the primary");
 const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
-const LISTEN: Brief = ("listen-peer-url", "URL to listen on for its members");
 const ADVERTISE: Brief = ("advertise-peer-url", "URL at which its members connect");
 const STANDBY: Brief = ("standby-endpoints", "Client URLs of the standby");
-const STANDBY_PEERS: Brief = ("standby-peer-urls", "Peer URLs of the standby");
+const STANDBY_PEERS: Brief = ("standby-peer-urls", "Peer URLs of the standby, or auto");
 const STREAM: Brief = ("stream", "Name of the stream");
 
 const PROGRAM: Summary = Summary {
@@ -52,9 +50,7 @@ const SUBCOMMANDS: &[Summary] = &[
             ("replica-peer-urls", "Peer URLs of the other instances"),
             JSON,
             SOURCE,
-            PEERS,
             PRIMARY,
-            LISTEN,
             ADVERTISE,
             STANDBY,
         ],
@@ -65,9 +61,7 @@ const SUBCOMMANDS: &[Summary] = &[
         about: "Start or resume replication to the standby",
         options: &[
             SOURCE,
-            PEERS,
             PRIMARY,
-            LISTEN,
             ADVERTISE,
             STANDBY,
             STANDBY_PEERS,
@@ -76,12 +70,10 @@ const SUBCOMMANDS: &[Summary] = &[
             ("include-prefix", "Replicate only these keys"),
             ("listen-status", "Address for status and metrics"),
         ],
-        example: "etcd-syncer run --primary-peer-urls=http://10.0.0.1:2380 \\
-    --primary-endpoints=http://10.0.0.1:2379 \\
-    --listen-peer-url=http://0.0.0.0:2390 \\
+        example: "etcd-syncer run --primary-endpoints=http://10.0.0.1:2379 \\
     --advertise-peer-url=http://10.0.0.9:2390 \\
     --standby-endpoints=http://10.1.0.1:2379 \\
-    --standby-peer-urls=http://10.1.0.1:2380",
+    --standby-peer-urls=auto",
     },
     Summary {
         command: "status",
@@ -162,7 +154,7 @@ const SUBCOMMANDS: &[Summary] = &[
             PRIMARY,
             STREAM,
         ],
-        example: "etcd-syncer promote --standby-endpoints=http://10.1.0.1:2379",
+        example: "etcd-syncer promote --config=/etc/etcd-syncer.yaml --fence-primary",
     },
     Summary {
         command: "switch",

@@ -9,7 +9,7 @@ use itertools::Itertools as _;
 use crate::cli::terminal::Screen;
 use crate::etcd::plural::pluralize;
 use crate::etcd::url::canonical;
-use crate::status::{CheckPage, EventPage, Page, PhaseName, SnapshotPage};
+use crate::status::{CheckPage, EventPage, Page, PhaseName, SnapshotPage, State};
 use crate::text::{Escape as _, with_hint_lines, without_hints};
 
 const INDENT: usize = 12;
@@ -18,9 +18,8 @@ const EVENTS_MAX: usize = 3;
 
 /// Formats a status page as text.
 pub(super) fn of(page: &Page, screen: Screen) -> String {
-    let verdict = verdict(page);
-    let mut lines = vec![line(screen, "in sync", &coloured(&verdict, screen))];
-    let rows = rows(page, &verdict).into_iter();
+    let mut lines = vec![line(screen, "in sync", &verdict(page, screen))];
+    let rows = rows(page).into_iter();
     lines.extend(rows.filter_map(|(label, text)| Some(line(screen, label, &text?))));
     if is_replicating(page) {
         // The first rows of a source only describe its settings, so they give way first.
@@ -47,14 +46,16 @@ fn free_lines(rows: &[String]) -> usize {
 }
 
 /// The labelled rows after the verdict. A row without text is left out.
-fn rows(page: &Page, verdict: &str) -> Vec<(&'static str, Option<String>)> {
-    let stream = ("stream", Some(stream(page, verdict)));
+fn rows(page: &Page) -> Vec<(&'static str, Option<String>)> {
+    let stream = ("stream", Some(stream(page)));
     if let Some(promotion) = &page.promotion {
         return vec![stream, ("old primary", Some(promotion.summary.clone()))];
     }
     if page.phase == PhaseName::Waiting {
         // Only the active instance has current figures.
-        return vec![stream, ("instance", instance(page))];
+        let is_at_risk = page.not_in_sync.is_some() && page.loss.unknown.is_none();
+        let at_risk = ("at risk", is_at_risk.then(|| loss(page)));
+        return vec![stream, at_risk, ("instance", instance(page))];
     }
     vec![
         stream,
@@ -78,50 +79,45 @@ fn is_replicating(page: &Page) -> bool {
     page.lag.as_ref().is_some_and(|lag| lag.unknown.is_none())
 }
 
-fn verdict(page: &Page) -> String {
-    if let (PhaseName::Waiting, Some(holder)) = (&page.phase, &page.waiting_for) {
-        return format!("unknown: {holder}; hint: query the active instance");
+fn verdict(page: &Page, screen: Screen) -> String {
+    let Some(why) = &page.not_in_sync else {
+        return screen.good("yes") + &page.sync_evidence_with_warning();
+    };
+    if page.phase == PhaseName::Waiting && page.verdict.state == State::Unknown {
+        return format!("unknown: {why}; hint: query the active instance");
     }
-    let summary = page.sync_summary_with_warning();
-    // The row "stream" shows the progress of a snapshot.
-    match (active_snapshot(page), summary.split_once(" (")) {
-        (Some(_), Some((cause, _))) if cause.ends_with("a snapshot of the primary") => cause.into(),
-        _ => summary,
-    }
-}
-
-fn coloured(verdict: &str, screen: Screen) -> String {
-    match (verdict.strip_prefix("yes"), verdict.strip_prefix("no")) {
-        (Some(rest), _) => screen.good("yes") + rest,
-        (None, Some(rest)) => screen.bad("no") + rest,
-        (None, None) => verdict.to_owned(),
-    }
+    let why = match page.not_in_sync_id.as_deref() {
+        // The row "stream" shows the progress.
+        Some("snapshot-needed") => "the standby needs a snapshot of the primary",
+        _ => why,
+    };
+    format!("{}: {why}", screen.bad("no"))
 }
 
 fn active_snapshot(page: &Page) -> Option<&SnapshotPage> {
     page.snapshot.as_ref().filter(|it| it.is_under_way())
 }
 
-/// The stream's name, and whatever the verdict does not report about its phase.
-fn stream(page: &Page, verdict: &str) -> String {
-    let mut parts = vec![page.stream.clone()];
+/// The stream's name and state.
+fn stream(page: &Page) -> String {
+    let (mut parts, state) = (vec![page.stream.clone()], page.verdict.state);
     if !page.source.traits().has_learner {
         parts.push(format!("{} source", page.source.name));
     }
-    let is_named = verdict.starts_with(&format!("no: {}:", page.phase));
-    if let Some(snapshot) = active_snapshot(page) {
-        parts.push(progress(snapshot));
-    } else if !is_named && page.promotion.is_none() && page.phase != PhaseName::Waiting {
-        parts.push(page.phase.to_string());
+    match (active_snapshot(page), state) {
+        (Some(snapshot), _) => parts.push(progress(snapshot)),
+        (None, State::InSync) => parts.push(PhaseName::Streaming.to_string()),
+        (None, State::Unknown) => parts.push(page.phase.to_string()),
+        (None, _) => parts.push(state.headline().to_lowercase()),
     }
     let ordered = page.ordered_writes.as_ref();
     if is_replicating(page) && ordered.is_some_and(|it| it.fallback.is_none()) {
         parts.push("with ordered writes".to_owned());
     }
-    let reason = page.halted.as_ref().map(|halted| &halted.reason);
-    match reason.or(page.waiting_for.as_ref()) {
-        Some(reason) if !verdict.contains(&**reason) => format!("{}: {reason}", parts.join(", ")),
-        Some(_) | None => parts.join(", "),
+    // The verdict of a voter hides a halt.
+    match page.halted.as_ref().filter(|_| state == State::Voter) {
+        Some(halted) => format!("{}, halted: {}", parts.join(", "), halted.reason),
+        None => parts.join(", "),
     }
 }
 
@@ -192,22 +188,22 @@ fn headroom(page: &Page) -> Option<String> {
 fn instance(page: &Page) -> Option<String> {
     let url = &page.url;
     if page.phase == PhaseName::Waiting {
-        return Some(match &page.not_ready {
-            None => format!("{url} is passive, and ready to take over"),
-            Some(why) => format!("{url} is passive, and CANNOT take over: {why}"),
+        let holder = page.waiting_for.as_deref().unwrap_or_default();
+        return Some(match page.not_ready {
+            None => format!("{url} is passive, and ready to take over; {holder}"),
+            Some(_) => format!("{url} is passive, and CANNOT take over; {holder}"),
         });
     }
     // Only a learner's peer URLs tell which other instances exist.
     let learner = page.members.iter().find(|member| member.is_us)?;
     let urls = learner.peer_urls.iter().map(String::as_str);
     let others: Vec<&str> = urls.filter(|it| canonical(it) != canonical(url)).collect();
-    Some(match others.is_empty() {
-        true => format!("{url} is active; no passive instance is configured"),
-        false => format!(
-            "{url} is active; configured as passive: {}",
-            others.join(", ")
-        ),
-    })
+    let passive = match (others.join(", "), page.has_passive_instance) {
+        (urls, _) if urls.is_empty() => "no passive instance is configured".to_owned(),
+        (urls, true) => format!("passive: {urls}"),
+        (urls, false) => format!("no passive instance was seen at {urls}"),
+    };
+    Some(format!("{url} is active; {passive}"))
 }
 
 /// Describes whether the standby is aligned, and what that means for clients after a promotion.
@@ -240,7 +236,7 @@ fn revisions(page: &Page) -> Option<String> {
         None if behind < 0 => {
             text += &format!(", but {} ahead: the next revisions will be merged", -behind);
         }
-        None => text += ": clients keep their watches and locks when they move",
+        None => text += ": a switchover keeps watches and locks",
     }
     if revision.strayed_keys > 0 {
         let keys = revision.strayed_keys;
@@ -252,7 +248,8 @@ fn revisions(page: &Page) -> Option<String> {
 }
 
 fn standby(page: &Page) -> Option<String> {
-    let cluster = page.standby_cluster_id.as_ref()?;
+    let mut cluster = page.standby_cluster_id.clone()?;
+    cluster.extend(page.standby_host.iter().map(|host| format!(" ({host})")));
     let mut parts = Vec::new();
     if let Some(keys) = page.scope_keys.standby {
         parts.push(format!("{} in scope", pluralize(HumanCount(keys), "key")));
@@ -261,7 +258,7 @@ fn standby(page: &Page) -> Option<String> {
         parts.push(pluralize(count(page.primary_state.leases), "lease"));
     }
     Some(match parts.is_empty() {
-        true => cluster.clone(),
+        true => cluster,
         false => format!("{cluster}: {}", parts.join(", ")),
     })
 }
@@ -314,24 +311,12 @@ fn warnings(page: &Page) -> Vec<String> {
         .map(|row| format!("{}: {}", row.label, row.text))
         .collect();
     warnings.extend(page.promotion.iter().flat_map(|it| it.warnings.clone()));
-    warnings.extend(
-        page.primary_login_error
-            .clone()
-            .filter(|_| page.not_in_sync.is_none()),
-    );
-    warnings.extend(page.standby_space.iter().flat_map(|it| it.warning.clone()));
+    warnings.extend(page.failover_risks.iter().map(|it| it.text.to_string()));
     let ordered = page.ordered_writes.as_ref();
     if let Some(why) = ordered.and_then(|it| it.fallback.as_ref()) {
         warnings.push(format!(
             "ordered writes fell back to the client API, and will be retried: {why}"
         ));
-    }
-    if page.is_voter && !page.sync_summary().contains("voter") {
-        warnings.push(
-            "the learner was promoted to a voter; hint: remove it from the primary, and add it \
-             again as a learner"
-                .into(),
-        );
     }
     for connection in &page.certificates {
         let name = &connection.link;
@@ -340,7 +325,8 @@ fn warnings(page: &Page) -> Vec<String> {
                 "certificate verification is disabled for {name} connections"
             ));
         }
-        warnings.extend(connection.alarm.clone());
+        let alarm = connection.alarm.clone();
+        warnings.extend(alarm.filter(|alarm| !warnings.contains(alarm)));
     }
     let Some(users) = &page.standby_users else {
         return warnings;
@@ -502,6 +488,11 @@ mod tests {
                 .send_replace(Some("the reason".into()));
         });
         case("passive, with an obstacle to a takeover", blocked);
+        let in_sync = page_with("raft", waiting(), 60, |board| {
+            let checks = &board.checks;
+            checks.send_modify(|it| it.others.state = Some(State::InSync));
+        });
+        case("passive; the active instance is in sync", in_sync);
         let voter = page_with("raft", Phase::Streaming, 0, |board| {
             board.learner.send_modify(|it| it.is_voter = true);
         });
@@ -526,7 +517,9 @@ mod tests {
         ] {
             let why = format!("the standby needs a snapshot of the primary ({stage})");
             let loss = "the reason why the loss is unknown";
-            let fields = json!({"/not_in_sync": why, "/loss/unknown": loss, "/snapshot": {
+            let id = "snapshot-needed";
+            let fields = json!({"/not_in_sync": why, "/not_in_sync_id": id, "/loss/unknown": loss,
+                "/snapshot": {
                 "index": 80, "stage": stage, "received_bytes": 3 << 20, "seconds": 3,
                 "received_bytes_per_second": 1 << 20, "keys": keys, "keys_compared": keys / 3,
                 "puts": 0, "deletes": 0, "same_value": 0, "value_bytes": 0, "seconds_left": left,
@@ -572,9 +565,8 @@ mod tests {
             }],
             ["every warning", {
                 "/source/rows": [{"label": "label", "text": "a source's", "is_warning": true}],
-                "/primary_login_error": "the primary rejects the login; hint: its remedy",
+                "/failover_risks": [{"check": "space", "text": "a risk; hint: its remedy"}],
                 "/ordered_writes": {"fallback": "the reason", "fallbacks": 1, "proposed": 0},
-                "/is_voter": true,
                 "/certificates": [
                     {"link": "standby", "is_verified": false},
                     {"link": "status", "is_verified": false, "alarm": "a certificate expires"},
@@ -618,14 +610,7 @@ mod tests {
             seconds_ago: 0.0,
         });
         let text = of(&page, Screen::default());
-        for label in [
-            "in sync",
-            "at risk",
-            "headroom",
-            "standby",
-            "revisions",
-            "check",
-        ] {
+        for label in ["at risk", "headroom", "standby", "revisions", "check"] {
             assert!(text.lines().any(|line| line.starts_with(label)), "{label}");
             assert!(web.contains(&format!("\"{label}\"")), "{label}");
         }

@@ -13,14 +13,19 @@ use crate::cli::output;
 use crate::client::log_if_slow;
 use crate::command::switchover::back::{LostWrites, OldPrimary, RejoinOptions, RejoinReport};
 use crate::command::switchover::step_timings::Steps;
+use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
-use crate::text::{Command, Escape as _, message, printable};
+use crate::text::{Command, Escape as _, ToMessage as _, message, printable};
 
 /// The number of keys shown for each kind of change, except in a dry run. `--json` lists all.
 const SHOWN: usize = 10;
 
-pub(super) fn main(args: &Common, directory: PathBuf) -> Result<Exit, Fatal> {
+pub(super) fn main(
+    args: &Common,
+    directory: PathBuf,
+    file: Option<ConfigFile>,
+) -> Result<Exit, Fatal> {
     let min_version = args.standby.min_version();
     let primary = args.primary.clone().check(min_version)?;
     let missing = || {
@@ -28,20 +33,29 @@ pub(super) fn main(args: &Common, directory: PathBuf) -> Result<Exit, Fatal> {
                        that clients use now";
         Fatal::new(Cause::Usage, message)
     };
-    let options = RejoinOptions {
+    let mut options = RejoinOptions {
         standby: args.standby.clone().check()?,
         primary: primary.ok_or_else(missing)?,
         stream: args.stream.name.clone(),
         dir: directory,
+        admin: None,
     };
-    let connections = options
-        .standby
-        .connections(Some(&options.primary), &options.stream);
-    rejoin(&options, args).map_err(|fatal| fatal.completed(&connections))
+    let connections = Connections {
+        config: file,
+        ..options
+            .standby
+            .connections(Some(&options.primary), &options.stream)
+    };
+    rejoin(&mut options, args, &connections).map_err(|fatal| fatal.completed(&connections))
 }
 
-fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
+fn rejoin(
+    options: &mut RejoinOptions,
+    args: &Common,
+    connections: &Connections,
+) -> Result<Exit, Fatal> {
     let (runtime, mut show) = (super::super::runtime()?, printer(args.verbose));
+    runtime.block_on(log_if_slow("logging in", Box::pin(options.find_login())));
     let streams = match args.all_streams {
         true => runtime.block_on(log_if_slow("listing the streams", options.of_all_streams()))?,
         false => vec![options.clone()],
@@ -53,7 +67,7 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
         let inspecting = Box::pin(options.inspect(args.dry_run, &mut steps));
         let one = runtime.block_on(log_if_slow("comparing both clusters", inspecting))?;
         let shown = if args.dry_run { usize::MAX } else { SHOWN };
-        describe(&one, shown, &mut text).map_err(output::output_error)?;
+        describe(&one, connections, shown, &mut text).map_err(output::output_error)?;
         texts.push((options.stream.as_str(), text));
         found.push(one);
     }
@@ -69,8 +83,10 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     }
     if !args.yes && !found.iter().all(OldPrimary::is_standby) {
+        let [old, new] =
+            [&connections.standby, &connections.primary].map(|it| it.host().unwrap_or_default());
         confirm(
-            "Overwrite the old primary, and make it the standby of the new primary?",
+            &format!("Overwrite the old primary at {old}, and make it the standby of {new}?"),
             "failback cancelled: nothing was overwritten, and the old primary stays frozen",
         )?;
     }
@@ -79,7 +95,7 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
         let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
         let report = runtime.block_on(log_if_slow("updating the old primary", rejoining))?;
         let mut text = Vec::new();
-        print(&report, &mut text).map_err(output::output_error)?;
+        print(&report, connections, &mut text).map_err(output::output_error)?;
         texts.push((options.stream.as_str(), text));
         reports.push(json!(report));
     }
@@ -87,6 +103,39 @@ fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     output::print(&one_or_all(args, reports), args.json, |_, out| {
         out.write_all(text.as_bytes())
     })?;
+    finish(args, connections)
+}
+
+/// Adds the learner if the configuration file was reversed, and prints the next steps.
+fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
+    let file = connections.config.as_ref().filter(|_| !args.all_streams);
+    let command = |words| connections.connect(Command::syncer(words)).to_message();
+    let start = match file {
+        Some(file) if file.is_reversed => {
+            let options =
+                crate::cli::attach_options(&connections.connect(Command::syncer("attach --yes")))?;
+            crate::cli::attach::for_failback(options).map_err(|error| {
+                error.followed_by("; hint: the old primary is a standby; run this command again")
+            })?;
+            message!["start ", command("run")]
+        }
+        Some(_) => message![
+            "unless the instance is running, run ",
+            command("attach"),
+            " and start it"
+        ],
+        None => "run `etcd-syncer attach` and `etcd-syncer run` for each stream, with these \
+                 endpoints, and with the peer URLs of the same clusters or --source watch"
+            .into(),
+    };
+    let switch = match file {
+        Some(_) => command("switch"),
+        None => "`etcd-syncer switch` with the same endpoints".into(),
+    };
+    if !args.json {
+        let text = format!("\nNext steps:\n- {start}\n- to move the clients back, run {switch}");
+        output::ignore_broken_pipe(writeln!(io::stdout(), "{text}"))?;
+    }
     Ok(Exit::Ok)
 }
 
@@ -97,8 +146,16 @@ fn one_or_all(args: &Common, mut reports: Vec<Value>) -> Value {
     }
 }
 
-fn describe(found: &OldPrimary, shown: usize, out: &mut impl Write) -> io::Result<()> {
-    let (old, new) = (found.old, found.new);
+fn describe(
+    found: &OldPrimary,
+    connections: &Connections,
+    shown: usize,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let (old, new) = (
+        connections.standby.name(found.old),
+        connections.primary.name(found.new),
+    );
     let (old_revision, new_revision) = (found.old_revision, found.new_revision);
     row(
         out,
@@ -116,19 +173,13 @@ fn describe(found: &OldPrimary, shown: usize, out: &mut impl Write) -> io::Resul
         expired,
         users,
     } = &found.lost_writes;
-    if found.lost_writes.is_empty() {
-        row(
-            out,
-            "Data loss",
-            "none: the old primary has no unreplicated writes",
-        )?;
-    } else {
-        row(
-            out,
-            "Data loss",
-            "these unreplicated writes on the old primary will be overwritten:",
-        )?;
-    }
+    let loss = match found.lost_writes.is_empty() {
+        _ if found.is_standby() => "none: the old primary is already a standby",
+        _ if found.is_resumed => "not checked again: writes since the first run are overwritten",
+        true => "none: the old primary has no unreplicated writes",
+        false => "these unreplicated writes on the old primary will be overwritten:",
+    };
+    row(out, "Data loss", loss)?;
     for (names, what) in [
         (written, "written key"),
         (deleted, "deleted key"),
@@ -148,7 +199,7 @@ fn describe(found: &OldPrimary, shown: usize, out: &mut impl Write) -> io::Resul
     if let Some(file) = &found.saved {
         let show = Command::syncer("dump snapshot").arg(file.display());
         let restore = Command::syncer("replay --snapshot").arg(file.display());
-        let restore = restore.option("primary-cluster-id", old);
+        let restore = restore.option("primary-cluster-id", found.old);
         let restore = restore.option("standby-endpoints", "URL");
         let advice = message![
             "inspect it with ",
@@ -161,11 +212,14 @@ fn describe(found: &OldPrimary, shown: usize, out: &mut impl Write) -> io::Resul
     Ok(())
 }
 
-fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
+fn print(report: &RejoinReport, connections: &Connections, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "\nCluster {} is now the standby of {}, at index {}, revision {}.",
-        report.standby, report.primary, report.index, report.revision
+        connections.standby.name(report.standby),
+        connections.primary.name(report.primary),
+        report.index,
+        report.revision
     )?;
     if report.has_other_writers {
         writeln!(
@@ -183,13 +237,9 @@ fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
     }
     writeln!(
         out,
-        "{}\n\nNext steps:\n- Run `etcd-syncer attach` unless the learner exists, and start \
-         `etcd-syncer run`, with these --standby-endpoints and --primary-endpoints. Any \
-         --standby-peer-urls must belong to this cluster.\n- Only if clients should move to the \
-         standby, run `etcd-syncer switch` with the same endpoints once it is in sync.",
+        "{}",
         if report.is_aligned {
-            "It preserves the primary's revisions. `etcd-syncer switch --dry-run` shows the effect \
-             of moving the clients back."
+            "It preserves the primary's revisions."
         } else {
             "It has its own revisions: when clients are moved back, they must restart their \
              watches and acquire their locks again."
@@ -212,7 +262,7 @@ mod tests {
             users: strings(&["alice"]),
         };
         let found = OldPrimary::example(lost.clone(), None);
-        let dry_run = printed(|out| describe(&found, usize::MAX, out));
+        let dry_run = printed(|out| describe(&found, &Connections::default(), usize::MAX, out));
         let mut cases = Cases::default();
         cases.add("a dry run lists every key", &dry_run);
         for (heading, lost, saved) in [
@@ -224,7 +274,10 @@ mod tests {
             ),
         ] {
             let found = OldPrimary::example(lost, saved);
-            cases.add(heading, &printed(|out| describe(&found, SHOWN, out)));
+            cases.add(
+                heading,
+                &printed(|out| describe(&found, &Connections::default(), SHOWN, out)),
+            );
         }
         cases.assert("failback_summary");
     }
@@ -246,7 +299,12 @@ mod tests {
             ..aligned.clone()
         };
         let mut cases = Cases::default();
-        let mut case = |heading, report| cases.add(heading, &printed(|out| print(&report, out)));
+        let mut case = |heading, report| {
+            cases.add(
+                heading,
+                &printed(|out| print(&report, &Connections::default(), out)),
+            )
+        };
         case("a becomes an aligned standby of b", aligned);
         case(
             "not aligned; another writer; alice has no password",

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -18,8 +17,10 @@ use crate::cli::signals_and_logging::stop_on_signals;
 use crate::command::switchover::{
     self, Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, Streams, list_of_streams,
 };
+use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
+use crate::text::Command;
 
 /// The JSON output: one stream's report, or with `--all-streams` a list of reports.
 #[derive(Serialize)]
@@ -52,11 +53,12 @@ pub(super) fn run(
     args: &Common,
     options: Clusters,
     (kind, hold): (MoveKind, Option<Duration>),
-    file: Option<PathBuf>,
+    file: Option<ConfigFile>,
 ) -> Result<Exit, Fatal> {
     let mut connections = options.connections();
     (connections.config, connections.is_for_all_streams) = (file, args.all_streams);
-    check_and_execute(args, options, kind, hold).map_err(|fatal| fatal.completed(&connections))
+    check_and_execute(args, (options, &connections), kind, hold)
+        .map_err(|fatal| fatal.completed(&connections))
 }
 
 /// Each stream has several connections.
@@ -73,7 +75,7 @@ fn allow_many_connections() {
 
 fn check_and_execute(
     args: &Common,
-    options: Clusters,
+    (options, connections): (Clusters, &Connections),
     kind: MoveKind,
     hold: Option<Duration>,
 ) -> Result<Exit, Fatal> {
@@ -92,20 +94,16 @@ fn check_and_execute(
         return finish_dry_run(args, streams, checks);
     }
     if !args.yes {
-        let (question, refusal) = match kind {
-            MoveKind::Failover => (
-                "Fail over to this standby?",
-                "failover cancelled: nothing was changed",
-            ),
-            MoveKind::Switchover => (
-                "Switch over to this standby?",
-                "switchover cancelled: nothing was changed",
-            ),
+        let (verb, name) = match kind {
+            MoveKind::Failover => ("Fail over", "failover"),
+            MoveKind::Switchover => ("Switch over", "switchover"),
         };
-        confirm(question, refusal)?;
+        let host = connections.standby.host().unwrap_or_default();
+        let refusal = format!("{name} cancelled: nothing was changed");
+        confirm(&format!("{verb} to the standby at {host}?"), &refusal)?;
     }
     let signal = runtime.block_on(plan.announce());
-    let moving = Box::pin(execute(args, &plan, hold));
+    let moving = Box::pin(execute(args, connections.failback(), &plan, hold));
     let moved = runtime.block_on(async {
         if args.hook.hook().is_none() {
             return moving.await;
@@ -173,12 +171,17 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
     Ok(Exit::Ok)
 }
 
-async fn execute(args: &Common, plan: &Move, held: Option<Duration>) -> Result<Exit, Fatal> {
+async fn execute(
+    args: &Common,
+    failback: Option<Command>,
+    plan: &Move,
+    held: Option<Duration>,
+) -> Result<Exit, Fatal> {
     let progress = RefCell::new(SharedProgress::new(args.verbose, args.all_streams));
     let moving = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let (streams, reports) = (&plan.streams, several::with_common_figures(moving.await?));
     output::print(&json(args, streams, &reports), args.json, |_, out| {
-        print_result(args, streams, &reports, out)
+        print_result(args, failback.as_ref(), streams, &reports, out)
     })?;
     if let Some(time) = held {
         Box::pin(hold(streams, time)).await?;
@@ -195,15 +198,21 @@ async fn execute(args: &Common, plan: &Move, held: Option<Duration>) -> Result<E
 
 fn print_result(
     args: &Common,
+    failback: Option<&Command>,
     streams: &Streams,
     reports: &[PromotionReport],
     out: &mut Vec<u8>,
 ) -> io::Result<()> {
-    report_text::print_headline(reports, streams.warning().as_deref(), out)?;
+    let standby = streams
+        .selected
+        .first()
+        .map(|it| &it.standby.connection_flags);
+    let standby = standby.cloned().unwrap_or_default();
+    report_text::print_headline(reports, &standby, streams.warning().as_deref(), out)?;
     let mut texts = Vec::new();
     for (clusters, report) in streams.selected.iter().zip(reports) {
         let (mut text, flags) = (Vec::new(), &clusters.standby.connection_flags);
-        report_text::print_outcome(report, flags, args.verbose, &mut text)?;
+        report_text::print_outcome(report, flags, failback, args.verbose, &mut text)?;
         texts.push((report.stream.as_str(), text));
     }
     out.write_all(several::merge(texts).as_bytes())

@@ -10,33 +10,35 @@ use crate::text::{
 };
 
 const MOVE_CLIENTS: &str = "point clients at this cluster";
-const STILL_SERVES: &str = "disconnect clients from the old primary, or stop it: it still serves \
-                            stale reads and renews leases";
-const ALARMS: &str = "stop every job that disarms alarms on the old primary, such as \
-                      defragmentation: that unfreezes it";
-const GUARDED: &str = "keep etcd-syncer running with --primary-endpoints: it keeps the old primary \
-                       frozen, and renews the leases of clients that have not moved";
+const RESTART_CLIENTS: &str = "RESTART EVERY CLIENT, and only then point it at this cluster";
+const STOP_FROZEN: &str = "stop the old primary's members, which still serve stale reads; until \
+                           then, keep etcd-syncer running, and let no job clear their alarms";
+const KEEP_FENCED: &str = "keep the old primary stopped, and keep etcd-syncer running, which \
+                           freezes it if it returns";
+const NO_STANDBY: &str = "this cluster now has no standby, unless it had its own: set one up";
 const CLIENTS_LEFT: &str = "check that all clients have moved: `etcd-syncer status` lists no \
                             lease, and the metric etcd_debugging_mvcc_watch_stream_total is 0 on \
                             each member of the old primary";
-const KEEP_STOPPED: &str = "keep the old primary stopped, or unreachable for clients";
-const NOT_FENCED: &str = "the old primary accepts writes whenever it runs (split brain): to have a \
-                          running etcd-syncer freeze it, run this command again with \
-                          --fence-primary";
+const NOT_FENCED: &str = "keep the old primary stopped: it accepts writes whenever it runs (split \
+                          brain), unless you run this command again with --fence-primary";
+const STILL_WRITABLE: &str = "keep clients from writing the moved keys in the old primary, which \
+                              still accepts writes";
 const NOT_GUARDED: &str = "the old primary is no longer guarded";
 
 /// `others` is the warning about streams that still write to the cluster.
 pub(super) fn print_headline(
     reports: &[PromotionReport],
+    standby: &ConnectionFlags,
     others: Option<&str>,
     out: &mut impl Write,
 ) -> io::Result<()> {
     let Some(first) = reports.first() else {
         return Ok(());
     };
-    let (cluster, contents) = match reports.len() {
-        1 => (first.standby, contents(first)),
-        count => (first.standby, format!("the data of {count} streams")),
+    let cluster = standby.name(first.standby);
+    let contents = match reports.len() {
+        1 => contents(first),
+        count => format!("the data of {count} streams"),
     };
     let Some(others) = others else {
         return writeln!(
@@ -57,10 +59,12 @@ pub(super) fn print_headline(
 pub(super) fn print_outcome(
     report: &PromotionReport,
     cluster: &ConnectionFlags,
+    failback: Option<&Command>,
     is_verbose: bool,
     out: &mut impl Write,
 ) -> io::Result<()> {
     print_loss(report, out)?;
+    print_clients(report, is_verbose, out)?;
     print_warnings(report, cluster, out)?;
     if let Some(hook) = &report.on_open {
         let result = hook.error.as_deref().unwrap_or("succeeded");
@@ -70,18 +74,29 @@ pub(super) fn print_outcome(
         }
     }
     writeln!(out, "Next steps:")?;
-    if report.on_open.as_ref().is_none_or(|it| it.error.is_some()) {
+    if report.clients.needs_restart() {
+        writeln!(out, "- {RESTART_CLIENTS}")?;
+    } else if report.on_open.as_ref().is_none_or(|it| it.error.is_some()) {
         writeln!(out, "- {MOVE_CLIENTS}")?;
     }
-    print_clients(report, out)?;
     let lines: &[&str] = match (report.is_planned, report.is_primary_fenced) {
-        (true, true) if is_verbose => &[STILL_SERVES, ALARMS, GUARDED, CLIENTS_LEFT],
-        (true, true) => &[STILL_SERVES, ALARMS, GUARDED],
+        (true, true) if is_verbose => &[CLIENTS_LEFT, STOP_FROZEN],
+        (true, true) => &[STOP_FROZEN],
         (true, false) => &[NOT_GUARDED],
-        (false, true) => &[KEEP_STOPPED, ALARMS, GUARDED],
-        (false, false) => &[KEEP_STOPPED, NOT_FENCED],
+        (false, true) => &[KEEP_FENCED],
+        (false, false) if report.is_primary_needed => &[STILL_WRITABLE],
+        (false, false) => &[NOT_FENCED],
     };
-    lines.iter().try_for_each(|line| writeln!(out, "- {line}"))
+    lines
+        .iter()
+        .try_for_each(|line| writeln!(out, "- {line}"))?;
+    match failback.filter(|_| report.can_fail_back) {
+        Some(back) => writeln!(
+            out,
+            "- {NO_STANDBY}, or reuse the old primary with `{back}`"
+        ),
+        None => writeln!(out, "- {NO_STANDBY}"),
+    }
 }
 
 pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Result<()> {
@@ -92,8 +107,8 @@ pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Re
     )?;
     writeln!(out, "A failover would report:")?;
     print_loss(report, out)?;
+    print_clients(report, true, out)?;
     print_warnings(report, &ConnectionFlags::default(), out)?;
-    print_clients(report, out)?;
     writeln!(
         out,
         "\nThis was a rehearsal: the copy was deleted, and neither cluster was changed."
@@ -147,7 +162,11 @@ fn print_warnings(
             "this cluster is missing {keys} whose lease expired"
         ))?;
     }
-    let mut texts = report.lost_keys.iter().chain(&report.ownership_warnings);
+    let mut texts = report
+        .lost_keys
+        .iter()
+        .chain(&report.lost_locks)
+        .chain(&report.ownership_warnings);
     texts.try_for_each(|text| warn(text))?;
     if let Some(user) = &report.elevated_user {
         warn(&user.warning())?;
@@ -193,8 +212,14 @@ fn print_warnings(
     Ok(())
 }
 
-fn print_clients(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
-    for line in report.clients.advice(report.has_leases, report.has_auth) {
+fn print_clients(
+    report: &PromotionReport,
+    is_verbose: bool,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    writeln!(out, "Clients: {}.", report.clients.summary())?;
+    let advice = report.clients.advice(report.has_leases, report.has_auth);
+    for line in advice.into_iter().filter(|_| is_verbose) {
         writeln!(out, "- {line}")?;
     }
     let is_merged = matches!(

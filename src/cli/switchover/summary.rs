@@ -13,7 +13,7 @@ use crate::etcd::command_hints::Connections;
 use crate::etcd::plural::pluralize;
 use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::replica::unix_now;
-use crate::text::{Escape as _, printable, with_hint_lines};
+use crate::text::{Escape as _, by_cause, printable, with_hint_lines};
 
 pub(super) struct Summary<'a> {
     pub(super) assessment: &'a Assessment,
@@ -59,7 +59,8 @@ impl Summary<'_> {
     }
 
     fn print_standby(&self, out: &mut impl Write) -> io::Result<()> {
-        let (cluster, checkpoint) = (self.assessment.cluster, &self.assessment.checkpoint);
+        let cluster = self.connections.standby.name(self.assessment.cluster);
+        let checkpoint = &self.assessment.checkpoint;
         if self.is_one_of_several {
             row(out, "Standby", cluster)?;
             return match &self.assessment.promotion {
@@ -81,7 +82,7 @@ impl Summary<'_> {
             return Ok(());
         };
         let state = match promotion.is_open() {
-            true => "is complete: the standby accepts writes",
+            true => "is complete: the standby is open for clients",
             false => "is not finished",
         };
         row(
@@ -94,11 +95,13 @@ impl Summary<'_> {
     fn print_primary(&self, out: &mut impl Write) -> io::Result<()> {
         let primary = &self.assessment.primary;
         let state = if primary.members.is_empty() {
-            "NOT CHECKED: --primary-endpoints was not set"
+            "NOT CHECKED: --primary-endpoints was not set to this cluster"
         } else if !primary.has_response() {
             "NOT CHECKED: no member responds, as in a network partition or with outdated URLs"
         } else if primary.accepts_writes() && self.is_switchover {
             "accepts writes; the switchover freezes it"
+        } else if primary.accepts_writes() && self.handover.fences_primary {
+            "accepts writes; --fence-primary freezes it, for all keys"
         } else if primary.accepts_writes() {
             "accepts writes"
         } else if primary.has_quorum() {
@@ -106,14 +109,21 @@ impl Summary<'_> {
         } else {
             "no quorum"
         };
-        let cluster = self.assessment.checkpoint.primary;
+        let cluster = self
+            .connections
+            .primary
+            .name(self.assessment.checkpoint.primary);
         row(out, "Primary", format!("{cluster}, {state}"))?;
-        for (endpoint, response) in &primary.members {
-            match response {
-                Ok(member) if member.status.is_some() && !self.is_detailed => {}
-                Ok(member) => row(out, "", format!("{endpoint}: {}", describe_member(member)))?,
-                Err(error) => row(out, "", format!("{endpoint}: {error}"))?,
-            }
+        let members = primary.members.iter().filter_map(|(endpoint, response)| {
+            let text = match response {
+                Ok(member) if member.status.is_some() && !self.is_detailed => return None,
+                Ok(member) => describe_member(member),
+                Err(error) => error.clone(),
+            };
+            Some((endpoint.as_str(), text))
+        });
+        for (endpoints, text) in by_cause(members) {
+            row(out, "", format!("{endpoints}: {text}"))?;
         }
         Ok(())
     }

@@ -3,11 +3,12 @@
 
 use tokio::time::Instant;
 
-use super::primary::RESPONSE_TIMEOUT;
 use super::{AttachOptions, Preflight};
+use crate::client::Cluster;
 use crate::etcd::ids::{MemberId, as_text};
 use crate::exit::{Cause, Fatal};
-use crate::peer::member_lookup::{self, Lookup};
+use crate::peer::member_lookup::Lookup;
+use crate::source::raft::find_own_learner;
 use crate::text::Escape as _;
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -38,14 +39,7 @@ impl AttachOptions {
             ));
         };
         let (urls, since) = (self.learner_urls(), Instant::now());
-        let member = match open.cluster.add_learner(urls).await {
-            Ok(None) => self.find_learner().await,
-            Ok(member) => member,
-            // The response may have been lost although the learner was added.
-            Err(fatal) => Some(self.find_learner().await.ok_or(fatal)?),
-        };
-        let no_id = || Fatal::new(Cause::Failed, "the primary does not list the new learner");
-        let member = member.ok_or_else(no_id)?;
+        let member = self.add_with(&open.cluster, urls).await?;
         let voters = primary.voters.iter().map(|voter| voter.member.id);
         let voters: Vec<MemberId> = voters.collect();
         let missing = match &known.listener {
@@ -61,16 +55,23 @@ impl AttachOptions {
         })
     }
 
+    pub(super) async fn add_with(
+        &self,
+        primary: &Cluster,
+        urls: &[String],
+    ) -> Result<MemberId, Fatal> {
+        let member = match primary.add_learner(urls).await {
+            Ok(None) => self.find_learner().await,
+            Ok(member) => member,
+            // The response may have been lost although the learner was added.
+            Err(fatal) => Some(self.find_learner().await.ok_or(fatal)?),
+        };
+        member.ok_or_else(|| Fatal::new(Cause::Failed, "the primary does not list the new learner"))
+    }
+
     /// The id of the learner that has this instance's advertised URL, if the primary lists one.
     async fn find_learner(&self) -> Option<MemberId> {
-        let peers = &self.peers;
-        let looking = member_lookup::find_self(
-            peers.tls.as_ref(),
-            &peers.urls,
-            &peers.advertise,
-            RESPONSE_TIMEOUT,
-        );
-        match Box::pin(looking).await {
+        match Box::pin(find_own_learner(&self.peers)).await {
             Ok(Lookup::Found(found)) => Some(found.identity.us),
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         }

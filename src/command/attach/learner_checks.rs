@@ -1,7 +1,10 @@
 //! The learner checks of `attach`: whether the primary admits another learner, or whether the
 //! existing learner is usable for this stream. Pure.
 
+use itertools::Itertools as _;
+
 use super::checklist::Checklist;
+use super::extend_learner::Extension;
 use super::primary::PrimaryMembers;
 use crate::config::Config;
 use crate::etcd::command_hints::ConnectionFlags;
@@ -9,37 +12,36 @@ use crate::etcd::ids::RaftIndex;
 use crate::etcd::member::Member;
 use crate::text::{Command, Escape as _, message};
 
-/// `urls` are the peer URLs of all instances. An existing learner is never changed here: on many
-/// etcd versions that requires removing it, which makes the running instance exit.
+/// `learner` is the stream's learner, if it has one.
 pub(super) fn check(
-    config: &Config,
     primary: &PrimaryMembers,
-    urls: &[String],
+    learner: Option<&Member>,
+    extension: Option<&Extension>,
     report: &mut Checklist<'_>,
 ) {
-    let mut learners = primary.members.iter().filter(|member| member.is_learner);
-    let of_replica = learners.find(|learner| urls.iter().any(|url| learner.has_peer_url(url)));
-    let Some(learner) = own_learner(primary).or(of_replica) else {
+    let Some(Member { id, peer_urls, .. }) = learner else {
         return check_free_slot(primary, report);
     };
-    let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
-    let (id, missing) = (learner.id, missing.cloned().collect::<Vec<_>>().join(","));
-    if missing.is_empty() {
+    let Some(extension) = extension else {
+        let found = format!("{id} was added before, with this instance's URL");
+        return report.ok("learner", found);
+    };
+    let new = extension.urls.iter().skip(peer_urls.len()).join(",");
+    if !extension.is_replaced {
         return report.ok(
             "learner",
-            format!("{id} was added before, with this instance's URL"),
+            format!("{id} is this stream's, and gets {new} too"),
         );
     }
     let found = format!(
-        "{id} was added before, without {missing}: an instance at that URL cannot take over, and \
-         attach does not add URLs to an existing learner"
+        "{id} is this stream's, and lacks {new}. `member update` would make it a voter on this etcd \
+         version, so it is removed and added again, and a running instance exits with code 17"
     );
-    let (reached, stream) = (etcdctl_flags(config, primary), &config.replica.stream);
-    let remedy = reached.add_urls(primary.lowest_version(), learner, stream, &missing);
-    match primary.learner_id {
-        Some(_) => report.warning("learner", found, Some(remedy)),
-        None => report.error("learner", found, Some(remedy)),
-    }
+    report.warning(
+        "learner",
+        found,
+        Some("restart that instance afterwards".into()),
+    );
 }
 
 /// Checks that the learner has acknowledged nothing beyond the checkpoint, because a leader never
@@ -114,7 +116,8 @@ fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
     );
     let remedy = if other.name.is_empty() {
         message![
-            "if that learner's instance no longer exists, run ",
+            "that learner is not known to belong to this stream. If it does, list its URL in \
+             --replica-peer-urls; hint: if its instance no longer exists, run ",
             Command::syncer("detach").option("member", other.id),
             " to remove it"
         ]

@@ -6,6 +6,7 @@
 //!            reachability                 the members are made to connect to the peer port
 //!            disk, standby, limits        the results form a table of checks
 //! add        member add --learner         the first step that changes the primary
+//!            member update                for another instance; or remove and add
 //! detach     member remove                only for a learner
 //! ```
 //!
@@ -17,6 +18,7 @@ mod check_rules;
 mod checklist;
 mod data_dir;
 mod detach;
+mod extend_learner;
 mod learner_checks;
 mod primary;
 mod reachability;
@@ -32,6 +34,7 @@ use reachability::TestListener;
 pub use add_learner::Added;
 pub use checklist::{Check, CheckOutcome};
 pub use detach::{DetachOptions, FoundLearner};
+pub use extend_learner::Extension;
 pub use watch_source::preflight as look_for_watch;
 
 #[derive(Clone, Debug)]
@@ -43,6 +46,8 @@ pub struct AttachOptions {
 
 pub struct Preflight {
     pub checks: Vec<Check>,
+    /// Set if the stream has a learner that lacks an instance's URL.
+    pub extension: Option<Extension>,
     primary: Option<PrimaryMembers>,
     connection: Option<PrimaryConnection>,
     listener: Option<TestListener>,
@@ -63,9 +68,12 @@ impl AttachOptions {
         }
         let met = Box::pin(PrimaryMembers::query(config, &self.peers, &mut report)).await;
         let primary = report.passed(met);
-        let (mut open, mut door) = (None, None);
+        let (mut open, mut door, mut extension) = (None, None, None);
         if let Some(primary) = &primary {
-            learner_checks::check(config, primary, self.learner_urls(), &mut report);
+            let urls = self.learner_urls();
+            let learner = Box::pin(extend_learner::find(config, primary, urls)).await;
+            extension = learner.and_then(|it| Extension::of(it, urls, primary));
+            learner_checks::check(primary, learner, extension.as_ref(), &mut report);
             let opened = Box::pin(PrimaryConnection::connect(config, primary, &mut report)).await;
             open = report.passed(opened);
             if let Some(open) = &open {
@@ -90,6 +98,7 @@ impl AttachOptions {
         }
         Preflight {
             checks: report.into_checks(),
+            extension,
             primary,
             connection: open,
             listener: door,

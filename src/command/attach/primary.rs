@@ -21,10 +21,11 @@ use crate::etcd::member::Member;
 use crate::etcd::plural::pluralize;
 use crate::etcd::version::Version;
 use crate::peer::member_flags::Flags;
-use crate::peer::member_lookup::{self, Lookup};
+use crate::peer::member_lookup::Lookup;
 use crate::peer::member_queries;
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::pipeline::resolve::Rules;
+use crate::source::raft::find_own_learner;
 use crate::text::{Command, Escape as _, Side, message};
 
 /// The timeout for a member's response.
@@ -63,12 +64,7 @@ impl PrimaryMembers {
         peers: &RaftSettings,
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
-        let asking = member_lookup::find_self(
-            peers.tls.as_ref(),
-            &peers.urls,
-            &peers.advertise,
-            RESPONSE_TIMEOUT,
-        );
+        let asking = find_own_learner(peers);
         let (cluster, members, us) = match Box::pin(asking).await {
             Ok(Lookup::Found(found)) => {
                 let identity = found.identity;
@@ -250,10 +246,13 @@ impl PrimaryConnection {
             }
         }
         let refused = |fatal, remedy| Check::error("client URLs", fatal, remedy);
-        let remedy = "check --primary-endpoints, --primary-user and the password";
         let cluster = Box::pin(client.connect(Role::PRIMARY)).await;
+        let remedy = "check --primary-endpoints and the login";
         let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy.into())))?;
         if let Err(fatal) = cluster.require_root().await {
+            if cluster.session().is_password_rejected() {
+                return Err(refused(fatal, None));
+            }
             let remedy = "to add a member, grant --primary-user the root role, or set \
                  --primary-cert to the certificate of a user with that role";
             return Err(refused(fatal, Some(remedy.into())));

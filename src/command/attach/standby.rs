@@ -148,7 +148,7 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checkl
 
 /// Reports whether the standby is aligned, so that clients can move to it without noticing.
 fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
-    if !config.replica.scope.is_whole() || config.replica.revisions != RevisionMode::Same {
+    if config.replica.scope.is_shared() || config.replica.revisions != RevisionMode::Same {
         return report.ok(
             "revisions",
             "the standby has its own revisions: clients must re-list after a move",
@@ -161,6 +161,10 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
             Some(_) => "aligned with the primary; some revisions were merged",
             None => "aligned with the primary: clients can be moved without noticing",
         };
+        return report.ok("revisions", found);
+    }
+    if !config.replica.scope.is_whole() {
+        let found = "a part of the keys is replicated: expect clients to re-list after a move";
         return report.ok("revisions", found);
     }
     let found = "the standby has its own revisions: clients lose their watches and locks \
@@ -296,7 +300,10 @@ async fn check_requests(
                  {least_said}: replication halts at the first entry that exceeds the limit",
                 least.name.escaped()
             );
-            report.error("limits", found, Some(remedy.into()));
+            match config.is_failback {
+                true => report.warning("limits", found, Some(remedy.into())),
+                false => report.error("limits", found, Some(remedy.into())),
+            }
         }
     }
 }

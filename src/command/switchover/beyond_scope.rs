@@ -6,8 +6,9 @@ use super::caveat::Caveat;
 use super::clusters::Clusters;
 use crate::exit::Fatal;
 use crate::pipeline::plan::auth::UserSelection;
-use crate::replica::Tenancy;
+use crate::replica::{Tenancy, is_replaceable, promoted_user};
 use crate::standby::{Auth as _, EtcdStandby, read_users};
+use crate::text::Escape as _;
 
 /// The subject of the caveats that the final report repeats.
 pub(super) const OWNERSHIP: &str = "ownership";
@@ -62,7 +63,25 @@ pub(super) async fn users(
     };
     texts.extend((lacks_auth && !may_enable).then(|| NO_AUTH.to_owned()));
     let caveats = texts.into_iter().map(|text| Caveat::new(OWNERSHIP, text));
-    Ok(Some(caveats.collect()))
+    let login = replaced_login(clusters, &mut standby).await?;
+    Ok(Some(caveats.chain(login).collect()))
+}
+
+/// The administrator of a shared cluster has created the stream's user, and may use it again.
+async fn replaced_login(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<Option<Caveat>, Fatal> {
+    let Some(user) = clusters
+        .user()
+        .filter(|_| !clusters.surroundings.has_other_streams)
+    else {
+        return Ok(None);
+    };
+    let (old, new) = (user.in_quotes(), promoted_user(user).in_quotes());
+    let text = format!("the promotion replaces user {old} by {new}, with the same password");
+    let is_replaced = is_replaceable(standby, user).await?;
+    Ok(is_replaced.then(|| Caveat::new("login", text)))
 }
 
 /// The caveat about the history of clients and streams that do not take part in the move.

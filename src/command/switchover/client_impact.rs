@@ -1,6 +1,12 @@
 //! Describes how a promotion affects each kind of client, for the forecast and the final report of
 //! `promote` and `switch`. Pure.
 
+use bytes::Bytes;
+
+use crate::standby::shared::KeySample;
+
+const LOCKS_NAMED: usize = 10;
+
 /// How the standby's history relates to the revisions that clients have seen on the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,7 +60,23 @@ const LEASED: &str = "keys with a lease get a new mod revision and version: a co
 const WITH_PASSWORD: &str = "write-only clients that log in with a password may hang: restart \
                              them if they do";
 
+/// The warning that names the leased keys whose create revision differs from the primary's.
+pub(super) fn lost_locks(keys: &[Bytes]) -> Option<String> {
+    (!keys.is_empty()).then(|| {
+        format!(
+            "locks and elections on {} are lost, because their create revision differs in the \
+             standby; hint: restart the clients that hold them",
+            KeySample::naming(LOCKS_NAMED, keys.iter())
+        )
+    })
+}
+
 impl ClientImpact {
+    #[must_use]
+    pub fn needs_restart(self) -> bool {
+        matches!(self, Self::Below | Self::Uncompacted)
+    }
+
     /// The impact for an aligned standby that has every write that clients have seen. `strayed`
     /// counts the leased keys whose create revision differs from the primary's.
     pub(super) fn for_lossless(is_merged: bool, strayed: u64) -> Self {

@@ -3,6 +3,7 @@
 use etcd_client::AlarmType;
 
 use super::assessment::{Assessment, backlog};
+use super::client_impact::lost_locks;
 use super::clusters::Clusters;
 use super::elevated_user::ElevatedUser;
 use super::open_standby::Opened;
@@ -54,6 +55,9 @@ pub(super) async fn report(
         is_open_to_anybody: false,
         has_auth: has_auth || wants_auth,
         has_leases: promoting.state().leases().len() > 0,
+        is_primary_needed: assessment.primary.accepts_writes()
+            && !checkpoint.checked_scope()?.is_whole(),
+        can_fail_back: has_users && checkpoint.scope.rewrite.is_empty(),
         elevated_user: ElevatedUser::find(auth, &config.user, config.access).filter(|_| has_users),
         is_primary_checked: assessment.primary.has_response(),
         is_primary_fenced,
@@ -65,6 +69,7 @@ pub(super) async fn report(
             .filter(|_| !promoting.keeps_history()),
         is_planned: checkpoint.frozen.is_some(),
         lost_keys: Vec::new(),
+        lost_locks: lost_locks(promoting.lost_locks()),
         ownership_warnings: Vec::new(),
         are_keys_checked: opened.are_keys_checked,
         seconds_without_writes: None,

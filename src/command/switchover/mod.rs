@@ -56,6 +56,7 @@ pub use group::Group;
 pub use hold_leases::hold_leases;
 pub use hook::{HookReport, check as check_hook};
 pub use move_clients::{Move, Preflight};
+pub use preflight::check_may_compact;
 pub use promotion_signal::PromotionSignal;
 pub use report::{DataLoss, Forecast, PromotionReport};
 pub use step::MoveKind;

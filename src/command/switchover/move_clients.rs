@@ -11,6 +11,7 @@ use super::assessment::Assessment;
 use super::beyond_primary::failover_impact;
 use super::caveat::Caveat;
 use super::caveats::caveats;
+use super::client_impact::lost_locks;
 use super::clusters::Clusters;
 use super::elevated_user::elevated_user;
 use super::leased_size::{LeasedSize, SAMPLE_KEYS};
@@ -216,7 +217,8 @@ async fn check_together(
     let (clusters, check) = streams.with_primary(checks);
     let is_new = check.assessment.promotion.is_none();
     let mut caveats = Vec::from_iter(check_hook(clusters, is_new, kind).await?);
-    if is_new {
+    let mut pairs = streams.selected.iter().zip(checks.iter());
+    if let Some((clusters, check)) = pairs.find(|it| it.1.assessment.promotion.is_none()) {
         let finding = Box::pin(beyond_scope::history(clusters, &check.assessment));
         let found = log_if_slow("looking for other clients of the standby", finding).await;
         let unknown = |why| format!("the promotion may compact the history of others: {why}");
@@ -327,6 +329,14 @@ async fn forecast(
         Some(mode) => Some(switchover_impact(clusters, assessment, mode).await?).unzip(),
         None => (Some(failover_impact(clusters, assessment).await?), None),
     };
+    let locks = found
+        .as_ref()
+        .and_then(|it| it.misaligned_leased_keys.as_deref());
+    caveats.extend(
+        locks
+            .and_then(lost_locks)
+            .map(|text| Caveat::new("locks", text)),
+    );
     let keeps_history = clusters.surroundings.keeps_history;
     let forecast = Forecast {
         clients: clients.map(|it| it.unless_compacted(keeps_history)),

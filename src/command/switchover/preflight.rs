@@ -130,7 +130,7 @@ async fn check_still_frozen(
 
 /// Newer etcd versions allow only role root to compact. A promotion compacts after it has fenced
 /// the stream, so the permission is checked in advance.
-async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
+pub async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
     // This compacts nothing: etcd rejects a future revision even for a user with permission.
     match standby.compact(i64::MAX).await {
         Err(failure) if failure.is_permission_denied() => {

@@ -247,8 +247,9 @@ pub(super) async fn switchover_impact(
     let recorded = ledger.read(&mut standby, stream).await?;
     let found = client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
     let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
-    let impact = match found.misaligned_leased_keys {
-        Some(strayed) => {
+    let impact = match &found.misaligned_leased_keys {
+        Some(keys) => {
+            let strayed = keys.len() as u64;
             ClientImpact::for_lossless(found.is_merged || mode == CatchUpMode::Merging, strayed)
         }
         None if gap > RAISED_MAX => ClientImpact::Below,

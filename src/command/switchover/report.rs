@@ -30,6 +30,8 @@ pub struct PromotionReport {
     pub leases: Attached,
     /// The warnings about keys of the primary that were not replicated.
     pub lost_keys: Vec<String>,
+    /// The warning that names the locks and elections that the move has lost.
+    pub lost_locks: Option<String>,
     /// False if an earlier command opened the standby, and only it could tell whether keys expired
     /// or were shadowed.
     pub are_keys_checked: bool,
@@ -47,6 +49,12 @@ pub struct PromotionReport {
     pub has_auth: bool,
     #[serde(skip)]
     pub has_leases: bool,
+    /// True if only a part of the keys has moved, and the primary still serves the rest.
+    #[serde(skip)]
+    pub is_primary_needed: bool,
+    /// False for a shared stream, and for one that renames keys.
+    #[serde(skip)]
+    pub can_fail_back: bool,
     pub elevated_user: Option<ElevatedUser>,
     /// False if no member of the primary responded, so that it may still accept writes.
     pub is_primary_checked: bool,

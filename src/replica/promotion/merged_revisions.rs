@@ -24,6 +24,12 @@ use crate::standby::Standby;
 const ONE_BY_ONE_MAX: usize = 1_000;
 
 impl<S: Standby> Promoting<S> {
+    /// The leased keys that [`Self::rewrite_merged_keys`] found with another create revision.
+    #[must_use]
+    pub fn lost_locks(&self) -> &[Bytes] {
+        &self.lost_locks
+    }
+
     /// Takes over a scan from before the promotion.
     pub fn set_revision_scan(&mut self, scan: RevisionScan) {
         self.scan = scan;
@@ -62,7 +68,8 @@ impl<S: Standby> Promoting<S> {
             misaligned_leased_keys: strayed,
         } = finding.await?;
         let count = keys.len();
-        self.record.strayed_keys = strayed;
+        self.record.strayed_keys = strayed.len() as u64;
+        self.lost_locks = strayed;
         let differing = count as u64 + with_other_past;
         self.record.rewritten_keys = self.record.rewritten_keys.max(differing);
         let keys = keys.into_iter().map(|key| (key, LeaseId(0)));

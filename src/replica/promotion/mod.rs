@@ -64,6 +64,7 @@ pub struct Promoting<S> {
     scan: RevisionScan,
     /// The leased keys that were absent when they were to be attached.
     missing: BTreeSet<Bytes>,
+    lost_locks: Vec<Bytes>,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
     /// An earlier command began this promotion.
@@ -120,6 +121,7 @@ impl<S: Standby> Replica<S> {
             kept: LeaseKeeper::default(),
             scan: RevisionScan::default(),
             missing: BTreeSet::new(),
+            lost_locks: Vec::new(),
             fences_primary: false,
             has_siblings: false,
             keeps_history: false,
@@ -162,6 +164,7 @@ impl<S: Standby> Promoting<S> {
             kept: LeaseKeeper::default(),
             scan: RevisionScan::default(),
             missing: BTreeSet::new(),
+            lost_locks: Vec::new(),
             fences_primary: false,
             has_siblings: false,
             keeps_history: false,

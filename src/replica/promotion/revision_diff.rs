@@ -14,9 +14,9 @@ pub(in crate::replica) struct RevisionDiff {
     /// The number of unleased keys that have the primary's mod revision, but another create
     /// revision or version. No write can correct those.
     pub(in crate::replica) with_other_past: u64,
-    /// The number of leased keys with a different create revision. etcd's locks and elections are
-    /// ordered by create revision.
-    pub(in crate::replica) misaligned_leased_keys: u64,
+    /// The leased keys with a different create revision. etcd's locks and elections are ordered by
+    /// create revision.
+    pub(in crate::replica) misaligned_leased_keys: Vec<Bytes>,
 }
 
 impl RevisionDiff {
@@ -34,7 +34,10 @@ impl RevisionDiff {
                 continue;
             };
             if state.lease(known.lease).is_some() {
-                moved.misaligned_leased_keys += u64::from(copy.created != known.created);
+                let is_misaligned = copy.created != known.created;
+                moved
+                    .misaligned_leased_keys
+                    .extend(is_misaligned.then(|| key.clone()));
             } else if copy.modified <= last && copy.modified != known.modified {
                 moved.keys.extend(scope.to_standby(key));
             } else if copy.modified <= last {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use etcd_client::GetOptions;
 
 use super::revision_diff::RevisionDiff;
@@ -19,9 +20,9 @@ use crate::text::{Command, message};
 /// The differences from the primary that clients would notice after moving to the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientImpact {
-    /// The number of leased keys whose create revision differs from the primary's. Locks and
+    /// The leased keys whose create revision differs from the primary's. Locks and
     /// elections based on them would be lost. `None` if the standby is not aligned.
-    pub misaligned_leased_keys: Option<u64>,
+    pub misaligned_leased_keys: Option<Vec<Bytes>>,
     /// True if clients can notice that revisions were merged.
     pub is_merged: bool,
     /// The number of keys that the promotion would rewrite, because their revisions were merged.

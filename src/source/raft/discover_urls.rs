@@ -19,7 +19,11 @@ impl ActiveLearner<'_> {
     /// an incoming connection.
     pub(super) async fn find_through_inbound_peers(&self) -> Option<Enrollment> {
         let mut callers = self.transport.pre_join_senders();
-        callers.retain(|(_, url)| is_as_secure(url, &self.peers.urls));
+        let mut known = self.peers.urls.known();
+        if known.is_empty() {
+            known.push(self.peers.advertise.clone());
+        }
+        callers.retain(|(_, url)| is_as_secure(url, &known));
         if callers.is_empty() {
             return None;
         }

@@ -16,10 +16,11 @@ use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::url::first_shared;
 use crate::exit::{Cause, Fatal};
-use crate::peer::member_lookup::{self, Enrollment, Lookup};
+use crate::peer::member_lookup::{self, Enrollment, JoinError, Lookup};
 use crate::peer::{Transport, member_queries};
 use crate::replica::ContactError;
 use crate::source::raft::learner::LearnerEnd;
+use crate::status::{Board, Reach};
 use crate::text::{Message, ToMessage as _};
 
 /// How long a member may take to respond to a request for the member list.
@@ -32,11 +33,12 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 pub(super) async fn keep_identity_current(
     peers: &RaftSettings,
     transport: &Transport,
+    board: &Board,
 ) -> Infallible {
     loop {
-        let found = match look_up(peers).await {
+        let found = match look_up_and_publish(peers, board).await {
             Ok(Lookup::Found(found)) => Some(found),
-            Err(member_lookup::JoinError::Voter { found, .. }) => Some(*found),
+            Err(JoinError::Voter { found, .. }) => Some(*found),
             // The active instance reports the error.
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         };
@@ -71,10 +73,11 @@ impl ActiveLearner<'_> {
     pub(super) async fn join(&self) -> Result<Option<Enrollment>, Fatal> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
-            let Some(lookup) = self.cx.unless_stopped(look_up(self.peers)).await else {
+            let looking = Box::pin(look_up_and_publish(self.peers, self.cx.board()));
+            let Some(lookup) = self.cx.unless_stopped(looking).await else {
                 return Ok(None);
             };
-            if let Err(member_lookup::JoinError::NoAnswer(_)) = &lookup
+            if let Err(JoinError::NoAnswer(_) | JoinError::NotDiscovered(_)) = &lookup
                 && let Some(Some(found)) = self
                     .cx
                     .unless_stopped(Box::pin(self.find_through_inbound_peers()))
@@ -105,7 +108,7 @@ impl ActiveLearner<'_> {
                         None => return Ok(None),
                     }
                 }
-                Err(member_lookup::JoinError::Voter { found, .. }) => return Ok(Some(*found)),
+                Err(JoinError::Voter { found, .. }) => return Ok(Some(*found)),
                 Err(error) => match join_cause(&error) {
                     Some(exit) => return Err(Fatal::new(exit, error)),
                     None => error.to_message(),
@@ -151,7 +154,7 @@ async fn how_to_add(
 ) -> Message {
     let has_learner = members.iter().any(|member| member.is_learner);
     let mut version = None;
-    if has_learner && let Some(url) = peers.urls.first() {
+    if has_learner && let Some(url) = peers.urls.known().first() {
         let versions = member_queries::fetch_version(peers.tls.as_ref(), url, JOIN_TIMEOUT).await;
         version = versions.ok().map(|versions| versions.server);
     }
@@ -206,7 +209,7 @@ pub(super) async fn explain_refusal(
     if refused.cause != Cause::StandbyRefuses {
         return refused;
     }
-    for url in &peers.urls {
+    for url in &peers.urls.get().await.unwrap_or_default() {
         let listing = member_queries::fetch_members(peers.tls.as_ref(), url, JOIN_TIMEOUT).await;
         if let Ok(listing) = listing
             && let Some(same) = same_cluster(config, listing.cluster, &listing.members)
@@ -218,16 +221,17 @@ pub(super) async fn explain_refusal(
 }
 
 /// The cause of an error in joining. `None` if a retry can succeed.
-fn join_cause(error: &member_lookup::JoinError) -> Option<Cause> {
+fn join_cause(error: &JoinError) -> Option<Cause> {
     match error {
-        member_lookup::JoinError::NoUrls => Some(Cause::Usage),
-        member_lookup::JoinError::DifferentClusters { .. } => Some(Cause::ClusterMismatch),
-        member_lookup::JoinError::RunningMember { .. }
-        | member_lookup::JoinError::Voter { .. }
-        | member_lookup::JoinError::Ambiguous { .. } => Some(Cause::NotALearner),
+        JoinError::NoUrls => Some(Cause::Usage),
+        JoinError::NotDiscovered(_) => None,
+        JoinError::DifferentClusters { .. } => Some(Cause::ClusterMismatch),
+        JoinError::RunningMember { .. } | JoinError::Voter { .. } | JoinError::Ambiguous { .. } => {
+            Some(Cause::NotALearner)
+        }
         // An unreachable member may become reachable. If every URL responds, but not as a peer
         // does, the URLs are wrong: client URLs, for example.
-        member_lookup::JoinError::NoAnswer(causes) => causes
+        JoinError::NoAnswer(causes) => causes
             .0
             .iter()
             .all(|(_, cause)| !matches!(cause, member_queries::FetchError::Http(_)))
@@ -235,9 +239,29 @@ fn join_cause(error: &member_lookup::JoinError) -> Option<Cause> {
     }
 }
 
-async fn look_up(peers: &RaftSettings) -> Result<Lookup, member_lookup::JoinError> {
+/// Finds the learner with this instance's advertised URL.
+pub(crate) async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
     let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
-    member_lookup::find_self(tls, &peers.urls, ours, JOIN_TIMEOUT).await
+    let urls = peers.urls.get().await.map_err(JoinError::NotDiscovered)?;
+    let found = Box::pin(member_lookup::find_self(tls, &urls, ours, JOIN_TIMEOUT)).await;
+    // The members may have been replaced. The next attempt uses the new ones.
+    if found.is_err()
+        && let Err(error) = peers.urls.refresh().await
+    {
+        tracing::debug!(%error, "keeping the known peer URLs of the primary");
+    }
+    found
+}
+
+async fn look_up_and_publish(peers: &RaftSettings, board: &Board) -> Result<Lookup, JoinError> {
+    let found = look_up(peers).await;
+    let reach = match &found {
+        Err(JoinError::NoAnswer(causes)) => Reach::Silent(causes.to_string()),
+        Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.to_string()),
+        Ok(_) | Err(_) => Reach::Serving,
+    };
+    board.checks.send_modify(|it| it.primary_peers = reach);
+    found
 }
 
 /// The error for a standby endpoint that is a client URL of one of the primary's members.

@@ -18,7 +18,7 @@ use crate::pipeline::ApplyRules;
 use crate::replica::Replica;
 use crate::source::{NewHistory, Primary, Session, Stop};
 use crate::standby::EtcdStandby;
-use crate::status::Joined;
+use crate::status::{Joined, Reach};
 
 /// Seven heartbeats, at etcd's default interval.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
@@ -40,6 +40,9 @@ impl<'a> RaftSession<'a> {
         let joined = Box::pin(learner.join()).await?.ok_or(Stop::Cancelled)?;
         let transport = &learner.transport;
         transport.set_identity(joined.identity, joined.members.clone(), joined.versions);
+        // From now on, the contact with the leader shows whether the peer URLs respond.
+        let checks = &learner.cx.board().checks;
+        checks.send_modify(|it| it.primary_peers = Reach::Unchecked);
         learner.stay_if_voter(&joined).await?;
         let (primary, member) = (joined.identity.cluster, joined.identity.us);
         tracing::info!(cluster = %primary, %member, "joined the primary");

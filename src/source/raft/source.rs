@@ -159,7 +159,8 @@ impl Source for RaftSource {
     }
 
     async fn stand_by(&self) {
-        let identifying = join::keep_identity_current(&self.peers, &self.transport);
+        let identifying =
+            join::keep_identity_current(&self.peers, &self.transport, self.env.board());
         tokio::select! {
             never = Box::pin(self.check_could_take_over()) => match never {},
             never = Box::pin(identifying) => match never {},

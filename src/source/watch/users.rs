@@ -23,7 +23,7 @@ use crate::standby::{Auth as _, EtcdStandby, read_users};
 pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does \
                             not enable auth on the standby; hint: grant role root to \
                             --primary-user";
-pub const NOT_SHARED: &str = "not replicated by a stream that shares its standby";
+pub const NOT_SHARED: &str = "not replicated by a stream with --shared";
 /// Matches no hash, so the standby's status lists the user as unable to log in.
 const UNKNOWN_PASSWORD: Password = Password::Digest([0xff; 16]);
 const MINUTE: Duration = Duration::from_secs(60);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::leader::{Leader, LeaderError, LeaderStatus, Member, read_login};
-use crate::client::Cluster;
+use crate::client::{Cluster, PeerUrls};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::ClusterId;
 use crate::tls::Tls;
@@ -24,7 +24,7 @@ pub struct PeerPort(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    urls: Vec<String>,
+    urls: PeerUrls,
     tls: Option<Tls>,
     state: Mutex<State>,
 }
@@ -51,7 +51,7 @@ pub struct OrderedStatus {
 
 impl PeerPort {
     #[must_use]
-    pub fn new(urls: Vec<String>, tls: Option<Tls>) -> Self {
+    pub fn new(urls: PeerUrls, tls: Option<Tls>) -> Self {
         let state = Mutex::new(State {
             status: OrderedStatus::default(),
             cluster: None,
@@ -62,7 +62,7 @@ impl PeerPort {
     }
 
     #[must_use]
-    pub fn urls(&self) -> &[String] {
+    pub fn urls(&self) -> &PeerUrls {
         &self.0.urls
     }
 
@@ -87,8 +87,13 @@ impl PeerPort {
 
     /// One error for each URL that does not reach a member of `cluster`.
     pub async fn unreachable(&self, cluster: ClusterId) -> Vec<String> {
-        let urls = self.urls().iter();
-        let members = urls.map(|url| Member::connect(url, self.tls(), cluster));
+        let urls = match self.urls().get().await {
+            Ok(urls) => urls,
+            Err(error) => return vec![error.to_string()],
+        };
+        let members = urls
+            .iter()
+            .map(|url| Member::connect(url, self.tls(), cluster));
         let members = futures_util::future::join_all(members).await;
         let errors = members.into_iter().filter_map(Result::err);
         errors.map(|error| error.to_string()).collect()
@@ -123,13 +128,21 @@ impl PeerPort {
             );
         }
         if !std::mem::replace(&mut state.is_retrying, true) {
-            let was_unreachable = matches!(error, LeaderError::NotFound(_));
+            let was_unreachable = matches!(
+                error,
+                LeaderError::NotFound(_) | LeaderError::NotDiscovered(_)
+            );
             tokio::spawn(retry(Arc::downgrade(&self.0), was_unreachable));
         }
     }
 
     async fn find_leader(&self, cluster: ClusterId) -> Result<Member, LeaderError> {
-        Box::pin(Member::find_leader(self.urls(), self.tls(), cluster)).await
+        let urls = self
+            .urls()
+            .get()
+            .await
+            .map_err(LeaderError::NotDiscovered)?;
+        Box::pin(Member::find_leader(&urls, self.tls(), cluster)).await
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -152,6 +165,10 @@ async fn retry(shared: Weak<Shared>, mut was_unreachable: bool) {
     while let Some(port) = shared.upgrade().map(PeerPort) {
         let wait = port.state().backoff.next_wait();
         tokio::time::sleep(wait).await;
+        // The members may have been replaced.
+        if let Err(error) = port.urls().refresh().await {
+            tracing::debug!(%error, "keeping the known peer URLs of the standby");
+        }
         let cluster = port.state().cluster;
         if let Some(cluster) = cluster
             && let Err(error) = port.find_leader(cluster).await

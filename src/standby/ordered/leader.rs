@@ -26,6 +26,7 @@ use crate::etcd::version::Version;
 use crate::exit::with_causes;
 use crate::peer::handshake;
 use crate::standby::member_metric::member_metric;
+use crate::text::Message;
 use crate::tls::Tls;
 use crate::tls::http_client::{HttpCall, HttpConnection, HttpError, Reply};
 
@@ -53,6 +54,8 @@ pub(super) enum LeaderError {
         found: ClusterId,
         expected: ClusterId,
     },
+    #[error("cannot discover the standby's peer URLs: {0}")]
+    NotDiscovered(Message),
     #[error("{url} is not the leader")]
     Follower { url: String },
     #[error(

@@ -3,8 +3,10 @@
 
 use super::row::Samples::{Computed, Path, Paths, Series};
 use super::row::{Family, metric};
+use crate::status::failover_risks::CHECKS as RISKS;
 use crate::status::json_schema::Page;
 use crate::status::phase_name::PhaseName;
+use crate::status::state::State;
 
 /// Whether the standby is in sync, and its lag.
 pub(in crate::status) const SYNC: &[Family] = &[
@@ -12,6 +14,24 @@ pub(in crate::status) const SYNC: &[Family] = &[
         "in_sync",
         "1 while the standby is verified to be in sync with the primary.",
         Computed(|page| f64::from(page.not_in_sync.is_none())),
+    ),
+    metric(
+        "state",
+        "1 for the current state of the stream, 0 for the others.",
+        Series(&["state"], |page| {
+            let value = |state| f64::from(page.verdict.state == state);
+            State::all()
+                .map(|it| (vec![it.name()], value(it)))
+                .collect()
+        }),
+    ),
+    metric(
+        "failover_risk",
+        "1 while this check finds that a failover, takeover or recovery would not work.",
+        Series(&["check"], |page| {
+            let has = |check| page.failover_risks.iter().any(|it| it.check == check);
+            RISKS.map(|it| (vec![it], f64::from(has(it)))).into()
+        }),
     ),
     metric(
         "ready",

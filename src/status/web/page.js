@@ -125,7 +125,7 @@ function details(status) {
     const merged = last >= revision.primary_compact
       ? `aligned, merged from ${first} to ${last}: after a move, watches and reads up to at least ${last} fail as compacted`
       : "aligned: watches survive a move; keys of merged revisions get a new revision";
-    const aligned = revision.merged ? merged : `aligned${later}: clients keep their watches and locks when they move`;
+    const aligned = revision.merged ? merged : `aligned${later}: a switchover keeps watches and locks`;
     rows.push(["Revisions", revision.is_aligned
       ? aligned : "not aligned: after a move, clients must re-list and watch again"]);
   }
@@ -152,8 +152,10 @@ function details(status) {
   if (us?.peer_urls.length > 1) rows.push(["Instances", us.peer_urls.join(", ")]);
   const counts = standby === null || standby === undefined ? "" : `: ${digits.format(standby)}`;
   rows.push(["Keys in scope", `${status.scope || "all"}${counts}`, isOfNothing ? "busy" : null]);
-  rows.push(["Clusters", `primary ${isZooKeeper(status) ? "ZooKeeper" : status.primary_cluster_id ?? "unknown"}, standby `
-    + `${status.standby_cluster_id ?? "unknown"}${status.member_id ? `; learner ${status.member_id}` : ""}`]);
+  const named = (id, host) => (id && host ? `${id} (${host})` : id ?? host ?? "unknown");
+  rows.push(["Primary", isZooKeeper(status) ? "ZooKeeper" : named(status.primary_cluster_id, status.primary_host)]);
+  rows.push(["Standby", named(status.standby_cluster_id, status.standby_host)]);
+  if (status.member_id) rows.push(["Learner", status.member_id]);
   return rows;
 }
 
@@ -167,7 +169,7 @@ function show(status) {
   say(at("stream"), `Stream ${status.stream}`);
   say(at("process"), `etcd-syncer ${status.version}, up ${duration(status.uptime_seconds)}`);
   say(at("word"), word);
-  fill(at("why"), [why].flat().map((text) => element("p", {}, ...message(text))));
+  fill(at("why"), why.map((text) => element("p", {}, ...message(text))));
   showProgress(status);
   fill(at("facts"), facts(status, rates && rates.writes).map(([label, value, remark]) => element("div", {},
     element("dt", {}, label), element("dd", {}, value, element("small", {}, ...message(remark))))));

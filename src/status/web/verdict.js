@@ -1,55 +1,31 @@
-// What the status means: a state (good, busy, bad or calm), a headline, and one or more messages.
+// Presents the verdict and the figures of the status.
 
 const isLearner = (status) => status.source.name === "raft";
 const isZooKeeper = (status) => status.source.name === "zookeeper";
 const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 function verdict(status) {
-  const { phase, halted, proof, waiting_for: waitsFor, not_in_sync: why } = status;
-  if (halted) {
-    const what = ["Replication is stopped until an operator intervenes.", sentence(halted.reason)];
-    return { state: "bad", word: "Halted", why: what };
+  const { state, severity, headline } = status.verdict;
+  const { primary, standby } = status.scope_keys ?? {};
+  const risks = status.failover_risks.map(({ text }) => sentence(text));
+  if (state === "in_sync" && standby === 0 && !primary) {
+    const why = `No key of the primary is in scope: ${status.scope}.`;
+    return { state: "busy", word: "In sync, but no keys", why: [why, ...risks] };
   }
-  if (phase === "promoting") return { state: "busy", word: "Promoting", why: sentence(why) };
-  if (phase === "promoted") {
-    const { summary, warnings, old_primary: oldPrimary } = status.promotion;
-    const what = [`the old primary is ${summary}`, ...warnings].map(sentence);
-    const word = oldPrimary === "writable" ? "Split brain" : "Promoted";
-    return { state: warnings.length ? "bad" : "calm", word, why: what };
+  return { state: severity, word: headline, why: [...reasons(status), ...risks] };
+}
+
+function reasons(status) {
+  const { halted, promotion, not_in_sync: why } = status;
+  if (status.phase === "promoted") return [`the old primary is ${promotion.summary}`, ...promotion.warnings].map(sentence);
+  if (status.verdict.state === "halted" && halted) {
+    return ["Replication is stopped until an operator intervenes.", sentence(halted.reason)];
   }
-  if (phase === "waiting" && status.not_ready) {
-    return { state: "bad", word: "Passive, cannot take over", why: sentence(status.not_ready) };
-  }
-  if (phase === "waiting") {
-    const what = `This instance takes over if the active instance fails: ${waitsFor}`;
-    return { state: "calm", word: "Passive, ready to take over", why: sentence(what) };
-  }
-  if (!why) {
-    const { primary, standby } = status.scope_keys ?? {};
-    return standby === 0 && !primary
-      ? { state: "busy", word: "In sync, but no keys", why: `No key of the primary is in scope: ${status.scope}.` }
-      : { state: "good", word: "In sync", why: isLearner(status) ? evidence(proof) : sentence(status.source.evidence) };
-  }
-  if (phase === "installing" && !isLearner(status)) {
-    return { state: "busy", word: "Comparing", why: sentence(waitsFor ?? why) };
-  }
-  if (phase === "installing") {
-    // Nothing else is wrong.
-    const isUnderWay = status.snapshot && !waitsFor && why === status.lag.unknown;
-    const what = status.snapshot?.stage.startsWith("replaying")
-      ? "The snapshot's history is being replayed. The standby can be promoted."
-      : "The standby is inconsistent and cannot be promoted until the installation finishes.";
-    return { state: "busy", word: "Installing a snapshot", why: isUnderWay ? what : sentence(why) };
-  }
-  if (phase === "joining" || phase === "contacting") {
-    const word = phase === "joining" ? "Joining the primary" : "Contacting the standby";
-    return { state: "busy", word, why: sentence(`not in sync: ${waitsFor}`) };
-  }
-  if (status.source.figures.holding) return { state: "bad", word: "Holding back deletions", why: sentence(why) };
-  const isLate = !status.lag.unknown && status.lag.entries > 0 && !status.not_ready;
-  return isLate
-    ? { state: "busy", word: "Behind", why: sentence(why) }
-    : { state: "bad", word: "Not in sync", why: sentence(why) };
+  // The progress bar has the figures.
+  if (status.not_in_sync_id === "snapshot-needed") return ["The standby needs a snapshot of the primary."];
+  if (why) return [sentence(why)];
+  if (status.phase === "waiting") return ["According to the active instance."];
+  return [isLearner(status) ? evidence(status.proof) : sentence(status.source.evidence)];
 }
 
 function evidence(proof) {
@@ -64,12 +40,16 @@ function evidence(proof) {
 
 // Label, value and a remark each.
 function facts(status, writes) {
-  if (status.phase === "waiting" || status.promotion) return [];
   const { lag, loss, headroom } = status;
+  if (status.promotion) return [];
+  if (status.phase === "waiting") {
+    const role = ["This instance", status.not_ready ? "Passive, cannot take over" : "Passive", status.waiting_for];
+    return status.not_in_sync && !loss.unknown ? [["At risk", ...lost(loss)], role] : [role];
+  }
   const shown = [
     lag.unknown ? ["Lag", "Unknown", ""] : ["Lag", lag.entries ? duration(lag.seconds) : "None", `${entries(lag.entries)} behind`],
   ];
-  if (loss) shown.push(["At risk", ...lost(loss, status.phase)]);
+  if (loss) shown.push(["At risk", ...lost(loss)]);
   if (headroom) {
     const { entries: left, seconds } = headroom;
     const size = count(left, "log entry", "log entries");
@@ -82,14 +62,9 @@ function facts(status, writes) {
   return shown;
 }
 
-function lost(loss, phase) {
-  if (phase === "installing" && loss.unknown?.startsWith("everything")) {
-    return ["Everything", "until the snapshot is installed"];
-  }
-  if (loss.unknown) {
-    const [, head, rest] = loss.unknown.match(/^(unknown|[^:]*):? ?(.*)$/s);
-    return [capital(head), rest];
-  }
+function lost(loss) {
+  if (loss.is_everything) return ["Everything", "the standby cannot be promoted until the snapshot is installed"];
+  if (loss.unknown) return ["Not counted", loss.unknown];
   if (loss.entries === null) {
     return ["Unknown", loss.seconds === null ? "" : `any writes of the last ${duration(loss.seconds)}`];
   }

@@ -151,9 +151,13 @@ async fn conflicting_prefixes_are_reported() -> Result<()> {
 async fn missing_or_unknown_option_is_reported() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (directory, mut errors) = (directory.path(), String::new());
-    for (option, _) in REQUIRED {
+    for (omitted, option) in [
+        ("primary-peer-urls", "primary-endpoints"),
+        ("advertise-peer-url", "advertise-peer-url"),
+        ("standby-endpoints", "standby-endpoints"),
+    ] {
         let variable = format!("ETCD_SYNCER_{}", option.replace('-', "_").to_uppercase());
-        let (args, flag) = (flags(&[(option, None)]), format!("--{option}"));
+        let (args, flag) = (flags(&[(omitted, None)]), format!("--{option}"));
         errors += &failure(
             directory,
             &args,
@@ -214,7 +218,7 @@ async fn config_file_accepts_comma_separated_and_yaml_lists() -> Result<()> {
         ("\n  - http://a:1\n  - http://b:2", DATA_DIR, "occupied"),
         ("http://a:1,ftp://b", USAGE, "ftp://b"),
         ("[http://a:1, ftp://b]", USAGE, "ftp://b"),
-        ("[]", USAGE, "--primary-peer-urls"),
+        ("[]", USAGE, "--primary-endpoints"),
     ] {
         std::fs::write(&file, format!("primary-peer-urls: {urls}\n{rest}"))?;
         errors += &failure(directory.path(), &args, &[], code, &[fact]).await?;

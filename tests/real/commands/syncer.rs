@@ -15,7 +15,7 @@ use crate::harness::{
 use crate::real::manual_steps;
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
-const ELSEWHERE: [(&str, &str, &[&str]); 20] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 22] = [
     (
         "e2e/tenants.rs",
         "one_tenant_moves_into_a_cluster_whose_residents_keep_working",
@@ -108,6 +108,21 @@ const ELSEWHERE: [(&str, &str, &[&str]); 20] = [
         &["switch", "switch --abort", "switch --dry-run"],
     ),
     (
+        "e2e/runbooks.rs",
+        "the_failback_runbook_works",
+        &[
+            "switch --back --reverse",
+            "run --reverse",
+            "switch --reverse",
+            "detach --reverse",
+        ],
+    ),
+    (
+        "e2e/attach.rs",
+        "a_second_instance_needs_only_its_own_url",
+        &["attach --yes"],
+    ),
+    (
         "e2e/secured.rs",
         "the_status_address_speaks_tls_if_it_has_a_certificate",
         &["status --cacert"],
@@ -190,9 +205,7 @@ impl<'a> Scene<'a> {
         let status = format!("127.0.0.1:{}", free_port()?);
         let config = format!(
             "stream: {STREAM}\ndata-dir: data\nlisten-status: {status}\n\
-             listen-peer-url: {url}\nadvertise-peer-url: {url}\n\
-             primary-peer-urls: {}\nprimary-endpoints: {}\nstandby-endpoints: {}\n",
-            primary.peer_urls().join(","),
+             advertise-peer-url: {url}\nprimary-endpoints: {}\nstandby-endpoints: {}\n",
             primary.endpoints(),
             standby.endpoints(),
         );
@@ -242,7 +255,18 @@ impl Scene<'_> {
         let check =
             "etcd-syncer check --standby-endpoints \"$STANDBY\" --primary-endpoints \"$PRIMARY\"";
         self.run(check, &[]).await?;
-        self.run("etcd-syncer seed seed.db", &[]).await?;
+        let shown = self.run("etcd-syncer seed seed.db", &[]).await?;
+        let printed = shown
+            .lines()
+            .filter_map(|line| line.trim_end().strip_prefix("    "));
+        let [restore, attach, run] = printed.collect::<Vec<_>>()[..] else {
+            anyhow::bail!("not three commands: {shown}");
+        };
+        ensure!(run.starts_with("etcd-syncer run --config="), "{shown}");
+        self.operator
+            .terminal
+            .run(&format!("{restore}\n{attach}"), "")
+            .await?;
         let seed = ("snapshot", "snapshot seed.db");
         let shown = self.run("etcd-syncer dump snapshot", &[seed]).await?;
         ensure!(shown.contains("key     a "), "{shown}");
@@ -266,6 +290,12 @@ impl Scene<'_> {
 
     /// Runs `resync`, then removes and adds the learner so that the resync starts immediately.
     async fn resync(&mut self, mut syncer: Process) -> Result<Process> {
+        let declined = self
+            .operator
+            .terminal
+            .run("etcd-syncer resync", "no\n")
+            .await;
+        ensure!(declined.is_err_and(|it| it.to_string().contains("resync cancelled")));
         self.run("etcd-syncer resync", &[]).await?;
         let exit = syncer.wait_exit(PATIENCE).await?;
         ensure!(exit.code() == Some(18), "{exit}");
@@ -274,20 +304,13 @@ impl Scene<'_> {
         ensure!(members.len() == 1, "{members:?}");
         let url = self.peer_url.clone();
         self.primary.add_learner(&url).await?;
-        let standby_peers = self.standby.peer_urls().join(",");
-        let run = "etcd-syncer run --primary-peer-urls=http://10.0.0.1:2380 \
-                   --primary-endpoints=http://10.0.0.1:2379 --listen-peer-url=http://0.0.0.0:2390 \
+        let run = "etcd-syncer run --primary-endpoints=http://10.0.0.1:2379 \
                    --advertise-peer-url=http://10.0.0.9:2390 \
-                   --standby-endpoints=http://10.1.0.1:2379 \
-                   --standby-peer-urls=http://10.1.0.1:2380";
-        let primary_peers = self.primary.peer_urls().join(",");
+                   --standby-endpoints=http://10.1.0.1:2379 --standby-peer-urls=auto";
         let values = [
-            ("http://10.0.0.1:2380", primary_peers.as_str()),
             ("http://10.0.0.1:2379", "$PRIMARY"),
-            ("http://0.0.0.0:2390", &url),
             ("http://10.0.0.9:2390", &url),
             ("http://10.1.0.1:2379", "$STANDBY"),
-            ("http://10.1.0.1:2380", &standby_peers),
         ];
         self.follow(run, &values).await
     }

@@ -10,8 +10,8 @@ use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    CertificateSpec, Cluster, ClusterBuilder, Login, PASSWORD, PATIENCE, Syncer, Version,
-    assert_wording, attach, binary, cases, clusters, eventually, free_port, wait_phase,
+    CertificateSpec, Cluster, ClusterBuilder, Login, PASSWORD, PATIENCE, Pair, Source, Syncer,
+    Version, assert_wording, attach, binary, cases, clusters, eventually, free_port, wait_phase,
 };
 
 /// Options of `attach`, by name.
@@ -451,6 +451,56 @@ async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -
     wait_phase(&mut syncer, "streaming").await
 }
 
+/// The standby is seeded and idle, so its checkpoint does not name the learner yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_instance_needs_only_its_own_url() -> Result<()> {
+    for (version, keeps_learner) in [(Version::V3_6, true), (Version::V3_4, false)] {
+        let pair = Pair::builder(version, Version::V3_6).source(Source::Raft);
+        let pair = if keeps_learner { pair.seeded() } else { pair };
+        let mut pair = pair.start().await?;
+        let first = pair.wait_in_sync().await?["member_id"].clone();
+        let directory = tempfile::tempdir()?;
+        let mut options = valid_options(&pair.primary, &pair.standby, &directory)?;
+        options.retain(|name, _| !["primary-peer-urls", "listen-peer-url"].contains(name));
+        let mut other_stream = options.clone();
+        other_stream.insert("stream", "other".to_owned());
+        let (checks, _) = checks(&other_stream).await?;
+        let learner = checks.iter().find(|check| check["what"] == "learner");
+        ensure!(
+            learner.is_some_and(|it| it["outcome"] == "error"),
+            "{checks:?}"
+        );
+
+        let output = run("attach", &options, &["--yes", "--json"]).await?;
+        ensure!(output.status.success(), "{output:?}");
+        let report: Value = serde_json::from_slice(&output.stdout)?;
+        ensure!(
+            (report["added"]["member"] == first) == keeps_learner,
+            "{report}"
+        );
+        let members = pair.primary.member_list().await?;
+        let learner = members
+            .iter()
+            .find(|it| it.is_learner())
+            .context("no learner")?;
+        let mut urls = [
+            pair.syncer.peer_url(),
+            options["advertise-peer-url"].clone(),
+        ];
+        let mut registered = learner.peer_urls().to_vec();
+        urls.sort();
+        registered.sort();
+        ensure!(members.len() == 2 && registered == urls, "{members:?}");
+        if !keeps_learner {
+            ensure!(pair.syncer.wait_exit(PATIENCE).await? == Some(17));
+            pair.syncer.respawn()?;
+        }
+        pair.primary.client().await?.put("later", "", None).await?;
+        pair.wait_same().await?;
+    }
+    Ok(())
+}
+
 /// `attach` must detect the standby's request limit even if no flag sets it. The limit that it
 /// suggests must fit the largest requests: one with a long value, and one with long keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -509,6 +559,7 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
     for (case, outcome, fact) in [
         ("unset", "warning", ""),
         ("all members", "ok", ""),
+        ("auto", "ok", ""),
         ("a follower", "warning", "--standby-peer-urls"),
         ("client URLs", "warning", "HTTP"),
     ] {
@@ -516,6 +567,7 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
         let checked = eventually(case, PATIENCE, async || {
             let value = match case {
                 "all members" => Some(urls.join(",")),
+                "auto" => Some(case.to_owned()),
                 "a follower" => Some(urls[(standby.leader().await? + 1) % 3].clone()),
                 "client URLs" => Some(standby.endpoints()),
                 _ => None,
@@ -533,7 +585,10 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
                 "{check}"
             );
             ensure!(
-                outcome == "ok" || urls.iter().all(|url| remedy.contains(url)),
+                match case {
+                    "unset" => remedy.contains("--standby-peer-urls=auto"),
+                    _ => outcome == "ok" || urls.iter().all(|url| remedy.contains(url)),
+                },
                 "{check}"
             );
             Ok(())

@@ -43,6 +43,7 @@ mod two_instances;
 mod unknown_patch;
 mod unusual_input;
 mod users;
+mod verdict;
 mod voter;
 mod watch;
 mod zookeeper;

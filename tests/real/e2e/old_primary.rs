@@ -141,10 +141,7 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
         ensure!(pair.syncer.wait_exit(PATIENCE).await? == Some(18));
         wait_deleted(&mut new, "held").await?;
         let log = pair.syncer.log()?;
-        ensure!(
-            !log.contains("ERROR") && !log.contains("stop this"),
-            "{log}"
-        );
+        ensure!(!log.contains("ERROR"), "{log}");
         Ok(())
     })
     .await

@@ -1,14 +1,15 @@
-//! Runs each command of the failover and switchover runbooks verbatim in a terminal, against
+//! Runs each command of the failover, switchover and failback runbooks verbatim in a terminal, against
 //! clusters with TLS and auth and two instances of etcd-syncer.
 
+use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
 use super::promote::{check_clients, write_client_data};
 use crate::harness::{
-    Cluster, Login, PASSWORD, PATIENCE, STREAM, Syncer, Terminal, Version, attach_pair, clusters,
-    wait_same_keys_and_values,
+    Cluster, Login, PASSWORD, PATIENCE, STREAM, SYNCER, Syncer, Terminal, Version, attach_pair,
+    clusters, eventually, free_port, wait_same_keys_and_values,
 };
 
 /// An operator who follows a runbook.
@@ -67,11 +68,17 @@ impl Operator {
 
     /// Runs one of the runbook's commands verbatim, confirms its prompt, and returns its output.
     async fn run(&mut self, command: &str) -> Result<String> {
+        let command = self.take(command)?;
+        self.terminal
+            .run(&command, &"yes\n".repeat(command.lines().count()))
+            .await
+    }
+
+    fn take(&mut self, command: &str) -> Result<String> {
         let position = self.commands.iter().position(|listed| listed == command);
         let position =
             position.with_context(|| format!("{command:?} is not in {:?}", self.commands))?;
-        let command = self.commands.remove(position);
-        self.terminal.run(&command, "yes\n").await
+        Ok(self.commands.remove(position))
     }
 
     fn assert_all_run(&self) -> Result<()> {
@@ -130,5 +137,66 @@ async fn the_switchover_runbook_works() -> Result<()> {
     client.put("a", "", None).await?;
     let refused = primary.client().await?.put("a", "", None).await;
     ensure!(refused.is_err(), "the old primary accepts writes");
+    operator.assert_all_run()
+}
+
+/// The old primary has never had the standby's user, and the file is that of the first direction.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_failback_runbook_works() -> Result<()> {
+    let (old, new, _syncers, _) = Box::pin(start(1)).await?;
+    let mut operator = Operator::new("switch-back.md", &old, &new)?;
+    let file = operator.terminal.directory().join("etcd-syncer.yaml");
+    // `--reverse` adds 100 to both ports.
+    let (peer, status) = (free_port()? - 100, free_port()? - 100);
+    let mut text = std::fs::read_to_string(&file)?;
+    write!(
+        text,
+        "advertise-peer-url: https://127.0.0.1:{peer}\nlisten-status: 127.0.0.1:{status}\n"
+    )?;
+    let (old_tls, new_tls) = old.security().zip(new.security()).context("no TLS")?;
+    for option in [old_tls.peer_args()?, new_tls.standby_peer_args()?].concat() {
+        writeln!(
+            text,
+            "{}",
+            option.trim_start_matches('-').replacen('=', ": ", 1)
+        )?;
+    }
+    std::fs::write(&file, text + "standby-peer-urls: auto\n")?;
+    old.client().await?.user_delete(SYNCER).await?;
+    let printed = operator
+        .terminal
+        .run("etcd-syncer switch --yes", "")
+        .await?;
+    ensure!(printed.contains("switch --back --config="), "{printed}");
+    new.client()
+        .await?
+        .put("a", "on the new primary", None)
+        .await?;
+
+    let printed = operator.run("etcd-syncer switch --back --reverse").await?;
+    let question = format!("old primary at {}", old.client_address(0)?);
+    ensure!(
+        printed.contains(&question) && printed.contains("created user"),
+        "{printed}"
+    );
+    let run = operator.take("etcd-syncer run --reverse")?;
+    let _reversed = operator.terminal.start(&run)?;
+    let status = async || {
+        operator
+            .terminal
+            .run("etcd-syncer status --reverse", "")
+            .await
+    };
+    eventually("the old primary is in sync", PATIENCE, status).await?;
+    operator.run("etcd-syncer switch --reverse").await?;
+    let mut client = old.client().await?;
+    let found = client.get("a", None).await?;
+    ensure!(found.kvs()[0].value() == b"on the new primary", "{found:?}");
+    client.put("a", "back", None).await?;
+
+    operator
+        .run("etcd-syncer switch --back\netcd-syncer detach --reverse")
+        .await?;
+    ensure!(new.member_list().await?.len() == 1);
     operator.assert_all_run()
 }

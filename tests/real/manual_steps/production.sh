@@ -42,13 +42,10 @@ admin() {
     --cert "$top/members/$1.crt" --key "$top/members/$1.key" "${@:3}"
 }
 
-# Starts the members of A. The arguments go to etcd.
 start_primary() {
   local number
-  primary_pids=()
   for number in 1 2 3; do
-    start_member a 10.0.0 "$number" --data-dir "$top/members/a$number" "$@"
-    primary_pids+=("$!")
+    start_member a 10.0.0 "$number" --data-dir "$top/members/a$number"
   done
 }
 
@@ -76,28 +73,16 @@ stop_service() {
   wait "$service"
 }
 
-# Verifies the last section of the page: switches to B, and fails back with the changes that the
-# section lists.
+# Switches to B, and fails back as the runbook does.
 after_page() {
-  local config=$top/etc/etcd-syncer.yaml root=(--user "root:$ROOT_PASSWORD")
   etcd-syncer switch --yes
-  admin b 10.1.0 "${root[@]}" user get etcd-syncer-promoted
-  sed -i -E -e 's/10\.0\.0\.([123])/A\1/g; s/10\.1\.0\.([123])/10.0.0.\1/g' \
-    -e 's/A([123]):/10.1.0.\1:/g; s/:2390/:2392/' \
-    -e 's,/a(-ca)?\.(crt|key),/b\1.\2,; t; s,/b(-ca)?\.(crt|key),/a\1.\2,' "$config"
-  admin a 10.0.0 "${root[@]}" user add "etcd-syncer:$(cat etc/etcd-syncer/standby-password)"
-  admin a 10.0.0 "${root[@]}" user grant-role etcd-syncer root
-  etcd-syncer switch --back --yes
-  stop_service
-  kill -9 "${primary_pids[@]}"
-  wait "${primary_pids[@]}" || true
-  start_primary --max-request-bytes 3211264
-  until admin a 10.0.0 "${root[@]}" get greeting; do sleep 0.1; done
-  etcd-syncer attach --yes
-  start_service
-  until etcd-syncer status; do sleep 0.2; done
-  etcd-syncer switch --yes
-  admin a 10.0.0 "${root[@]}" put greeting again
+  admin b 10.1.0 --user "root:$ROOT_PASSWORD" user get etcd-syncer-promoted
+  etcd-syncer switch --back --reverse --yes
+  etcd-syncer run --reverse >> "$top/reverse.log" 2>&1 &
+  until etcd-syncer status --reverse; do sleep 0.2; done
+  etcd-syncer status --reverse | grep "with ordered writes"
+  etcd-syncer switch --reverse --yes
+  admin a 10.0.0 --user "root:$ROOT_PASSWORD" put greeting again
 }
 
 systemctl() {

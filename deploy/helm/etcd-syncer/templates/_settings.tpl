@@ -101,7 +101,10 @@ The settings of the stream .key as JSON: its values over the defaults, and these
   {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" .name) -}}
     {{- fail (printf "streams.%s: the object name %q must start with a letter and have at most 52 letters, digits and hyphens; hint: rename the stream or the release" .key .name) -}}
   {{- end -}}
-  {{- $needs := dict "raft" "primary-peer-urls" "watch" "primary-endpoints" "zookeeper" "zookeeper-servers" -}}
+  {{- $needs := dict "raft" "primary-endpoints" "watch" "primary-endpoints" "zookeeper" "zookeeper-servers" -}}
+  {{- if get .config "primary-peer-urls" -}}
+    {{- $_ := set $needs "raft" "primary-peer-urls" -}}
+  {{- end -}}
   {{- range list "standby-endpoints" (get $needs .source) -}}
     {{- if not (get $s.config .) -}}
       {{- fail (printf "streams.%s: a %s stream needs config.%s; hint: set it in the stream or in defaults" $s.key $s.source .) -}}

@@ -136,6 +136,17 @@ spec:
               stream can hide a broken one. Give the targets of each stream a unique "stream" label.
             runbook: absent.md
 
+        - alert: EtcdSyncerFailoverAtRisk
+          expr: max by (namespace, job, stream, check) (etcd_syncer_failover_risk) == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: >-
+              A failover or recovery of stream {{ or $labels.stream $labels.job }} may not work:
+              the check {{ $labels.check }} fails.
+            runbook: failover-at-risk.md
+
         - alert: EtcdSyncerHeadroomLow
           expr: max by (namespace, job, stream) (etcd_syncer_log_headroom_entries) < 1000
           for: 2m

@@ -25,6 +25,7 @@ fn failover() -> PromotionReport {
         missing_about: None,
         leases: Attached::default(),
         lost_keys: Vec::new(),
+        lost_locks: None,
         ownership_warnings: Vec::new(),
         are_keys_checked: true,
         users_without_password: Vec::new(),
@@ -33,6 +34,8 @@ fn failover() -> PromotionReport {
         is_open_to_anybody: false,
         has_auth: false,
         has_leases: false,
+        is_primary_needed: false,
+        can_fail_back: true,
         elevated_user: None,
         is_primary_checked: false,
         is_primary_fenced: false,
@@ -79,7 +82,7 @@ fn result(flags: &[&str], reports: Vec<PromotionReport>, others: &[&str]) -> Str
         others: strings(others),
     };
     let reports = several::with_common_figures(reports);
-    printed(|out| print_result(&args, &streams, &reports, out))
+    printed(|out| print_result(&args, None, &streams, &reports, out))
 }
 
 /// Returns a function that adds the case of one stream whose report differs from `base`.
@@ -106,6 +109,9 @@ fn result_of_a_failover() {
         (it.is_primary_checked, it.missing_at_least) = (true, Some(3));
         (it.clients, it.told_up_to) = (ClientImpact::Beyond, Some(5_038));
         it.is_primary_fenced = true;
+    });
+    case("a part of the keys leaves a running primary", &|it| {
+        it.is_primary_needed = true;
     });
     case("auth is enabled; alice has no password; an alarm", &|it| {
         (it.has_auth, it.user) = (true, Some("etcd-syncer-promoted".to_owned()));

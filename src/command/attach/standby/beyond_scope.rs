@@ -112,6 +112,8 @@ fn report_replaced(config: &Config, condition: &str, own: &Store, report: &mut C
              which has {}",
             list_of_names(&names)
         );
-        report.warning("users", found, None);
+        let remedy = "if other clients use the standby, set --users=scope";
+        let remedy = (!config.replica.scope.is_whole()).then(|| remedy.into());
+        report.warning("users", found, remedy);
     }
 }

@@ -33,16 +33,17 @@ pub(super) async fn check(
     let Some(port) = &config.standby.peer_port else {
         let is_whole = config.replica.scope.is_whole();
         if is_whole && config.replica.revisions == RevisionMode::Same {
-            suggest(&option, report);
+            suggest(report);
         }
         return Ok(());
     };
-    let is_advertised = |url: &&String| port.urls().contains(&canonical(url));
+    let unreachable = port.unreachable(contact.cluster).await;
+    let urls = port.urls().known();
+    let is_advertised = |url: &&String| urls.contains(&canonical(url));
     let remedy = match advertised.iter().all(is_advertised) {
         true => REACH_PEER_PORT.to_owned(),
         false => format!("the standby's members advertise {option}"),
     };
-    let unreachable = port.unreachable(contact.cluster).await;
     let failure = match unreachable.is_empty() {
         true => test(config, port).await?,
         false => Some(unreachable.join("; ")),
@@ -50,7 +51,7 @@ pub(super) async fn check(
     if let Some(failure) = failure {
         let found = format!("writes would fall back to the client API: {failure}");
         report.warning(WHAT, found, Some(remedy.into()));
-    } else if port.urls().iter().unique().count() < advertised.len() {
+    } else if urls.iter().unique().count() < advertised.len() {
         let found = "available only while a member in --standby-peer-urls is the leader";
         report.warning(WHAT, found, Some(remedy.into()));
     } else {
@@ -68,13 +69,8 @@ async fn test(config: &Config, port: &PeerPort) -> Result<Option<String>, Fatal>
     Ok(port.status().fallback)
 }
 
-fn suggest(option: &str, report: &mut Checklist<'_>) {
+fn suggest(report: &mut Checklist<'_>) {
     let found =
         "off: above about 1,000 writes per second, revisions are merged to keep the lag low";
-    let mut remedy = format!("add {option}");
-    if option.contains("https://") {
-        remedy += " with --standby-peer-trusted-ca-file, --standby-peer-cert-file and \
-                   --standby-peer-key-file";
-    }
-    report.warning(WHAT, found, Some(remedy.into()));
+    report.warning(WHAT, found, Some("add --standby-peer-urls=auto".into()));
 }

@@ -30,6 +30,8 @@ pub struct OldPrimary {
     /// The data that only the old primary has. Empty if no such data can exist, or if an earlier
     /// run has already dealt with it.
     pub lost_writes: LostWrites,
+    /// An earlier run has begun the rejoin, so the clusters were not compared.
+    pub is_resumed: bool,
     /// The path of the old primary's saved database, if it has such data.
     pub saved: Option<PathBuf>,
     pub(super) task: RejoinTask,
@@ -61,8 +63,9 @@ struct ClusterPair {
     new_id: ClusterId,
 }
 
-const ROLES_HINT: &str = "pass the old primary, which will be overwritten, as --standby-endpoints, \
-                          and the cluster that clients use now as --primary-endpoints";
+const ROLES_HINT: &str = "the old primary, which will be overwritten, must be the standby, and the \
+                          cluster that clients use now the primary; --reverse exchanges the \
+                          two clusters of a configuration file";
 
 impl OldPrimary {
     /// Old primary a at revision 40, and new primary b at revision 50.
@@ -74,6 +77,7 @@ impl OldPrimary {
             old_revision: 40,
             new_revision: 50,
             lost_writes,
+            is_resumed: false,
             saved,
             task: RejoinTask::Install,
         }
@@ -100,10 +104,12 @@ impl RejoinOptions {
             old_revision,
             new_revision,
             lost_writes: LostWrites::default(),
+            is_resumed: false,
             saved: None,
             task: RejoinTask::Install,
         };
         let existing = self.existing_checkpoint(&mut both).await?;
+        found.is_resumed = existing.is_some();
         match existing {
             Some(checkpoint) if checkpoint.phase == Phase::Streaming => {
                 found.task = RejoinTask::AlreadyStandby(Box::new(checkpoint));
@@ -112,7 +118,7 @@ impl RejoinOptions {
             Some(checkpoint) if !checkpoint.is_by_content() => return Ok(found),
             Some(_) | None => {}
         }
-        let is_new = existing.is_none();
+        let is_new = !found.is_resumed;
         let promoted_at = &record.checkpoint;
         let scope = self.unclaimed_scope(promoted_at, &mut both).await?;
         let wanted = LedgerParts::Everything;
@@ -170,7 +176,7 @@ impl RejoinOptions {
                 }
             };
         let new = client.connect(Role::PRIMARY.with_name(NEW)).await?;
-        let (client, old_keys, old_id) = self.as_standby(&self.standby).connect_standby().await?;
+        let (client, old_keys, old_id) = self.old_primary().connect_standby().await?;
         let old = client
             .connect(Role::STANDBY.with_name("old primary"))
             .await?;

@@ -11,6 +11,7 @@
 //! primary's later revisions are replayed one by one, unless they are compacted.
 
 mod inspect;
+mod login;
 mod lost_writes;
 mod options;
 mod rejoin;

@@ -17,12 +17,14 @@ pub struct RejoinOptions {
     pub stream: String,
     /// The directory for the database snapshots of both clusters.
     pub dir: PathBuf,
+    /// The login for the old primary, while that lacks the user of `standby`.
+    pub admin: Option<ClusterConfig>,
 }
 
 impl RejoinOptions {
     /// The options for each stream that was moved from the old primary to the new one.
     pub async fn of_all_streams(&self) -> Result<Vec<Self>, Fatal> {
-        let (_, old) = self.as_standby(&self.standby).standby().await?;
+        let (_, old) = self.old_primary().standby().await?;
         let (new, new_id) = self.as_standby(&self.primary).standby().await?;
         let mut stored = Box::pin(stored_streams(new.cluster())).await?;
         stored.retain(|it| {
@@ -42,6 +44,11 @@ impl RejoinOptions {
             ..self.clone()
         });
         Ok(options.collect())
+    }
+
+    /// The old primary, with a login that works before the rejoin.
+    pub(super) fn old_primary(&self) -> Clusters {
+        self.as_standby(self.admin.as_ref().unwrap_or(&self.standby))
     }
 
     /// Wraps either cluster as the standby of a `Clusters`, to reuse its login and record helpers.

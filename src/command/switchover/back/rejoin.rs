@@ -79,6 +79,7 @@ impl RejoinOptions {
             saved: found.saved,
             ..RejoinReport::default()
         };
+        Box::pin(self.create_login(&mut steps)).await?;
         Box::pin(self.release_guards(found.old)).await?;
         if let RejoinTask::AlreadyStandby(checkpoint) = found.task {
             steps.progress("already-a-standby", "the old primary is already a standby");

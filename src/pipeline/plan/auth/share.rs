@@ -372,8 +372,8 @@ impl Share {
     pub fn warnings(&self) -> Vec<String> {
         let kept = (!self.kept.is_empty()).then(|| {
             format!(
-                "the standby has its own {}: its passwords and permissions are kept, and no \
-                 replicated user gets its roles",
+                "the standby has its own {}: that definition is kept, and replicated users do not \
+                 get a role of that name; hint: rename it on one side before clients move",
                 list_of_names(&self.kept)
             )
         });

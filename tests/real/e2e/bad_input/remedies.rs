@@ -19,8 +19,12 @@ async fn learner_check(
     url: &str,
     more: &str,
 ) -> Result<Value> {
+    attach_with(primary, standby, url, &format!("--dry-run {more}")).await
+}
+
+async fn attach_with(primary: &Cluster, standby: &Cluster, url: &str, more: &str) -> Result<Value> {
     let args = format!(
-        "attach --dry-run --json --primary-peer-urls={} --primary-endpoints={} \
+        "attach --json --primary-peer-urls={} --primary-endpoints={} \
          --standby-endpoints={} --listen-peer-url={url} --advertise-peer-url={url} {more}",
         primary.peer_urls()[0],
         primary.client_endpoints()[0],
@@ -59,11 +63,11 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     let replica = format!("http://127.0.0.1:{}", free_port()?);
     let more = format!("--stream=test --include-prefix=wrong/ --replica-peer-urls={replica}");
     let check = learner_check(&primary, &standby, &url, &more).await?;
-    ensure!(check["outcome"] == "warning", "{check}");
+    ensure!(check["outcome"] == "ok", "{check}");
     let found = check["found"].as_str().context("no finding")?;
     assert_contains_all(found, &[&replica])?;
     assert_wording("attach-learner-without-replica-url", found);
-    run_quoted_commands(check["remedy"].as_str().context("no remedy")?).await?;
+    attach_with(&primary, &standby, &url, &format!("--yes {more}")).await?;
     let members = primary.member_list().await?;
     ensure!(
         members

@@ -1,0 +1,80 @@
+//! The peer URLs of a cluster's voters: configured, or discovered in its member list.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::future::{BoxFuture, select_ok};
+
+use super::Cluster;
+use crate::etcd::url::canonical;
+use crate::text::{Message, Side};
+
+/// Clones share what was discovered.
+#[derive(Clone, Debug)]
+pub struct PeerUrls {
+    known: Arc<Mutex<Vec<String>>>,
+    /// The client for discovery, and whether the peer connections use TLS.
+    discovery: Option<(Arc<Cluster>, bool)>,
+}
+
+impl PeerUrls {
+    #[must_use]
+    pub fn configured(urls: Vec<String>) -> Self {
+        Self {
+            known: Arc::new(Mutex::new(urls)),
+            discovery: None,
+        }
+    }
+
+    /// With `is_tls`, a URL without TLS is never used.
+    #[must_use]
+    pub fn discovered(cluster: Cluster, is_tls: bool) -> Self {
+        Self {
+            known: Arc::default(),
+            discovery: Some((Arc::new(cluster), is_tls)),
+        }
+    }
+
+    /// Empty before the first discovery.
+    #[must_use]
+    pub fn known(&self) -> Vec<String> {
+        let known = self.known.lock();
+        known.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The known URLs; discovers them if there are none.
+    pub async fn get(&self) -> Result<Vec<String>, Message> {
+        if self.known().is_empty() {
+            self.refresh().await?;
+        }
+        Ok(self.known())
+    }
+
+    /// Reads the member list again, unless the URLs are configured. Call it when they have failed.
+    pub fn refresh(&self) -> BoxFuture<'_, Result<(), Message>> {
+        Box::pin(async move {
+            let Some((cluster, is_tls)) = &self.discovery else {
+                return Ok(());
+            };
+            let lists = cluster.endpoints().iter().map(|endpoint| {
+                Box::pin(async move { cluster.member(endpoint).member_list().await })
+            });
+            let (members, _) = select_ok(lists).await.map_err(|fatal| fatal.message)?;
+            let voters = members.iter().filter(|member| !member.is_learner);
+            let urls = voters.flat_map(|member| &member.peer_urls);
+            let urls = urls.filter(|url| url.starts_with("https://") == *is_tls);
+            let urls: Vec<String> = urls.map(|url| canonical(url)).collect();
+            if urls.is_empty() {
+                let (name, scheme) = (cluster.role().name, if *is_tls { "https" } else { "http" });
+                let remedy = match cluster.role().side {
+                    Side::Primary => "use the members' scheme in --advertise-peer-url",
+                    Side::Standby => "list the URLs in --standby-peer-urls",
+                };
+                return Err(Message::plain(format!(
+                    "no member of the {name} has an {scheme}:// peer URL; hint: {remedy}"
+                )));
+            }
+            *self.known.lock().unwrap_or_else(PoisonError::into_inner) = urls;
+            Ok(())
+        })
+    }
+}

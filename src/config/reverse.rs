@@ -1,0 +1,120 @@
+//! Translates the options of a configuration file for `--reverse`, in which the standby is the
+//! primary. Pure.
+//!
+//! The logins are not exchanged: the primary's user was replicated to the standby, and `switch
+//! --back` creates the standby's user in the old primary.
+
+use super::STATUS_ADDRESS;
+use super::url::AUTO;
+
+const PAIRS: [(&str, &str); 12] = [
+    ("primary-endpoints", "standby-endpoints"),
+    ("primary-cacert", "standby-cacert"),
+    ("primary-cert", "standby-cert"),
+    ("primary-key", "standby-key"),
+    ("primary-server-name", "standby-server-name"),
+    (
+        "primary-insecure-skip-tls-verify",
+        "standby-insecure-skip-tls-verify",
+    ),
+    ("primary-peer-urls", "standby-peer-urls"),
+    ("peer-trusted-ca-file", "standby-peer-trusted-ca-file"),
+    ("peer-cert-file", "standby-peer-cert-file"),
+    ("peer-key-file", "standby-peer-key-file"),
+    ("peer-crl-file", "standby-peer-crl-file"),
+    (
+        "peer-insecure-skip-tls-verify",
+        "standby-peer-insecure-skip-tls-verify",
+    ),
+];
+
+/// The original instance keeps its ports and directories: it may still run, and the old primary
+/// still connects to its learner.
+const ADDRESSES: [&str; 5] = [
+    "listen-peer-url",
+    "advertise-peer-url",
+    "replica-peer-urls",
+    "listen-status",
+    "advertise-status",
+];
+const DIRECTORIES: [&str; 2] = ["data-dir", "capture"];
+const PORT_OFFSET: u16 = 100;
+
+pub(super) fn name(option: &str) -> &str {
+    let mut pairs = PAIRS
+        .iter()
+        .flat_map(|&(one, other)| [(one, other), (other, one)]);
+    pairs.find(|it| it.0 == option).map_or(option, |it| it.1)
+}
+
+pub(super) fn value(option: &str, value: &str) -> String {
+    if DIRECTORIES.contains(&option) {
+        return format!("{}/reverse", value.trim_end_matches('/'));
+    }
+    if !ADDRESSES.contains(&option) {
+        return value.to_owned();
+    }
+    let shifted = |address: &str| {
+        let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
+        let port = port.parse::<u16>().ok()?.checked_add(PORT_OFFSET)?;
+        Some(format!("{host}:{port}"))
+    };
+    let addresses = value.split([',', ';', ' ']).filter(|it| !it.is_empty());
+    let addresses = addresses.map(|it| shifted(it).unwrap_or_else(|| it.to_owned()));
+    addresses.collect::<Vec<_>>().join(" ")
+}
+
+/// The reversed options that replace defaults. `original` looks up an option in the file.
+pub(super) fn defaults<'a>(
+    original: impl Fn(&str) -> Option<&'a str>,
+) -> Vec<(&'static str, String)> {
+    let stream = original("stream").unwrap_or("default");
+    let mut defaults = vec![
+        ("listen-status", value("listen-status", STATUS_ADDRESS)),
+        ("data-dir", format!("{stream}-reverse.etcd-syncer")),
+    ];
+    // The old primary's peer URLs were discovered, or ordered writes were wanted.
+    if original("advertise-peer-url")
+        .or(original("standby-peer-urls"))
+        .is_some()
+    {
+        defaults.push(("standby-peer-urls", AUTO.to_owned()));
+    }
+    defaults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clusters_are_exchanged_and_logins_are_not() {
+        for (one, other) in PAIRS {
+            assert_eq!((name(one), name(other)), (other, one));
+        }
+        for same in ["primary-user", "standby-password-file", "stream"] {
+            assert_eq!(name(same), same);
+        }
+    }
+
+    #[test]
+    fn the_instance_gets_other_ports_and_directories() {
+        for (option, given, expected) in [
+            (
+                "advertise-peer-url",
+                "https://[::1]:2390/",
+                "https://[::1]:2490",
+            ),
+            (
+                "replica-peer-urls",
+                "http://a:1;http://b:2",
+                "http://a:101 http://b:102",
+            ),
+            ("listen-status", "nonsense", "nonsense"),
+            ("data-dir", "/my data/", "/my data/reverse"),
+            ("primary-endpoints", "http://a:2379", "http://a:2379"),
+        ] {
+            assert_eq!(value(option, given), expected);
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Checks continuously, on every instance, whether both clusters respond, and whether the logins
+//! that a failover needs would work. Publishes the results for the verdict. IO.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use etcd_client::{AlarmType, StatusResponse};
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
+use crate::command::switchover::check_may_compact;
+use crate::config::{ClusterConfig, Config};
+use crate::pipeline::plan::CompactionPolicy;
+use crate::pipeline::{freeze, reserved};
+use crate::source::Control;
+use crate::status::{Board, Checks, ClusterChecks, Phase, Reach};
+use crate::text::{Message, Side, join_by_cause, message};
+
+const REACH_EVERY: Duration = Duration::from_secs(1);
+/// A source that has heard the primary within this time makes a check unnecessary.
+const HEARD_WITHIN: Duration = Duration::from_secs(2);
+/// Each check opens a new connection, as a command would.
+const ACCESS_EVERY: Duration = Duration::from_secs(3);
+/// A rejected login or a denied request costs the member a line in its log.
+const AFTER_REFUSAL: Duration = Duration::from_secs(30);
+const ROLE_EVERY: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
+    let board = control.board();
+    let of_primary = async {
+        let Some(primary) = &config.primary else {
+            return std::future::pending().await;
+        };
+        tokio::select! {
+            never = Box::pin(primary_reach(primary, control)) => never,
+            never = Box::pin(primary_access(primary, config, control)) => never,
+        }
+    };
+    tokio::select! {
+        never = Box::pin(of_primary) => never,
+        never = Box::pin(standby_reach(&config.standby, board)) => never,
+        never = Box::pin(standby_access(config, board)) => never,
+    }
+}
+
+/// Waits for `period`, and then for as long as the standby is promoted.
+async fn pause(board: &Board, period: Duration) {
+    sleep(period).await;
+    while matches!(*board.phase.borrow(), Phase::Promoting | Phase::Promoted) {
+        board.checks.send_modify(|it| {
+            (it.primary, it.standby) = (ClusterChecks::default(), ClusterChecks::default());
+        });
+        sleep(REACH_EVERY).await;
+    }
+}
+
+fn of(checks: &mut Checks, side: Side) -> &mut ClusterChecks {
+    match side {
+        Side::Primary => &mut checks.primary,
+        Side::Standby => &mut checks.standby,
+    }
+}
+
+/// Publishes an outage only if the previous check has seen one too, which an election does not
+/// cause.
+fn publish_reach(board: &Board, side: Side, reach: Reach, was_down: &mut bool) {
+    let is_down = matches!(reach, Reach::NoLeader | Reach::Silent(_));
+    if std::mem::replace(was_down, is_down) || !is_down {
+        board.checks.send_modify(|it| of(it, side).reach = reach);
+    }
+}
+
+async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible {
+    let (board, mut was_down) = (control.board(), false);
+    let (mut endpoints, mut members) =
+        (Vec::new(), MemberClients::new(Vec::new(), &primary.session));
+    loop {
+        pause(board, REACH_EVERY).await;
+        let current = control.with_discovered(primary.clone()).endpoints;
+        if current != endpoints {
+            members = MemberClients::new(current.clone(), &primary.session);
+            endpoints = current;
+        }
+        let is_heard = board
+            .last_heard()
+            .is_some_and(|at| at.elapsed() < HEARD_WITHIN);
+        let reach = match is_heard {
+            true => Reach::Unchecked,
+            false => reach_of(members.statuses().await),
+        };
+        publish_reach(board, Side::Primary, reach, &mut was_down);
+    }
+}
+
+async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
+    let members = MemberClients::new(standby.endpoints.clone(), &standby.session);
+    let written = || board.replica.follow.borrow().batches;
+    let (mut before, mut was_down) = (written(), false);
+    loop {
+        pause(board, REACH_EVERY).await;
+        let reach = match std::mem::replace(&mut before, written()) < before {
+            true => Reach::Serving,
+            false => reach_of(members.statuses().await),
+        };
+        publish_reach(board, Side::Standby, reach, &mut was_down);
+    }
+}
+
+fn reach_of(responses: Vec<(String, Result<StatusResponse, Failure>)>) -> Reach {
+    let statuses = || responses.iter().filter_map(|it| it.1.as_ref().ok());
+    let failures = || {
+        responses
+            .iter()
+            .filter_map(|it| Some((&it.0, it.1.as_ref().err()?)))
+    };
+    let mut alarms = statuses()
+        .flat_map(|it| it.errors())
+        .filter_map(|it| parse_alarm(it));
+    // A freeze raises the same alarm, which must not be cleared.
+    if alarms.any(|(by, alarm)| alarm == AlarmType::Nospace && !freeze::is_member(by)) {
+        Reach::Full
+    } else if statuses().any(|it| it.leader() != 0) {
+        Reach::Serving
+    } else if statuses().next().is_some() {
+        Reach::NoLeader
+    } else if failures().any(|it| it.1.is_login_rejected() || it.1.is_access_denied()) {
+        Reach::Serving
+    } else {
+        let errors = failures().map(|(url, failure)| (url.as_str(), failure.reason().to_owned()));
+        Reach::Silent(join_by_cause(errors))
+    }
+}
+
+/// The checks of one cluster's login.
+struct Access<'a> {
+    board: &'a Board,
+    side: Side,
+    has_failed: bool,
+    role_checked: Option<Instant>,
+    wait: Duration,
+}
+
+impl<'a> Access<'a> {
+    fn new(board: &'a Board, side: Side) -> Self {
+        Self {
+            board,
+            side,
+            has_failed: false,
+            role_checked: None,
+            wait: ACCESS_EVERY,
+        }
+    }
+
+    /// Publishes whether `cluster` can be read. True if the check of the user's role is due.
+    async fn check(&mut self, cluster: &Cluster) -> bool {
+        let found = cluster.find_reachable_endpoint().await;
+        let error: Option<Message> = match (cluster.rejected_password_warning(), found) {
+            (Some(warning), _) => Some(warning.into()),
+            (None, Err(failure)) if failure.is_login_rejected() || failure.is_retryable() => {
+                let name = cluster.role().name();
+                Some(message![
+                    "a command could not use the {name}: ",
+                    failure.detail()
+                ])
+            }
+            // A user may have permissions for a prefix only.
+            (None, Ok(_) | Err(_)) => None,
+        };
+        let had_failed = std::mem::replace(&mut self.has_failed, error.is_some());
+        self.wait = match (self.has_failed, had_failed) {
+            (true, false) => REACH_EVERY,
+            (true, true) if cluster.session().is_password_rejected() => AFTER_REFUSAL,
+            _ => ACCESS_EVERY,
+        };
+        if had_failed || !self.has_failed {
+            let checks = &self.board.checks;
+            checks.send_modify(|it| of(it, self.side).access_error = error);
+        }
+        !self.has_failed && self.role_checked.is_none_or(|at| at.elapsed() > ROLE_EVERY)
+    }
+
+    fn publish_role(&mut self, error: Option<Message>) {
+        self.role_checked = Some(Instant::now());
+        let checks = &self.board.checks;
+        checks.send_modify(|it| of(it, self.side).role_error = error);
+    }
+}
+
+async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Control) -> Infallible {
+    // A separate token, so that a rejected password does not stop requests that need no login.
+    let primary = ClusterConfig {
+        session: primary.session.as_user(&primary.user),
+        ..primary.clone()
+    };
+    let mut access = Access::new(control.board(), Side::Primary);
+    loop {
+        pause(access.board, access.wait).await;
+        let current = control.with_discovered(primary.clone());
+        let cluster = current.cluster(Role::PRIMARY, Duration::ZERO);
+        // A failover works without a login, unless it is to freeze the primary.
+        let needs_login = primary.session.has_user() || config.fences_primary;
+        if needs_login && access.check(&cluster).await && config.fences_primary {
+            let denial = cluster.root_denial().await;
+            let what = "--fence-primary could not freeze the old primary";
+            access.publish_role(denial.map(|it| message!["{what}: ", it.detail()]));
+        }
+    }
+}
+
+async fn standby_access(config: &Config, board: &Board) -> Infallible {
+    let mut access = Access::new(board, Side::Standby);
+    let (options, mut is_new) = (&config.replica, true);
+    let compacts = options.compaction == CompactionPolicy::Follow && !options.scope.is_shared();
+    let mut endpoint = None;
+    loop {
+        pause(board, access.wait).await;
+        let mut standby = config.standby_client(endpoint.as_ref());
+        if access.check(standby.cluster()).await && compacts {
+            // Only the second check adds an entry to the standby's log.
+            let error = match standby.cluster().root_denial().await {
+                Some(_) => check_may_compact(&mut standby).await.err(),
+                None => None,
+            };
+            access.publish_role(error.map(|it| it.message));
+        }
+        endpoint = Some(standby.endpoint().to_owned());
+        let key = reserved::checkpoint_key(&options.stream);
+        if is_new && let Ok(found) = standby.cluster().read(&key).await {
+            is_new = found.is_none();
+            board.checks.send_modify(|it| it.is_standby_new = is_new);
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Lets the instances of a stream inform each other through the standby: a passive instance signals
+//! whether it could take over, and the active one answers with the stream's state. IO.
+//!
+//! Each signal is a lease without keys, which creates no revision and expires with its sender. The
+//! instances need not reach each other's status addresses.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::client::{Cluster, Failure, Role};
+use crate::config::Config;
+use crate::etcd::ids::LeaseId;
+use crate::source::Identity;
+use crate::standby::lock_lease_id;
+use crate::status::{Board, Others, Page, PhaseName, State, waiting_lease};
+
+const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
+const TTL_SECONDS: i64 = 3;
+/// `status` reads this lease, also while the standby elects a leader.
+const WAITING_TTL_SECONDS: i64 = 10;
+/// Each rejected login costs the standby a bcrypt hash and a line in its log.
+const AFTER_REFUSAL: Duration = Duration::from_secs(20);
+/// A takeover does not wait longer for the revocation, because the leases expire anyway.
+const REVOKE_TIMEOUT: Duration = Duration::from_millis(200);
+
+const CAN_TAKE_OVER: &str = "can-take-over";
+const CANNOT_TAKE_OVER: &str = "cannot-take-over";
+const PORT_BLOCKED: &str = "port-blocked";
+
+pub(super) struct InstanceSignals {
+    standby: Cluster,
+    stream: String,
+    /// The leases that this instance may have granted.
+    raised: Vec<LeaseId>,
+}
+
+impl InstanceSignals {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            standby: config.standby.cluster(Role::STANDBY, Duration::ZERO),
+            stream: config.replica.stream.clone(),
+            raised: Vec::new(),
+        }
+    }
+
+    /// Runs while the instance at `url` waits for the lock.
+    pub(super) async fn as_passive(
+        &mut self,
+        board: &Board,
+        (identity, url): (Identity, String),
+    ) -> Infallible {
+        // Clients do not know each other's URLs, so they share one lease.
+        let url = if identity == Identity::Client {
+            ""
+        } else {
+            &url
+        };
+        let waiting = (waiting_lease(&self.stream, url), WAITING_TTL_SECONDS);
+        loop {
+            // Sleeps first, so that a short wait after a restart leaves no trace.
+            sleep(EXCHANGE_EVERY).await;
+            let page = Page::of(board, Instant::now());
+            if page.phase != PhaseName::Waiting {
+                publish(board, Others::default());
+                continue;
+            }
+            let ability = page.not_ready.map_or(CAN_TAKE_OVER, |_| CANNOT_TAKE_OVER);
+            let earlier = board.checks.borrow().others.state;
+            let report = self.read_report(earlier).await;
+            publish(board, report.clone().unwrap_or_default());
+            let wanted = vec![waiting, (self.lease(ability), TTL_SECONDS)];
+            let result = self.raise_only(wanted).await;
+            self.note(report.and(result)).await;
+        }
+    }
+
+    /// Runs while the instance holds the lock. Signals nothing unless a passive instance runs.
+    pub(super) async fn as_active(&mut self, board: &Board) -> Infallible {
+        loop {
+            sleep(EXCHANGE_EVERY).await;
+            let found = self.are_raised([CAN_TAKE_OVER, CANNOT_TAKE_OVER]).await;
+            let [can_take_over, cannot_take_over] = found.clone().unwrap_or_default();
+            let others = Others {
+                can_take_over,
+                cannot_take_over,
+                ..Others::default()
+            };
+            publish(board, others);
+            let mut wanted = Vec::new();
+            if can_take_over || cannot_take_over {
+                let page = Page::of(board, Instant::now());
+                wanted.push(page.verdict.state.name());
+                wanted.extend(page.is_port_blocked().then_some(PORT_BLOCKED));
+            }
+            let wanted = wanted.iter().map(|name| (self.lease(name), TTL_SECONDS));
+            let result = self.raise_only(wanted.collect()).await;
+            self.note(found.and(result)).await;
+        }
+    }
+
+    /// Must follow [`Self::as_passive`] and [`Self::as_active`].
+    pub(super) async fn withdraw(self, board: &Board) {
+        board.checks.send_modify(|it| it.others = Others::default());
+        let revoking = self.standby.revoke(&self.raised);
+        if !self.raised.is_empty() && timeout(REVOKE_TIMEOUT, revoking).await != Ok(Ok(())) {
+            tracing::debug!("cannot revoke the instance's signals, leaving them to expire");
+        }
+    }
+
+    /// No stream name contains NUL, so this cannot collide with a lock's lease.
+    fn lease(&self, name: &str) -> LeaseId {
+        lock_lease_id(&format!("{}\0instance\0{name}", self.stream))
+    }
+
+    async fn are_raised<const N: usize>(&self, names: [&str; N]) -> Result<[bool; N], Failure> {
+        let leases = names.map(|name| self.lease(name));
+        let found = self.standby.describe_leases(&leases).await?;
+        Ok(std::array::from_fn(|at| {
+            matches!(found.get(at), Some(Some(_)))
+        }))
+    }
+
+    /// Reads all states only if the `earlier` one has ended.
+    async fn read_report(&self, earlier: Option<State>) -> Result<Others, Failure> {
+        let names = [earlier.unwrap_or(State::InSync).name(), PORT_BLOCKED];
+        let [is_same, is_port_blocked] = self.are_raised(names).await?;
+        let mut state = earlier.filter(|_| is_same);
+        if state.is_none() {
+            let raised = self.are_raised(State::REPORTED.map(State::name)).await?;
+            let mut states = State::REPORTED.into_iter().zip(raised);
+            state = states.find(|it| it.1).map(|it| it.0);
+        }
+        Ok(Others {
+            state,
+            is_port_blocked,
+            ..Others::default()
+        })
+    }
+
+    /// Raises the new signals before it revokes the old ones, so that a reader always finds one. A
+    /// full standby grants no lease, but still revokes them.
+    async fn raise_only(&mut self, wanted: Vec<(LeaseId, i64)>) -> Result<(), Failure> {
+        let leases: Vec<LeaseId> = wanted.iter().map(|it| it.0).collect();
+        self.raised.retain(|lease| !leases.contains(lease));
+        let outdated = self.raised.clone();
+        self.raised.extend(&leases);
+        let mut results = Vec::new();
+        if !leases.is_empty() {
+            let ttls = self.standby.renew(&leases).await?;
+            let missing = wanted.into_iter().zip(ttls).filter(|it| it.1.is_none());
+            let missing: Vec<_> = missing.map(|it| it.0).collect();
+            results = self.standby.grant(&missing).await;
+        }
+        if !outdated.is_empty() {
+            results.push(self.standby.revoke(&outdated).await);
+        }
+        self.raised = leases;
+        results.into_iter().collect()
+    }
+
+    async fn note(&self, result: Result<(), Failure>) {
+        let Err(failure) = result else {
+            return;
+        };
+        // The checks of the standby report its outage.
+        tracing::debug!(error = %failure, "cannot exchange signals with the other instances");
+        self.standby.switch_endpoint();
+        if failure.is_login_rejected() {
+            sleep(AFTER_REFUSAL).await;
+        }
+    }
+}
+
+fn publish(board: &Board, others: Others) {
+    board.checks.send_modify(|checks| {
+        let now = (others.state == Some(State::InSync)).then(Instant::now);
+        checks.others = Others {
+            last_in_sync: now.or(checks.others.last_in_sync),
+            ..others
+        };
+    });
+}

@@ -1,0 +1,73 @@
+//! What an instance knows besides its own replication: the results of its continuous checks of both
+//! clusters, and the reports of the stream's other instances.
+
+use tokio::time::Instant;
+
+use super::state::State;
+use crate::text::Message;
+
+/// How a cluster responds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Reach {
+    #[default]
+    Unchecked,
+    Serving,
+    /// Members respond, and none knows a leader.
+    NoLeader,
+    /// The cluster has the alarm NOSPACE.
+    Full,
+    /// No member responds; with the errors.
+    Silent(String),
+}
+
+/// The checks at a cluster's client URLs.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterChecks {
+    pub reach: Reach,
+    /// Why a command could not connect and log in now.
+    pub access_error: Option<Message>,
+    /// Why the user could not do what a failover needs.
+    pub role_error: Option<Message>,
+}
+
+/// What the stream's other instances signal through the standby.
+#[derive(Clone, Debug, Default)]
+pub struct Others {
+    /// From the active instance.
+    pub state: Option<State>,
+    pub is_port_blocked: bool,
+    /// When the active instance last reported the standby in sync.
+    pub last_in_sync: Option<Instant>,
+    /// From passive instances.
+    pub can_take_over: bool,
+    pub cannot_take_over: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Checks {
+    pub primary: ClusterChecks,
+    pub standby: ClusterChecks,
+    /// The primary at its peer URLs, until the learner has joined.
+    pub primary_peers: Reach,
+    /// True while the standby is known to have no checkpoint, and so cannot be promoted.
+    pub is_standby_new: bool,
+    /// Since when a voter has been sending to this instance without connecting to its peer port.
+    pub port_blocked_since: Option<Instant>,
+    /// Why `--on-open` could not run on this host.
+    pub hook_error: Option<String>,
+    pub others: Others,
+}
+
+impl Checks {
+    /// Combines both ports of the primary. Only its client URLs tell whether it has a leader, and
+    /// the primary is not silent while either port responds.
+    pub(super) fn primary_reach(&self) -> Reach {
+        match (&self.primary.reach, &self.primary_peers) {
+            (Reach::Serving | Reach::Full, _) => Reach::Serving,
+            (Reach::NoLeader, _) => Reach::NoLeader,
+            (_, Reach::Serving) => Reach::Unchecked,
+            (Reach::Unchecked, peers) => peers.clone(),
+            (silent @ Reach::Silent(_), _) => silent.clone(),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Answers "would a failover work now?": lists what is broken although replication does not need it
+//! yet. Pure.
+
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tokio::time::Instant;
+
+use super::checks::Checks;
+use super::json_schema::{Page, RiskPage};
+use super::phase_name::PhaseName;
+use super::state::State;
+use crate::text::{Escape as _, Message, message};
+
+/// A member needs up to two seconds for each of the learner's URLs that does not respond.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
+
+pub(super) const PEER_PORT: &str = "peer_port";
+
+/// The names in JSON and in metrics.
+pub(super) const CHECKS: [&str; 9] = [
+    PEER_PORT,
+    "takeover",
+    "primary_access",
+    "primary_role",
+    "standby_access",
+    "standby_role",
+    "certificate",
+    "space",
+    "hook",
+];
+
+impl Page {
+    /// Leaves out the checks of a cluster whose outage is already the verdict.
+    pub(super) fn find_risks(&self, state: State, checks: &Checks, now: Instant) -> Vec<RiskPage> {
+        let with_primary = |risk: Option<Message>| risk.filter(|_| !state.is_without_primary());
+        let with_standby =
+            |risk: Option<Message>| risk.filter(|_| state != State::StandbyUnavailable);
+        let login = self.primary_login_error.clone().map(Message::from);
+        let login = checks.primary.access_error.clone().or(login);
+        let expired = self.certificates.iter().find(|connection| {
+            (connection.expires).is_some_and(|expires| (expires as f64) < self.unix_time)
+        });
+        let space = self
+            .standby_space
+            .as_ref()
+            .and_then(|it| it.warning.clone());
+        let hook = checks.hook_error.as_ref();
+        let found: [_; CHECKS.len()] = [
+            with_primary(self.why_port_blocked(checks, now)),
+            with_primary(self.why_no_takeover(checks)),
+            with_primary(login),
+            checks.primary.role_error.clone(),
+            with_standby(checks.standby.access_error.clone()),
+            checks.standby.role_error.clone(),
+            expired.and_then(|it| it.alarm.clone()).map(Message::from),
+            space.map(Message::from),
+            hook.map(|why| message!["a promotion on this host would not move the clients: {why}"]),
+        ];
+        let risks = CHECKS.into_iter().zip(found).filter_map(|(check, text)| {
+            let (check, text) = (check.to_owned(), text?);
+            Some(RiskPage { check, text })
+        });
+        risks.collect()
+    }
+
+    /// True if a member of the primary cannot connect to the active instance.
+    #[must_use]
+    pub fn is_port_blocked(&self) -> bool {
+        self.failover_risks.iter().any(|it| it.check == PEER_PORT)
+    }
+
+    fn why_port_blocked(&self, checks: &Checks, now: Instant) -> Option<Message> {
+        let who = if self.phase == PhaseName::Waiting {
+            let text = "members of the primary cannot connect to the active instance";
+            checks.others.is_port_blocked.then(|| text.to_owned())?
+        } else {
+            let blocked = now.saturating_duration_since(checks.port_blocked_since?);
+            let members = self.members.iter().filter(|it| it.is_blocked());
+            let names = members.map(|it| it.name.escaped()).join(", ");
+            (blocked > CONNECTED_WITHIN && !names.is_empty())
+                .then(|| format!("{names} of the primary cannot connect to {}", self.url))?
+        };
+        Some(message![
+            "{who}, so no snapshot could arrive after an outage; hint: check firewalls, \
+             --advertise-peer-url and the members' logs"
+        ])
+    }
+
+    fn why_no_takeover(&self, checks: &Checks) -> Option<Message> {
+        if self.phase == PhaseName::Waiting {
+            let why = self.not_ready.as_ref()?;
+            return Some(message!["this passive instance cannot take over: ", why]);
+        }
+        let text = "a passive instance cannot take over; hint: its status has the reason";
+        checks.others.cannot_take_over.then(|| text.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::ids::RaftIndex;
+    use crate::status::{Board, Phase, Reach};
+
+    #[test]
+    fn a_risk_changes_the_headline_and_yields_to_the_outage_that_causes_it() {
+        let now = Instant::now();
+        let mut board = Board::new("test", String::new(), Vec::new());
+        board.set_phase(Phase::Streaming);
+        board.learner.send_modify(|it| it.last_heard = Some(now));
+        let follow = &board.replica.follow;
+        follow.send_modify(|it| it.durable = RaftIndex(7));
+        let shown = |change: fn(&mut Checks), seconds| {
+            board.checks.send_modify(change);
+            let page = Page::of(&board, now + Duration::from_secs(seconds));
+            let risks = page.failover_risks.iter().map(|it| &it.check).join(" ");
+            format!("{}: {risks}", page.verdict.headline)
+        };
+        assert_eq!(shown(|_| (), 0), "In sync: ");
+        let broken = |it: &mut Checks| {
+            it.primary.access_error = Some("a".into());
+            it.standby.access_error = Some("b".into());
+            it.others.cannot_take_over = true;
+        };
+        assert_eq!(
+            shown(broken, 0),
+            "In sync, but a failover is at risk: takeover primary_access standby_access"
+        );
+        assert_eq!(shown(|_| (), 60), "Primary unreachable: standby_access");
+        assert_eq!(
+            shown(|it| it.standby.reach = Reach::NoLeader, 0),
+            "Standby unavailable: takeover primary_access"
+        );
+    }
+}

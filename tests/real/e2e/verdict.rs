@@ -1,0 +1,226 @@
+//! Tests that both instances of a stream report the same state and next step in each emergency, with
+//! TLS and auth.
+
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
+use serde_json::Value;
+
+use crate::harness::{
+    CertificateSpec, Cluster, Login, PASSWORD, PATIENCE, SYNCER, Syncer, SyncerBuilder, Version,
+    attach_both, binary, bound, clusters, eventually, free_port, primary_args, run_quoted_commands,
+};
+
+struct Stream {
+    primary: Cluster,
+    standby: Cluster,
+    instances: [Syncer; 2],
+}
+
+async fn start(
+    (version, members): (Version, usize),
+    login: Login,
+    change: impl Fn(SyncerBuilder) -> Result<SyncerBuilder>,
+) -> Result<Stream> {
+    let primary = Cluster::builder(version).secured(login).members(members);
+    let standby = Cluster::builder(Version::V3_6).secured(Login::Certificates);
+    let (primary, standby) = clusters(primary, standby).await?;
+    primary.client_of(0).await?.put("a", "1", None).await?;
+    let builder = || {
+        let builder = Syncer::builder(&primary, &standby)?.args(primary_args(&primary)?);
+        let builder = builder.args(["--lock-ttl=2s", "--after-promotion=stay", "--fence-primary"]);
+        change(match login {
+            Login::Certificates => builder,
+            Login::Passwords | Login::Both => builder.env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD),
+        })
+    };
+    let instances = attach_both(&primary, [builder()?, builder()?]).await?;
+    Ok(Stream {
+        primary,
+        standby,
+        instances,
+    })
+}
+
+fn risks(status: &Value) -> Vec<&str> {
+    let risks = status["failover_risks"].as_array().into_iter().flatten();
+    risks.filter_map(|risk| risk["check"].as_str()).collect()
+}
+
+impl Stream {
+    async fn statuses(&self) -> Result<[Value; 2]> {
+        let [one, two] = &self.instances;
+        Ok([one.status().await?, two.status().await?])
+    }
+
+    async fn wait_healthy(&self) -> Result<()> {
+        self.wait("in_sync", &[], PATIENCE).await.map(drop)
+    }
+
+    /// Both instances must report `state` and `expected` risks within ten seconds.
+    async fn expect(&self, state: &str, expected: &[&str]) -> Result<[Value; 2]> {
+        self.wait(state, expected, bound(Duration::from_secs(10)))
+            .await
+    }
+
+    async fn wait(&self, state: &str, expected: &[&str], within: Duration) -> Result<[Value; 2]> {
+        let agreeing = eventually(state, within, async || {
+            let statuses = self.statuses().await?;
+            for (status, instance) in statuses.iter().zip(&self.instances) {
+                let is_expected = status["verdict"]["state"] == state && risks(status) == expected;
+                ensure!(is_expected, "{status}");
+                check_other_views(instance, state, expected).await?;
+            }
+            let [one, two] = &statuses;
+            ensure!(one["verdict"] == two["verdict"], "{one}\n{two}");
+            ensure!(one["commands"] == two["commands"], "{one}\n{two}");
+            Ok(statuses)
+        });
+        Box::pin(agreeing).await
+    }
+
+    fn lock_acquisitions(&self) -> Result<usize> {
+        let [one, two] = &self.instances;
+        Ok(one.events("lock-acquired")?.len() + two.events("lock-acquired")?.len())
+    }
+}
+
+/// The probe, the metrics and the command agree with `/status`.
+async fn check_other_views(instance: &Syncer, state: &str, risks: &[&str]) -> Result<()> {
+    let is_in_sync = state == "in_sync";
+    let probe = instance.get("/insync").await?;
+    ensure!((probe.status == 200) == is_in_sync, "{probe:?}");
+    let risks = risks
+        .iter()
+        .map(|check| format!("failover_risk{{check=\"{check}\"}}"));
+    for series in risks.clone().chain([format!("state{{state=\"{state}\"}}")]) {
+        ensure!(
+            instance.metric(&format!("etcd_syncer_{series}")).await? > 0.0,
+            "{series}"
+        );
+    }
+    let mut command = tokio::process::Command::new(binary());
+    let command = command.args(["status", "--listen-status", &instance.status_address()]);
+    let output = command.output().await?;
+    let text = String::from_utf8(output.stdout)?;
+    ensure!(output.status.success() == is_in_sync, "{text}");
+    ensure!(text.matches("WARNING").count() >= risks.count(), "{text}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_instances_suggest_the_failover_for_a_lost_primary() -> Result<()> {
+    let mut stream = Box::pin(start((Version::V3_6, 3), Login::Certificates, Ok)).await?;
+    stream.wait_healthy().await?;
+    let acquisitions = stream.lock_acquisitions()?;
+    stream.primary.kill(0)?;
+    stream.primary.kill(1)?;
+    let [without_quorum, _] = stream.expect("primary_without_quorum", &[]).await?;
+    stream.primary.kill(2)?;
+    let statuses = stream.expect("primary_unreachable", &[]).await?;
+    for status in &statuses {
+        ensure!(status["loss"]["unknown"].is_null(), "{status}");
+        ensure!(status["commands"] == without_quorum["commands"], "{status}");
+    }
+    // Longer than the active instance waits before it would yield the lock.
+    let is_long_silent =
+        |status: &Value| status["raft"]["last_heard_seconds"].as_f64() > Some(12.0);
+    let [active, _] = &mut stream.instances;
+    active
+        .wait_status("a long silence", PATIENCE, is_long_silent)
+        .await?;
+    ensure!(stream.lock_acquisitions()? == acquisitions);
+
+    let promote = statuses[1]["commands"][0].as_str().context("no command")?;
+    run_quoted_commands(&format!("`{promote} --yes`")).await?;
+    for status in stream.expect("promoted", &[]).await? {
+        ensure!(status["promotion"]["keeps_frozen"] == true, "{status}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_instances_report_a_standby_that_is_dead_or_full() -> Result<()> {
+    let mut stream = Box::pin(start((Version::V3_5, 1), Login::Passwords, Ok)).await?;
+    stream.wait_healthy().await?;
+    let mut alarm = AlarmOptions::new();
+    alarm.with_member(stream.standby.member_id(0)?);
+    let mut client = stream.standby.client().await?;
+    client
+        .alarm(AlarmAction::Activate, AlarmType::Nospace, Some(alarm))
+        .await?;
+    let [full, _] = stream.expect("standby_full", &[]).await?;
+    let disarm = full["commands"][0].as_str().context("no command")?;
+    run_quoted_commands(&format!("`{disarm}`")).await?;
+    stream.wait_healthy().await?;
+
+    stream.standby.kill(0)?;
+    let [dead, _] = stream.expect("standby_unavailable", &[]).await?;
+    ensure!(dead["commands"][0].is_null(), "{dead}");
+    stream.standby.restart(0).await?;
+    stream.wait_healthy().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_instances_warn_of_a_learner_port_that_members_cannot_reach() -> Result<()> {
+    let closed =
+        |it: SyncerBuilder| Ok(it.advertise(format!("https://127.0.0.1:{}", free_port()?)));
+    let stream = Box::pin(start((Version::V3_7, 1), Login::Certificates, closed)).await?;
+    stream.expect("in_sync", &["peer_port"]).await?;
+    stream.instances[0]
+        .wait_logged("failover-at-risk")
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_instances_warn_of_logins_that_a_failover_could_not_use() -> Result<()> {
+    let stream = Box::pin(start((Version::V3_4, 1), Login::Passwords, Ok)).await?;
+    stream.wait_healthy().await?;
+    let mut primary = stream.primary.client().await?;
+    primary.user_change_password(SYNCER, "another").await?;
+    let statuses = eventually("both warn", bound(Duration::from_secs(10)), async || {
+        let statuses @ [one, two] = &stream.statuses().await?;
+        ensure!(
+            statuses.iter().all(|it| risks(it) == ["primary_access"]),
+            "{one}\n{two}"
+        );
+        ensure!(one["verdict"] == two["verdict"], "{one}\n{two}");
+        Ok(statuses.clone())
+    });
+    for status in statuses.await? {
+        let text = status["failover_risks"][0]["text"].to_string();
+        ensure!(
+            text.contains("password is wrong") && !text.contains("role"),
+            "{text}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_instances_warn_of_a_missing_role_and_an_expired_certificate() -> Result<()> {
+    let mut stream = Box::pin(start((Version::V3_5, 1), Login::Certificates, Ok)).await?;
+    stream.wait_healthy().await?;
+    let mut spec = CertificateSpec::new(SYNCER, &["127.0.0.1"]);
+    spec.until = SystemTime::now() + Duration::from_secs(6);
+    let security = stream.primary.security().context("not secured")?;
+    security.issue_like(&spec, SYNCER)?;
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    stream
+        .expect("in_sync", &["primary_access", "certificate"])
+        .await?;
+
+    security.issue_like(&CertificateSpec::new(SYNCER, &["127.0.0.1"]), SYNCER)?;
+    let mut primary = stream.primary.client().await?;
+    primary.user_revoke_role(SYNCER, "root").await?;
+    // A new process checks the role at once.
+    for instance in &mut stream.instances {
+        instance.respawn()?;
+    }
+    stream
+        .wait("in_sync", &["primary_role"], PATIENCE)
+        .await
+        .map(drop)
+}
