@@ -283,16 +283,15 @@ pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
 }
 
 const REMOVED: &str = "The learner is removed, and its slot is free. The standby and its \
-     checkpoint are unchanged. An instance that is still running for this learner exits with \
-     code 17.\nTo resume replication, run `etcd-syncer attach` and restart etcd-syncer \
-     (--source watch needs neither step).\nTo fail over to the standby, run `etcd-syncer \
-     promote`.";
+     checkpoint are unchanged. An instance that still replicates as this learner exits with code \
+     17.\nTo resume this replication, run `etcd-syncer attach` with the same options, and restart \
+     etcd-syncer (--source watch needs neither step).";
 
 fn described(found: &FoundLearner) -> String {
     let state = if found.is_alive {
         "its URL accepts connections, so an instance may still be replicating"
     } else {
-        "nothing listens at its URL, so its instance is no longer running"
+        "nothing listens at its URL, so no instance is replicating"
     };
     format!(
         "Learner {} with {}: {state}.",

@@ -11,7 +11,8 @@ impl Cluster {
         let user = user.unwrap_or_default().in_quotes();
         let mut text = format!(
             "{what}: the {name} rejected the login of user {user}; hint: the password is \
-             wrong, or the user does not exist: check {options}user and {options}password-file"
+             wrong, or the user does not exist: check {options}user and {options}password-file, \
+             which a running instance reads only at start-up"
         );
         if let Some(credentials) = self.session.credentials() {
             let password = String::from_utf8_lossy(credentials.password.expose());

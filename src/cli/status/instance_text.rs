@@ -194,6 +194,12 @@ fn instance(page: &Page) -> Option<String> {
             Some(_) => format!("{url} is passive, and CANNOT take over; {holder}"),
         });
     }
+    // A halted instance may have lost the lock to one that replicates.
+    if page.halted.is_some() {
+        return Some(format!(
+            "{url} has halted; these figures ignore other instances"
+        ));
+    }
     // Only a learner's peer URLs tell which other instances exist.
     let learner = page.members.iter().find(|member| member.is_us)?;
     let urls = learner.peer_urls.iter().map(String::as_str);

@@ -142,6 +142,16 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
     ensure!(blue.put("/blue/key", "late", None).await.is_err());
     let checked = command("check", target, &as_strs(&from)).await?;
     ensure!(checked.status.success(), "{checked:?}");
+    let preview = [
+        "promote",
+        "--stream=test",
+        "--force",
+        "--fence-primary",
+        "--dry-run",
+    ];
+    let text = run(target, &preview, &from).await?;
+    let is_announced = ["replaces user \"etcd-syncer\"", "freezes it, for all keys"];
+    ensure!(is_announced.iter().all(|it| text.contains(it)), "{text}");
     let args = [&as_strs(&from)[..], &["--force", "--yes"]].concat();
     let done = report("promote", target, &args).await?;
     ensure!(
@@ -287,7 +297,8 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() 
     let (from_old, from_new) = (as_primary(&old)?, as_primary(&new)?);
     run(&new, &["switch", "--stream=blue", "--yes"], &from_old).await?;
     ensure!(users(&new).await? == ["blue", "etcd-syncer", "green", "root"]);
-    run(&new, &["switch", "--all-streams", "--yes"], &from_old).await?;
+    let text = run(&new, &["switch", "--all-streams", "--yes"], &from_old).await?;
+    ensure!(text.contains("revision of the whole standby"), "{text}");
     ensure!(users(&new).await? == ["blue", "etcd-syncer-promoted", "green", "root"]);
     drop(syncers);
 
