@@ -176,14 +176,15 @@ impl Instance {
         Checkpoint::decode(&stored.value).is_ok_and(|found| found.holder.is_some_and(is_later))
     }
 
-    /// Returns once the primary has been unreachable for two TTLs of the lock, and a passive
-    /// instance signals that it could take over.
+    /// Returns once the primary has been unreachable for two TTLs of the lock, while a passive
+    /// instance has signalled throughout that it could take over. A short signal proves nothing:
+    /// that instance's checks of the primary's two ports change at different moments.
     async fn until_cut_off(&self) {
         let (config, board) = (&self.env.config, self.env.board());
         let mut since = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
-            if !waits_for_primary(board) {
+            if !waits_for_primary(board) || !board.checks.borrow().others.can_take_over {
                 since = Instant::now();
             }
             if let Some(heard) = board.last_heard() {
@@ -192,19 +193,13 @@ impl Instance {
             let patience = board
                 .last_heard()
                 .map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
-            if since.elapsed() <= patience.max(config.lock_ttl * 2) {
-                continue;
+            if since.elapsed() > patience.max(config.lock_ttl * 2) {
+                break;
             }
-            if board.checks.borrow().others.can_take_over {
-                // An instance that has never reached the primary yields again and again, and has
-                // logged the reason.
-                if board.last_heard().is_some() {
-                    tracing::warn!(
-                        "releasing the lock, in case another instance can reach the primary"
-                    );
-                }
-                return;
-            }
+        }
+        // An instance that has never reached the primary has logged the reason.
+        if board.last_heard().is_some() {
+            tracing::warn!("releasing the lock, in case another instance can reach the primary");
         }
     }
 }
