@@ -111,6 +111,12 @@ pub struct Board {
     pace: Mutex<WriteRate>,
 }
 
+/// Copies a channel's value and releases its guard. The guard of `borrow` lasts until the end of
+/// the caller's statement, where a second read would deadlock with a waiting writer.
+pub(super) fn latest<T: Clone>(channel: &watch::Sender<T>) -> T {
+    channel.borrow().clone()
+}
+
 impl Board {
     #[must_use]
     pub fn new(stream: &str, scope: String, protected: Vec<Tls>) -> Self {
@@ -181,11 +187,10 @@ impl Board {
     /// this data.
     #[must_use]
     pub fn unwritten(&self) -> Option<Unwritten> {
-        let phase = self.phase.borrow();
-        if *phase == Phase::Installing(None) {
+        if *self.phase.borrow() == Phase::Installing(None) {
             return Some(Unwritten::Snapshot);
         }
-        let has_entries = *phase == Phase::Streaming && *self.replica.is_busy.borrow();
+        let has_entries = *self.phase.borrow() == Phase::Streaming && *self.replica.is_busy.borrow();
         has_entries.then_some(Unwritten::Entries)
     }
 
@@ -220,8 +225,7 @@ impl Board {
     /// its client URL.
     #[must_use]
     pub fn committed(&self) -> u64 {
-        let proof = self.proof.borrow();
-        let told = proof.as_ref().and_then(|proof| proof.committed);
+        let told = self.proof.borrow().as_ref().and_then(|it| it.committed);
         let heard = self.learner.borrow().leader_commit;
         heard.max(told.unwrap_or_default()).0
     }

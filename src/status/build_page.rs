@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
-use super::board::{Board, Joined, Phase};
+use super::board::{Board, Joined, Phase, latest};
 use super::certificates::CertificatesPage;
 use super::json_schema::{
     BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
@@ -19,7 +19,7 @@ use super::members::{MemberPage, members};
 use super::phase_name::PhaseName;
 use super::scope_keys::KeysPage;
 use super::snapshot::SnapshotPage;
-use super::source::SourcePage;
+use super::source::{SourcePage, SourceView};
 use super::state::Verdict;
 use super::users::UsersPage;
 use super::verdict::Finding;
@@ -108,10 +108,9 @@ impl LeasesPage {
 impl Page {
     #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
-        let joined = board.joined.borrow().clone();
-        let apply = board.replica.follow.borrow().clone();
-        let learner = board.learner.borrow().clone();
-        let proof = board.proof.borrow().clone();
+        let (joined, apply) = (latest(&board.joined), latest(&board.replica.follow));
+        let (learner, proof) = (latest(&board.learner), latest(&board.proof));
+        let source = latest(&board.source);
         let (name, waiting_for, halted) = phase_fields(board.phase.borrow().clone());
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
         let mut page = Self {
@@ -122,7 +121,7 @@ impl Page {
             primary_host: board.connections.primary.host(),
             standby_host: board.connections.standby.host(),
             has_passive_instance: false,
-            source: SourcePage::of(board.source_name, &board.source.borrow()),
+            source: SourcePage::of(board.source_name, &source),
             scope: board.scope.clone(),
             scope_keys: KeysPage::of(apply.scope_keys, &name),
             phase: name,
@@ -130,16 +129,16 @@ impl Page {
             waiting_for_id: None,
             halted,
             promotion: None,
-            not_ready: board.takeover_blocker.borrow().clone(),
+            not_ready: latest(&board.takeover_blocker),
             not_in_sync: None,
             not_in_sync_id: None,
             proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
-            primary_login_error: board.primary_login_error.borrow().clone(),
+            primary_login_error: latest(&board.primary_login_error),
             certificates: board.tls_configs.iter().map(CertificatesPage::of).collect(),
             unix_time: since_1970(SystemTime::now()),
             uptime_seconds: age(board.started, now),
             primary_cluster_id: joined.as_ref().map(|joined| joined.primary.to_string()),
-            standby_cluster_id: board.standby.borrow().map(|standby| standby.to_string()),
+            standby_cluster_id: latest(&board.standby).map(|standby| standby.to_string()),
             primary_releases: joined.as_ref().map_or_else(Vec::new, primary_versions),
             member_id: joined.as_ref().map(|joined| joined.member.to_string()),
             url: board.url.clone(),
@@ -150,26 +149,26 @@ impl Page {
             lag: None,
             loss: LossPage::default(),
             headroom: None,
-            standby_space: board.standby_space.borrow().clone(),
+            standby_space: latest(&board.standby_space),
             revision: RevisionPage::of(&apply),
             batches: BatchesPage::of(&apply),
             entries: tallies(&apply),
             disagreements: apply.disagreements.iter().map(|index| index.0).collect(),
             check: CheckPage::of(apply.last_audit, now),
             check_every_seconds: board.check_every.map(|every| every.as_secs_f64()),
-            stray_writes: board.replica.strays.borrow().clone(),
+            stray_writes: latest(&board.replica.strays),
             primary_state: StatePage::of(&apply),
             leases: LeasesPage::default(),
             snapshot: SnapshotPage::of(peer_transport, &board.replica, now),
             transport: transport(peer_transport, &learner),
-            standby_trouble: board.replica.write_error.borrow().clone(),
+            standby_trouble: latest(&board.replica.write_error),
             standby_trouble_id: None,
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
-            standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
+            standby_users: latest(&board.replica.auth).map(UsersPage::from),
             commands: Vec::new(),
             events: board.events.pages(now),
         };
-        page.derive_health(board, proof.as_ref(), &learner, now);
+        page.derive_health(board, proof.as_ref(), (&learner, &source), now);
         page
     }
 
@@ -178,20 +177,20 @@ impl Page {
         &mut self,
         board: &Board,
         proof: Option<&RevisionVerifier>,
-        learner: &LearnerStatus,
+        (learner, source): (&LearnerStatus, &SourceView),
         now: Instant,
     ) {
         let mut own = if matches!(self.phase, PhaseName::Promoting | PhaseName::Promoted) {
-            Some(self.derive_promotion_health(board.promotion.borrow().clone()))
+            Some(self.derive_promotion_health(latest(&board.promotion)))
         } else if self.source.traits().has_learner {
             self.derive_raft_health(board, proof, learner, now)
         } else {
-            self.derive_source_health(&board.source.borrow(), now)
+            self.derive_source_health(source, now)
         };
-        if let Some(counted) = &*board.replica.other_writers.counted.borrow() {
+        if let Some(counted) = &latest(&board.replica.other_writers.counted) {
             own = own.or(self.add_neighbours(counted));
         }
-        let checks = board.checks.borrow().clone();
+        let checks = latest(&board.checks);
         self.has_passive_instance = checks.others.can_take_over || checks.others.cannot_take_over;
         self.derive_verdict(own, &checks, now);
         self.leases = LeasesPage::of(self);
@@ -353,5 +352,40 @@ fn transport(transport: Option<&Transport>, learner: &LearnerStatus) -> Transpor
         messages_stale: learner.counts.stale,
         messages_malformed: learner.counts.malformed,
         messages_refused: value(|stats| stats.refused.value()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+    use std::thread;
+    use std::time::Duration;
+
+    use super::*;
+
+    /// A watch channel blocks new readers while a writer waits, so a reader that takes a second
+    /// guard of the same channel deadlocks with that writer.
+    #[test]
+    fn a_page_is_built_while_every_channel_is_written() {
+        for source_name in ["raft", "watch"] {
+            let mut board = Board::new("test", String::new(), Vec::new());
+            board.source_name = source_name;
+            let (board, (done, is_done)) = (Arc::new(board), mpsc::channel());
+            let written = Arc::downgrade(&board);
+            thread::spawn(move || {
+                while let Some(board) = written.upgrade() {
+                    board.clear();
+                    board.sample(Instant::now());
+                    board.takeover_blocker.send_replace(None);
+                    board.primary_login_error.send_replace(None);
+                }
+            });
+            thread::spawn(move || {
+                let pages = (0..20_000).map(|_| Page::of(&board, Instant::now()));
+                done.send(pages.filter(|page| page.stream == "test").count())
+            });
+            let built = is_done.recv_timeout(Duration::from_secs(60));
+            assert_eq!(built, Ok(20_000), "deadlock with the source {source_name}");
+        }
     }
 }
