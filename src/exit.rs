@@ -53,6 +53,8 @@ pub enum Cause {
     DataDir,
     /// The standby rejects etcd-syncer's login or requests.
     StandbyRefuses,
+    /// The same for a running instance that the standby has served before. The instance waits.
+    AccessLost,
     /// A step of a move has passed its deadline, or the standby has stopped responding during one.
     Deadline,
     /// Invalid usage or configuration.
@@ -67,6 +69,12 @@ impl Cause {
             self,
             Self::Promoted | Self::Overwritten | Self::ConcurrentMove
         )
+    }
+
+    /// True if the standby rejects etcd-syncer, which is also how a promotion may first appear.
+    #[must_use]
+    pub fn is_refusal(self) -> bool {
+        matches!(self, Self::StandbyRefuses | Self::AccessLost)
     }
 
     #[must_use]
@@ -86,7 +94,7 @@ impl Cause {
             Self::Halted => 19,
             Self::Listen => 20,
             Self::DataDir => 21,
-            Self::StandbyRefuses | Self::Deadline => 22,
+            Self::StandbyRefuses | Self::AccessLost | Self::Deadline => 22,
             Self::Usage => 64,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::switchover::check_hook;
-use crate::config::{FenceArgs, HookArgs, RunArgs};
+use crate::config::{FenceArgs, HookArgs, LogFormat, RunArgs};
 use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Exit, Fatal};
 use crate::source::Control;
@@ -30,17 +30,15 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
     config.fences_primary = args.fence.fence_primary;
     let events = Events::default();
     super::signals_and_logging::start_log(config.log_format, config.log_level, events.clone());
-    let runtime = super::runtime()?;
+    let (runtime, log_format) = (super::runtime()?, config.log_format);
     let ended = runtime.block_on(async {
         let mut hook_error = None;
         if let Some(hook) = &hook
             && let Err(error) = check_hook(hook).await
         {
-            tracing::warn!(
-                event = "hook-cannot-run",
-                "a promotion on this host would not move the clients: {error}"
-            );
-            hook_error = Some(error.to_string());
+            let warning = format!("a promotion on this host would not move the clients: {error}");
+            tracing::warn!(event = "hook-cannot-run", "{warning}");
+            hook_error = Some(warning);
         }
         let scope = config.replica.scope.prefixes().to_string();
         let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
@@ -59,5 +57,12 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
         Box::pin(crate::daemon::run(config, control, stop)).await
     });
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    ended
+    match (ended, log_format) {
+        // A collector of JSON lines would drop the one line that explains the exit.
+        (Err(Fatal { cause, message }), LogFormat::Json) => {
+            tracing::error!(event = message.id(), reason = %message, "exiting");
+            Ok(Exit::Stopped(cause))
+        }
+        (ended, LogFormat::Json | LogFormat::Text) => ended,
+    }
 }

@@ -4,6 +4,9 @@
 use super::{Cluster, Role};
 use crate::text::{Command, Escape as _, Message, Side, message};
 
+/// The identifier of the message for a wrong password or an unknown user.
+pub const LOGIN_REJECTED: &str = "login-rejected";
+
 impl Cluster {
     pub(super) fn login_rejected_message(&self, what: &str) -> Message {
         let Role { name, options, .. } = self.options.role;
@@ -24,7 +27,7 @@ impl Cluster {
         if self.options.role == Role::STANDBY {
             text += "; hint: check whether the standby was promoted, which removes this user";
         }
-        Message::plain(text).with_id("login-rejected")
+        Message::plain(text).with_id(LOGIN_REJECTED)
     }
 
     /// The warning for a primary that rejected the password, but accepts the client certificate.

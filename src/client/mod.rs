@@ -41,6 +41,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
+pub use auth_errors::LOGIN_REJECTED;
 pub use failure::Failure;
 pub use kv::{ClusterHeader, StoredValue, over};
 pub use leases::{GrantedLease, RemainingTtl};

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
 use crate::command::switchover::check_may_compact;
 use crate::config::{ClusterConfig, Config};
+use crate::etcd::auth_session::AuthSession;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::{freeze, reserved};
 use crate::source::Control;
@@ -151,6 +152,16 @@ impl<'a> Access<'a> {
         }
     }
 
+    /// Waits for the next check. The long wait after a rejected password ends as soon as another
+    /// task has logged in with `session`.
+    async fn pause(&self, session: &AuthSession) {
+        let end = Instant::now() + self.wait;
+        pause(self.board, self.wait.min(ACCESS_EVERY)).await;
+        while Instant::now() < end && session.is_password_rejected() {
+            pause(self.board, REACH_EVERY).await;
+        }
+    }
+
     /// Publishes whether `cluster` can be read. True if the check of the user's role is due.
     async fn check(&mut self, cluster: &Cluster) -> bool {
         let found = cluster.find_reachable_endpoint().await;
@@ -194,7 +205,7 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
     };
     let mut access = Access::new(control.board(), Side::Primary);
     loop {
-        pause(access.board, access.wait).await;
+        access.pause(&primary.session).await;
         let current = control.with_discovered(primary.clone());
         let cluster = current.cluster(Role::PRIMARY, Duration::ZERO);
         // A failover works without a login, unless it is to freeze the primary.
@@ -213,7 +224,7 @@ async fn standby_access(config: &Config, board: &Board) -> Infallible {
     let compacts = options.compaction == CompactionPolicy::Follow && !options.scope.is_shared();
     let mut endpoint = None;
     loop {
-        pause(board, access.wait).await;
+        access.pause(&config.standby.session).await;
         let mut standby = config.standby_client(endpoint.as_ref());
         if access.check(standby.cluster()).await && compacts {
             // Only the second check adds an entry to the standby's log.

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::instance::ActiveInstance;
 use super::promotion_watch::check_as_promoted_user;
+use crate::client::LOGIN_REJECTED;
 use crate::config::OnNewHistory;
 use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint;
@@ -45,6 +46,11 @@ impl ActiveInstance {
         }
         if let Some(actual) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
             return Ok(Some(Outcome::Ended(self.halt(actual).await)));
+        }
+        // A primary that counts this member as a voter needs the session's acknowledgements.
+        let is_voter = self.cx.board().learner.borrow().is_voter;
+        if halt.cause.is_refusal() && halt.reason.id() == Some(LOGIN_REJECTED) && !is_voter {
+            return Err(Fatal::new(Cause::AccessLost, halt.reason));
         }
         if let Some(new) = new_history {
             if self.cx.config.on_new_history == OnNewHistory::Copy {

@@ -145,6 +145,7 @@ impl InstanceSignals {
         let leases: Vec<LeaseId> = wanted.iter().map(|it| it.0).collect();
         self.raised.retain(|lease| !leases.contains(lease));
         let outdated = self.raised.clone();
+        // Until they are revoked, the outdated leases stay on the list for the next attempt.
         self.raised.extend(&leases);
         let mut results = Vec::new();
         if !leases.is_empty() {
@@ -154,7 +155,7 @@ impl InstanceSignals {
             results = self.standby.grant(&missing).await;
         }
         if !outdated.is_empty() {
-            results.push(self.standby.revoke(&outdated).await);
+            self.standby.revoke(&outdated).await?;
         }
         self.raised = leases;
         results.into_iter().collect()

@@ -26,10 +26,17 @@ impl Instance {
                 Next::Replicate => {
                     // After `switch --back`, the primary may be a rebuilt cluster.
                     self.env.control.primary_members.send_replace(None);
-                    is_first = false;
+                }
+                Next::End(Err(fatal)) if fatal.cause == Cause::AccessLost => {
+                    let waiting = Box::pin(self.wait_for_access(&fatal));
+                    let shutdown = &self.env.shutdown;
+                    if shutdown.run_until_cancelled(waiting).await.is_none() {
+                        return Ok(Exit::Stopped(fatal.cause));
+                    }
                 }
                 Next::End(result) => return result,
             }
+            is_first = false;
         }
     }
 

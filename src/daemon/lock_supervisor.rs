@@ -44,7 +44,9 @@ impl Instance {
             ttl: config.lock_ttl,
         };
         let standby = config.standby_client(None);
+        let mut had_access = !is_first;
         let publish = |reason| {
+            had_access |= matches!(reason, WaitsFor::Holder(_));
             self.env.control.report(match reason {
                 WaitsFor::Standby(reason) => Event::WaitsForStandby(reason),
                 WaitsFor::Holder(reason) => Event::WaitsForLock(reason.into()),
@@ -63,7 +65,11 @@ impl Instance {
         };
         Box::pin(signals.withdraw(board)).await;
         board.takeover_blocker.send_replace(None);
-        acquired
+        // A login that has never worked is an error in the configuration.
+        acquired.map_err(|fatal| match had_access && fatal.cause.is_refusal() {
+            true => Fatal::new(Cause::AccessLost, fatal),
+            false => fatal,
+        })
     }
 
     fn early_takeover(&self, identity: Identity) -> EarlyTakeover {

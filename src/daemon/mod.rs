@@ -27,6 +27,7 @@ mod outage_timer;
 mod promotion_watch;
 mod return_memory;
 mod sigterm;
+mod wait_for_access;
 
 use std::sync::Arc;
 

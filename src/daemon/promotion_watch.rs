@@ -1,5 +1,5 @@
-//! Detects a promotion while the instance writes nothing, because it has halted or is waiting for a
-//! snapshot. An instance that writes notices the promotion when its guard fails. IO.
+//! Detects a promotion, or the loss of access to the standby, while the instance writes nothing. An
+//! instance that writes notices both when a write fails. IO.
 
 use std::time::Duration;
 
@@ -8,42 +8,49 @@ use tokio::time::sleep;
 use crate::config::{ClusterConfig, Config};
 use crate::exit::{Cause, Fatal};
 use crate::replica::{ContactError, check_not_promoted, promoted_user};
-use crate::standby::Standby as _;
+use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::{Board, Phase};
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Each login costs the standby a bcrypt hash and a line in its log.
-const AFTER_REFUSAL: Duration = Duration::from_secs(20);
 
-/// Returns once the standby of an idle instance has been promoted.
+/// Returns once the standby of an idle instance has been promoted, or refuses the instance.
 pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
-    let (mut standby, stream) = (config.standby_client(None), &config.replica.stream);
+    let mut standby = config.standby_client(None);
     loop {
         sleep(CHECK_EVERY).await;
         let is_idle = matches!(
             *board.phase.borrow(),
             Phase::Halted(_) | Phase::Installing(Some(_))
         );
+        let is_in_doubt = is_idle || board.checks.borrow().standby.access_error.is_some();
         // A primary that counts this member as a voter still needs its acknowledgements.
-        if !is_idle || board.learner.borrow().is_voter {
+        if !is_in_doubt || board.learner.borrow().is_voter {
             continue;
         }
-        let mut found = check_not_promoted(&mut standby, stream).await;
-        if let Err(ContactError::Refused(_)) = found {
-            found = check_as_promoted_user(config).await;
-        }
-        match found {
+        match check_access(config, &mut standby).await {
             Ok(()) => {}
             Err(why @ ContactError::Promoted { .. }) => return Fatal::new(Cause::Promoted, why),
+            Err(why @ ContactError::Refused(_)) => return Fatal::new(Cause::AccessLost, why),
             Err(error) => {
                 tracing::debug!(%error, "cannot determine whether the standby was promoted");
                 standby.try_another_endpoint();
-                if matches!(error, ContactError::Refused(_)) {
-                    sleep(AFTER_REFUSAL).await;
-                }
             }
         }
     }
+}
+
+/// Reads the stream's record. Reports a refusal as a promotion if a promotion has caused it.
+pub(super) async fn check_access(
+    config: &Config,
+    standby: &mut EtcdStandby,
+) -> Result<(), ContactError> {
+    let found = check_not_promoted(standby, &config.replica.stream).await;
+    if let Err(ContactError::Refused(_)) = found
+        && let promoted @ Err(ContactError::Promoted { .. }) = check_as_promoted_user(config).await
+    {
+        return promoted;
+    }
+    found
 }
 
 /// A promotion removes the stream's user, and creates another one with the same password.

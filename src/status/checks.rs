@@ -53,7 +53,7 @@ pub struct Checks {
     pub is_standby_new: bool,
     /// Since when a voter has been sending to this instance without connecting to its peer port.
     pub port_blocked_since: Option<Instant>,
-    /// Why `--on-open` could not run on this host.
+    /// The warning that `--on-open` could not run on this host.
     pub hook_error: Option<String>,
     pub others: Others,
 }

@@ -10,6 +10,7 @@ use super::checks::Checks;
 use super::json_schema::{Page, RiskPage};
 use super::phase_name::PhaseName;
 use super::state::State;
+use crate::exit::Cause;
 use crate::text::{Escape as _, Message, message};
 
 /// A member needs up to two seconds for each of the learner's URLs that does not respond.
@@ -34,8 +35,10 @@ impl Page {
     /// Leaves out the checks of a cluster whose outage is already the verdict.
     pub(super) fn find_risks(&self, state: State, checks: &Checks, now: Instant) -> Vec<RiskPage> {
         let with_primary = |risk: Option<Message>| risk.filter(|_| !state.is_without_primary());
-        let with_standby =
-            |risk: Option<Message>| risk.filter(|_| state != State::StandbyUnavailable);
+        let refusal = Cause::StandbyRefuses.exit_code();
+        let is_refused = self.halted.iter().any(|it| it.exit_code == refusal);
+        let is_standby_usable = state != State::StandbyUnavailable && !is_refused;
+        let with_standby = |risk: Option<Message>| risk.filter(|_| is_standby_usable);
         let login = self.primary_login_error.clone().map(Message::from);
         let login = checks.primary.access_error.clone().or(login);
         let expired = self.certificates.iter().find(|connection| {
@@ -45,7 +48,6 @@ impl Page {
             .standby_space
             .as_ref()
             .and_then(|it| it.warning.clone());
-        let hook = checks.hook_error.as_ref();
         let found: [_; CHECKS.len()] = [
             with_primary(self.why_port_blocked(checks, now)),
             with_primary(self.why_no_takeover(checks)),
@@ -55,7 +57,7 @@ impl Page {
             checks.standby.role_error.clone(),
             expired.and_then(|it| it.alarm.clone()).map(Message::from),
             space.map(Message::from),
-            hook.map(|why| message!["a promotion on this host would not move the clients: {why}"]),
+            checks.hook_error.clone().map(Message::from),
         ];
         let risks = CHECKS.into_iter().zip(found).filter_map(|(check, text)| {
             let (check, text) = (check.to_owned(), text?);

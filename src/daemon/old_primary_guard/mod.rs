@@ -142,7 +142,7 @@ impl Instance {
             Err(fatal) => (fatal.cause, Err(fatal)),
         };
         // A promotion removes the stream's user.
-        if !cause.is_fenced() && !matches!(cause, Cause::AlreadyPromoted | Cause::StandbyRefuses) {
+        if !cause.is_fenced() && !cause.is_refusal() && cause != Cause::AlreadyPromoted {
             return Next::End(ended);
         }
         let following = Box::pin(self.follow_promotion(cause, ended));
@@ -356,7 +356,7 @@ async fn read_first_records(new: &mut NewPrimary, cause: Cause) -> Option<Record
         if refusals_left >= 0 && wait.wait_for_retry("the standby", &failure).await {
             continue;
         }
-        if !failure.is_retryable() || cause == Cause::StandbyRefuses {
+        if !failure.is_retryable() || cause.is_refusal() {
             tracing::debug!(%failure, "cannot determine whether the standby was promoted");
             return None;
         }

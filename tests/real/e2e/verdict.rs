@@ -19,21 +19,32 @@ struct Stream {
 }
 
 async fn start(
-    (version, members): (Version, usize),
+    primary: (Version, usize),
     login: Login,
     change: impl Fn(SyncerBuilder) -> Result<SyncerBuilder>,
 ) -> Result<Stream> {
+    start_with(primary, [login, Login::Certificates], change).await
+}
+
+async fn start_with(
+    (version, members): (Version, usize),
+    [login, standby_login]: [Login; 2],
+    change: impl Fn(SyncerBuilder) -> Result<SyncerBuilder>,
+) -> Result<Stream> {
     let primary = Cluster::builder(version).secured(login).members(members);
-    let standby = Cluster::builder(Version::V3_6).secured(Login::Certificates);
+    let standby = Cluster::builder(Version::V3_6).secured(standby_login);
     let (primary, standby) = clusters(primary, standby).await?;
     primary.client_of(0).await?.put("a", "1", None).await?;
     let builder = || {
         let builder = Syncer::builder(&primary, &standby)?.args(primary_args(&primary)?);
-        let builder = builder.args(["--lock-ttl=2s", "--after-promotion=stay", "--fence-primary"]);
-        change(match login {
-            Login::Certificates => builder,
-            Login::Passwords | Login::Both => builder.env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD),
-        })
+        let mut builder =
+            builder.args(["--lock-ttl=2s", "--after-promotion=stay", "--fence-primary"]);
+        for (side, login) in [("PRIMARY", login), ("STANDBY", standby_login)] {
+            if login != Login::Certificates {
+                builder = builder.env(&format!("ETCD_SYNCER_{side}_PASSWORD"), PASSWORD);
+            }
+        }
+        change(builder)
     };
     let instances = attach_both(&primary, [builder()?, builder()?]).await?;
     Ok(Stream {
@@ -196,6 +207,32 @@ async fn both_instances_warn_of_logins_that_a_failover_could_not_use() -> Result
             "{text}"
         );
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_instances_halt_while_the_standby_rejects_their_password() -> Result<()> {
+    let logins = [Login::Passwords; 2];
+    let mut stream = Box::pin(start_with((Version::V3_6, 1), logins, Ok)).await?;
+    stream.wait_healthy().await?;
+    let mut standby = stream.standby.client().await?;
+    standby.user_change_password(SYNCER, "another").await?;
+    for status in stream.expect("halted", &[]).await? {
+        ensure!(status["halted"]["id"] == "login-rejected", "{status}");
+    }
+    for instance in &stream.instances {
+        instance.wait_logged("login-rejected").await?;
+    }
+    stream.primary.client().await?.put("b", "2", None).await?;
+    let [_, stopped] = &mut stream.instances;
+    stopped.terminate()?;
+    ensure!(stopped.wait_exit(PATIENCE).await? == Some(22));
+
+    let mut standby = stream.standby.client().await?;
+    standby.user_change_password(SYNCER, PASSWORD).await?;
+    stopped.respawn()?;
+    stream.wait_healthy().await?;
+    ensure!(stream.standby.client().await?.get("b", None).await?.count() == 1);
     Ok(())
 }
 

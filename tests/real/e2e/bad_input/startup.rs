@@ -12,7 +12,22 @@ use super::{
     LOOKUP_FAILED, V3_7, assert_exits, assert_stops, assert_waits, one_member, store_checkpoint,
     without_detail,
 };
-use crate::harness::{Syncer, assert_wording, clusters, read_keys, wait_phase};
+use crate::harness::{PATIENCE, Syncer, assert_wording, clusters, read_keys, wait_phase};
+
+#[tokio::test]
+async fn a_json_log_includes_the_reason_for_the_exit() -> Result<()> {
+    let (primary, standby) = clusters(V3_7, V3_7).await?;
+    let builder = Syncer::builder(&primary, &standby)?.args(["--log-format=json"]);
+    let _taken = TcpListener::bind(builder.status_address())?;
+    let mut syncer = builder.spawn()?;
+    ensure!(syncer.wait_exit(PATIENCE).await? == Some(20));
+    let log = syncer.log()?;
+    let lines = log.lines().map(serde_json::from_str);
+    let lines: Vec<serde_json::Value> = lines.collect::<Result<_, _>>().context(log.clone())?;
+    let last = lines.last().context("the log is empty")?;
+    ensure!(last["fields"]["event"] == "cannot-listen", "{log}");
+    Ok(())
+}
 
 #[tokio::test]
 async fn address_or_data_directory_in_use_is_reported() -> Result<()> {

@@ -1,0 +1,40 @@
+//! Halts an instance that the standby has stopped serving, for example after a change of its
+//! password. Active and passive instances wait here without the lock, so they report alike. IO.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::instance::Instance;
+use super::promotion_watch::check_access;
+use crate::exit::{Fatal, Halt};
+use crate::replica::ContactError;
+use crate::source::Event;
+use crate::standby::Standby as _;
+
+/// Each attempt costs the standby up to two bcrypt hashes, and as many lines in its log.
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+
+impl Instance {
+    /// Returns once the instance should compete for the lock again.
+    pub(super) async fn wait_for_access(&self, refusal: &Fatal) {
+        let (config, control) = (&self.env.config, &self.env.control);
+        let reason = self.env.board().connections.complete(&refusal.message);
+        let event = reason.id();
+        tracing::error!(event, %reason, "replication has halted until the standby grants access");
+        control.clear();
+        control.report(Event::Halted(Halt::new(refusal.cause, &reason)));
+        let mut standby = config.standby_client(None);
+        loop {
+            sleep(RETRY_EVERY).await;
+            match check_access(config, &mut standby).await {
+                Err(error @ (ContactError::Refused(_) | ContactError::Unreachable(_))) => {
+                    tracing::debug!(%error, "no access to the standby, retrying");
+                    standby.try_another_endpoint();
+                }
+                // The attempt to acquire the lock handles a promotion and every other error.
+                Ok(()) | Err(_) => return,
+            }
+        }
+    }
+}
