@@ -15,6 +15,7 @@ use crate::config::{
 use crate::etcd::command_hints::{ConfigFile, ConnectionFlags, Connections};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
+use crate::etcd::url::with_port_offset;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::text::Command;
 use crate::tls::Target;
@@ -80,12 +81,8 @@ fn members(args: &Args) -> Vec<(String, String)> {
     if urls.is_empty() {
         let endpoints = args.standby_endpoints.concat().into_iter();
         urls.extend(endpoints.filter_map(|url| {
-            let (host, port) = url.rsplit_once(':')?;
             let scheme = if url.contains("://") { "" } else { "http://" };
-            Some(format!(
-                "{scheme}{host}:{}",
-                port.parse::<u16>().ok()?.checked_add(1)?
-            ))
+            Some(format!("{scheme}{}", with_port_offset(&url, 1)?))
         }));
     }
     if urls.is_empty() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::client::log_if_slow;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Cause, Fatal};
@@ -59,8 +60,13 @@ pub(crate) async fn request_poll(
     standby: &mut EtcdStandby,
     stream: &str,
 ) -> Result<Option<String>, Fatal> {
-    let began = Instant::now();
     Signal::Poll.raise(standby, stream).await?;
+    let what = "waiting for etcd-syncer to poll the primary's users";
+    log_if_slow(what, wait_for_poll(standby, stream)).await
+}
+
+async fn wait_for_poll(standby: &mut EtcdStandby, stream: &str) -> Result<Option<String>, Fatal> {
+    let began = Instant::now();
     while Signal::Poll.renew(standby, stream).await?
         && source_traits(standby, stream).await?.polls_users_and_leases
     {

@@ -6,6 +6,7 @@
 
 use super::STATUS_ADDRESS;
 use super::url::AUTO;
+use crate::etcd::url::with_port_offset;
 
 const PAIRS: [(&str, &str); 12] = [
     ("primary-endpoints", "standby-endpoints"),
@@ -54,11 +55,7 @@ pub(super) fn value(option: &str, value: &str) -> String {
     if !ADDRESSES.contains(&option) {
         return value.to_owned();
     }
-    let shifted = |address: &str| {
-        let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
-        let port = port.parse::<u16>().ok()?.checked_add(PORT_OFFSET)?;
-        Some(format!("{host}:{port}"))
-    };
+    let shifted = |address| with_port_offset(address, PORT_OFFSET);
     let addresses = value.split([',', ';', ' ']).filter(|it| !it.is_empty());
     let addresses = addresses.map(|it| shifted(it).unwrap_or_else(|| it.to_owned()));
     addresses.collect::<Vec<_>>().join(" ")

@@ -36,6 +36,14 @@ pub fn is_as_secure(url: &str, configured: &[String]) -> bool {
     is_tls(url) == configured.iter().any(|url| is_tls(url))
 }
 
+/// A URL or `HOST:PORT` with a higher port. `None` if there is no such port.
+#[must_use]
+pub fn with_port_offset(address: &str, offset: u16) -> Option<String> {
+    let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
+    let port = port.parse::<u16>().ok()?.checked_add(offset)?;
+    Some(format!("{host}:{port}"))
+}
+
 fn short_ipv6(after_bracket: &str) -> Option<String> {
     let (address, port) = after_bracket.split_once(']')?;
     let address: Ipv6Addr = address.parse().ok()?;

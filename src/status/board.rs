@@ -190,7 +190,8 @@ impl Board {
         if *self.phase.borrow() == Phase::Installing(None) {
             return Some(Unwritten::Snapshot);
         }
-        let has_entries = *self.phase.borrow() == Phase::Streaming && *self.replica.is_busy.borrow();
+        let has_entries =
+            *self.phase.borrow() == Phase::Streaming && *self.replica.is_busy.borrow();
         has_entries.then_some(Unwritten::Entries)
     }
 

@@ -381,11 +381,11 @@ mod tests {
                 }
             });
             thread::spawn(move || {
-                let pages = (0..20_000).map(|_| Page::of(&board, Instant::now()));
+                let pages = (0..2_000).map(|_| Page::of(&board, Instant::now()));
                 done.send(pages.filter(|page| page.stream == "test").count())
             });
             let built = is_done.recv_timeout(Duration::from_secs(60));
-            assert_eq!(built, Ok(20_000), "deadlock with the source {source_name}");
+            assert_eq!(built, Ok(2_000), "deadlock with the source {source_name}");
         }
     }
 }

@@ -189,7 +189,7 @@ impl Page {
             .or_else(|| match proof {
                 Some(proof) => self.why_not_proven(proof).or_else(|| {
                     let behind = behind.filter(|_| missing > 0)?;
-                    (behind > LAG_MAX.as_secs_f64()).then(|| lag_message(missing))
+                    (behind > LAG_MAX.as_secs_f64()).then(|| lag_message(missing, "entry"))
                 }),
                 None => why_leader_shows_lag(missing, behind, followed?),
             })
@@ -366,11 +366,11 @@ fn why_leader_shows_lag(missing: u64, behind: Option<f64>, followed: f64) -> Opt
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were already missing at the start may be much older than `behind`.
     let is_late = behind > LAG_MAX.as_secs_f64() || followed - behind < known_after;
-    is_late.then(|| lag_message(missing))
+    is_late.then(|| lag_message(missing, "entry"))
 }
 
-fn lag_message(missing: u64) -> Finding {
-    let missing = pluralize(missing, "entry");
+pub(super) fn lag_message(missing: u64, unit: &str) -> Finding {
+    let missing = pluralize(missing, unit);
     let why = message!["the standby is {missing} behind the primary"];
     State::Behind.because(why.with_id("standby-behind"))
 }
@@ -469,7 +469,7 @@ mod tests {
         });
         let why = |millis| Page::of(&board, start + Duration::from_millis(millis)).not_in_sync;
         assert_eq!(why(1_900), None);
-        assert_eq!(why(2_100), Some(lag_message(5_000).why));
+        assert_eq!(why(2_100), Some(lag_message(5_000, "entry").why));
     }
 
     /// The sending leader died, and the next leader's log reached back far enough.

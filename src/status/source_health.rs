@@ -6,11 +6,10 @@ use tokio::time::Instant;
 
 use super::json_schema::{LossPage, Page};
 use super::phase_name::PhaseName;
-use super::ready_and_in_sync::LAG_MAX;
+use super::ready_and_in_sync::{LAG_MAX, lag_message};
 use super::source::SourceView;
 use super::state::State;
 use super::verdict::Finding;
-use crate::etcd::plural::pluralize;
 use crate::text::{Message, message};
 
 /// After this long without contact with the primary, the standby is not in sync.
@@ -37,11 +36,7 @@ impl Page {
             self.not_ready = stopped.clone().map(|it| it.why);
         }
         let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
-        let late = is_late.then(|| {
-            let missing = pluralize(view.missing, "update");
-            let why = message!["the standby is {missing} behind the primary"];
-            State::Behind.because(why.with_id("standby-behind"))
-        });
+        let late = is_late.then(|| lag_message(view.missing, "update"));
         // A watch can only be late, whereas some nodes of ZooKeeper cannot be written at all.
         let state = match self.source.traits().has_revisions {
             true => State::Behind,

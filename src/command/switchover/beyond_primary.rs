@@ -17,6 +17,16 @@ const FAILOVER_ENTRIES_MAX: u64 = 50_000;
 /// The same in a switchover, whose clients do not wait meanwhile.
 pub(super) const SWITCHOVER_ENTRIES_MAX: u64 = 500_000;
 
+const RAISE_FAILED: &str = "raft-index-raise-failed";
+
+/// Reports the outcome of [`raise_index`]. A failure does not stop the move, so it is a warning.
+pub(super) fn report_raise(steps: &mut Steps<'_>, (id, text): Outcome) {
+    match id {
+        RAISE_FAILED => steps.warning(id, text),
+        _ => steps.detail(id, text),
+    }
+}
+
 /// The raise of the raft index that a promotion still owes. A client with a password login only
 /// waits until the index reaches that of its token, so the index can be raised after the opening.
 pub(super) struct IndexRaise<'a> {
@@ -39,8 +49,8 @@ impl<'a> IndexRaise<'a> {
     /// owes only what clients have written since.
     pub(super) async fn raise_before_opening(&mut self, steps: &mut Steps<'_>) {
         if let Some(index) = self.index.take_if(|_| !self.is_planned) {
-            let (id, raised) = raise_index(self.clusters, index, FAILOVER_ENTRIES_MAX).await;
-            steps.detail(id, raised);
+            let raised = raise_index(self.clusters, index, FAILOVER_ENTRIES_MAX).await;
+            report_raise(steps, raised);
         }
     }
 
@@ -73,7 +83,7 @@ pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64
             format!("left the standby's raft index at {now}, far below the primary's"),
         ),
         Err(error) => (
-            "raft-index-raise-failed",
+            RAISE_FAILED,
             format!("could not raise the standby's raft index: {error}"),
         ),
     }

@@ -8,7 +8,7 @@ use etcd_client::AlarmType;
 use tokio::time::Instant;
 
 use super::assessment::{Assessment, diverged_history_message};
-use super::beyond_primary::{SWITCHOVER_ENTRIES_MAX, raise_index};
+use super::beyond_primary::{SWITCHOVER_ENTRIES_MAX, raise_index, report_raise};
 use super::client_impact::ClientImpact;
 use super::clusters::Clusters;
 use super::step_timings::{Outcome, Steps};
@@ -322,12 +322,12 @@ async fn prepare_at(
     );
     let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX);
     let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
-    let ((id, raised), revision) = log_if_slow(
+    let (raised, revision) = log_if_slow(
         "raising the revision and raft index",
         futures_util::future::join(raising, revision),
     )
     .await;
-    steps.detail(id, raised);
+    report_raise(steps, raised);
     if let Some((id, revision)) = revision? {
         steps.detail(id, revision);
     }

@@ -5,7 +5,7 @@ use futures_util::future::{self, OptionFuture};
 use tokio::time::Instant;
 
 use super::assessment::{Assessment, out_of_space};
-use super::beyond_primary::{IndexRaise, outgoing_primary};
+use super::beyond_primary::{IndexRaise, outgoing_primary, report_raise};
 use super::clusters::Clusters;
 use super::deadline::run_step;
 use super::hold_leases::{hand_over_leases, renew_in_background};
@@ -195,7 +195,7 @@ impl Run<'_> {
             let moving = Box::pin(hook::move_clients(clusters, assessment, &checkpoint));
             let guarding = Box::pin(hand_over_leases(clusters, assessment, promoting));
             let (on_open, unguarded, raised) = future::join3(moving, guarding, index.raise()).await;
-            raised.into_iter().for_each(|it| steps.detail(it.0, it.1));
+            raised.into_iter().for_each(|it| report_raise(steps, it));
             unguarded
                 .into_iter()
                 .for_each(|it| steps.warning(it.0, it.1));

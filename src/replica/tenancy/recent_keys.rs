@@ -24,9 +24,15 @@ pub(super) async fn has_recent_key(cluster: &Cluster, ranges: &RangeSet) -> Resu
         return Ok(false);
     }
     let last = status.header().map_or(0, |header| header.revision());
-    let reading = tokio::time::timeout(PATIENCE, keys_left(cluster, last)).await;
-    // Without permission to watch all keys, the caller reads them.
-    let keys = reading.ok().and_then(Result::ok).unwrap_or_default();
+    let keys = match tokio::time::timeout(PATIENCE, keys_left(cluster, last)).await {
+        Ok(Ok(keys)) => keys,
+        Ok(Err(failure)) if !failure.is_permission_denied() => return Err(failure),
+        // The caller reads the keys instead.
+        Ok(Err(_)) | Err(_) => {
+            tracing::debug!("a watch does not show the standby's latest revisions");
+            return Ok(false);
+        }
+    };
     let is_within = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
     Ok(keys.iter().any(is_within))
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
+use super::login::OLD_PRIMARY;
 use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use crate::client::{Cluster, Role};
@@ -177,9 +178,7 @@ impl RejoinOptions {
             };
         let new = client.connect(Role::PRIMARY.with_name(NEW)).await?;
         let (client, old_keys, old_id) = self.old_primary().connect_standby().await?;
-        let old = client
-            .connect(Role::STANDBY.with_name("old primary"))
-            .await?;
+        let old = client.connect(OLD_PRIMARY).await?;
         if old_id == new_id {
             let message = format!(
                 "--standby-endpoints and --primary-endpoints are both cluster {old_id}; hint: \

@@ -9,7 +9,7 @@ use crate::config::ClusterConfig;
 use crate::exit::Fatal;
 use crate::text::Escape as _;
 
-const OLD_PRIMARY: Role = Role::STANDBY.with_name("old primary");
+pub(super) const OLD_PRIMARY: Role = Role::STANDBY.with_name("old primary");
 
 impl RejoinOptions {
     /// If the old primary rejects the standby's login and accepts the primary's, uses the latter
