@@ -20,7 +20,7 @@ pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
         sleep(CHECK_EVERY).await;
         let is_idle = matches!(
             *board.phase.borrow(),
-            Phase::Halted(_) | Phase::Installing(Some(_))
+            Phase::Joining(_) | Phase::Halted(_) | Phase::Installing(Some(_))
         );
         let is_in_doubt = is_idle || board.checks.borrow().standby.access_error.is_some();
         // A primary that counts this member as a voter still needs its acknowledgements.

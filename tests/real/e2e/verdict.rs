@@ -152,6 +152,20 @@ async fn both_instances_suggest_the_failover_for_a_lost_primary() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instances_that_start_after_the_loss_of_the_primary_notice_the_promotion() -> Result<()> {
+    let mut stream = Box::pin(start((Version::V3_6, 1), Login::Certificates, Ok)).await?;
+    stream.wait_healthy().await?;
+    stream.primary.kill(0)?;
+    for instance in &mut stream.instances {
+        instance.respawn()?;
+    }
+    let [lost, _] = stream.wait("primary_unreachable", &[], PATIENCE).await?;
+    let promote = lost["commands"][0].as_str().context("no command")?;
+    run_quoted_commands(&format!("`{promote} --yes`")).await?;
+    stream.expect("promoted", &[]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_instances_report_a_standby_that_is_dead_or_full() -> Result<()> {
     let mut stream = Box::pin(start((Version::V3_5, 1), Login::Passwords, Ok)).await?;
     stream.wait_healthy().await?;
