@@ -41,7 +41,7 @@ async fn start_with(
             builder.args(["--lock-ttl=2s", "--after-promotion=stay", "--fence-primary"]);
         for (side, login) in [("PRIMARY", login), ("STANDBY", standby_login)] {
             if login != Login::Certificates {
-                builder = builder.env(&format!("ETCD_SYNCER_{side}_PASSWORD"), PASSWORD);
+                builder = builder.env(format!("ETCD_SYNCER_{side}_PASSWORD"), PASSWORD);
             }
         }
         change(builder)
