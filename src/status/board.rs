@@ -187,11 +187,11 @@ impl Board {
     /// this data.
     #[must_use]
     pub fn unwritten(&self) -> Option<Unwritten> {
-        if *self.phase.borrow() == Phase::Installing(None) {
+        let phase = self.phase.borrow().clone();
+        if phase == Phase::Installing(None) {
             return Some(Unwritten::Snapshot);
         }
-        let has_entries =
-            *self.phase.borrow() == Phase::Streaming && *self.replica.is_busy.borrow();
+        let has_entries = phase == Phase::Streaming && *self.replica.is_busy.borrow();
         has_entries.then_some(Unwritten::Entries)
     }
 

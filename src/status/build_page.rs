@@ -366,7 +366,7 @@ mod tests {
     /// A watch channel blocks new readers while a writer waits, so a reader that takes a second
     /// guard of the same channel deadlocks with that writer.
     #[test]
-    fn a_page_is_built_while_every_channel_is_written() {
+    fn a_page_is_built_while_the_board_is_written() {
         for source_name in ["raft", "watch"] {
             let mut board = Board::new("test", String::new(), Vec::new());
             board.source_name = source_name;
@@ -381,11 +381,11 @@ mod tests {
                 }
             });
             thread::spawn(move || {
-                let pages = (0..2_000).map(|_| Page::of(&board, Instant::now()));
+                let pages = (0..20_000).map(|_| Page::of(&board, Instant::now()));
                 done.send(pages.filter(|page| page.stream == "test").count())
             });
             let built = is_done.recv_timeout(Duration::from_secs(60));
-            assert_eq!(built, Ok(2_000), "deadlock with the source {source_name}");
+            assert_eq!(built, Ok(20_000), "deadlock with the source {source_name}");
         }
     }
 }
