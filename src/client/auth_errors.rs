@@ -5,7 +5,18 @@ use super::{Cluster, Role};
 use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// The identifier of the message for a wrong password or an unknown user.
-pub const LOGIN_REJECTED: &str = "login-rejected";
+const LOGIN_REJECTED: &str = "login-rejected";
+const ROOT_ROLE_MISSING: &str = "root-role-missing";
+const LOGIN_MISSING: &str = "login-missing";
+
+/// True for an error that a change of the cluster's users or roles can end.
+#[must_use]
+pub fn is_access_error(message: &Message) -> bool {
+    matches!(
+        message.id(),
+        Some(LOGIN_REJECTED | ROOT_ROLE_MISSING | LOGIN_MISSING)
+    )
+}
 
 impl Cluster {
     pub(super) fn login_rejected_message(&self, what: &str) -> Message {
@@ -71,9 +82,9 @@ impl Cluster {
                 let grant = Command::etcdctl(self.options.role.side, "user grant-role");
                 let (grant, user) = (grant.as_root().names([&user, "root"]), user.in_quotes());
                 message!["{what}: user {user} needs role root; hint: run ", grant]
-                    .with_id("root-role-missing")
+                    .with_id(ROOT_ROLE_MISSING)
             }
-            None => self.missing_login_message(what).into(),
+            None => Message::plain(self.missing_login_message(what)).with_id(LOGIN_MISSING),
         }
     }
 

@@ -41,7 +41,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
-pub use auth_errors::LOGIN_REJECTED;
+pub use auth_errors::is_access_error;
 pub use failure::Failure;
 pub use kv::{ClusterHeader, StoredValue, over};
 pub use leases::{GrantedLease, RemainingTtl};

@@ -25,6 +25,8 @@ const ACCESS_EVERY: Duration = Duration::from_secs(3);
 /// A rejected login or a denied request costs the member a line in its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 const ROLE_EVERY: Duration = Duration::from_secs(60);
+/// An operator who has granted the role waits for the warning to disappear.
+const MISSING_ROLE_EVERY: Duration = Duration::from_secs(6);
 
 pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
     let board = control.board();
@@ -137,7 +139,7 @@ struct Access<'a> {
     board: &'a Board,
     side: Side,
     has_failed: bool,
-    role_checked: Option<Instant>,
+    role_due: Instant,
     wait: Duration,
 }
 
@@ -147,7 +149,7 @@ impl<'a> Access<'a> {
             board,
             side,
             has_failed: false,
-            role_checked: None,
+            role_due: Instant::now(),
             wait: ACCESS_EVERY,
         }
     }
@@ -170,7 +172,7 @@ impl<'a> Access<'a> {
             (None, Err(failure)) if failure.is_login_rejected() || failure.is_retryable() => {
                 let name = cluster.role().name();
                 Some(message![
-                    "a command could not use the {name}: ",
+                    "a new connection to the {name}, as a failover needs, fails: ",
                     failure.detail()
                 ])
             }
@@ -187,11 +189,11 @@ impl<'a> Access<'a> {
             let checks = &self.board.checks;
             checks.send_modify(|it| of(it, self.side).access_error = error);
         }
-        !self.has_failed && self.role_checked.is_none_or(|at| at.elapsed() > ROLE_EVERY)
+        !self.has_failed && self.role_due <= Instant::now()
     }
 
     fn publish_role(&mut self, error: Option<Message>) {
-        self.role_checked = Some(Instant::now());
+        self.role_due = Instant::now() + error.as_ref().map_or(ROLE_EVERY, |_| MISSING_ROLE_EVERY);
         let checks = &self.board.checks;
         checks.send_modify(|it| of(it, self.side).role_error = error);
     }

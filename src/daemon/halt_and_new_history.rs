@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::instance::ActiveInstance;
 use super::promotion_watch::check_as_promoted_user;
-use crate::client::LOGIN_REJECTED;
+use crate::client::is_access_error;
 use crate::config::OnNewHistory;
 use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint;
@@ -49,7 +49,7 @@ impl ActiveInstance {
         }
         // A primary that counts this member as a voter needs the session's acknowledgements.
         let is_voter = self.cx.board().learner.borrow().is_voter;
-        if halt.cause.is_refusal() && halt.reason.id() == Some(LOGIN_REJECTED) && !is_voter {
+        if halt.cause.is_refusal() && is_access_error(&halt.reason) && !is_voter {
             return Err(Fatal::new(Cause::AccessLost, halt.reason));
         }
         if let Some(new) = new_history {

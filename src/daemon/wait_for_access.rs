@@ -11,6 +11,7 @@ use crate::exit::{Fatal, Halt};
 use crate::replica::ContactError;
 use crate::source::Event;
 use crate::standby::Standby as _;
+use crate::text::message;
 
 /// Each attempt costs the standby up to two bcrypt hashes, and as many lines in its log.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
@@ -23,6 +24,10 @@ impl Instance {
         let event = reason.id();
         tracing::error!(event, %reason, "replication has halted until the standby grants access");
         control.clear();
+        let reason = message![
+            reason,
+            "; hint: replication resumes by itself once the standby grants access"
+        ];
         control.report(Event::Halted(Halt::new(refusal.cause, &reason)));
         let mut standby = config.standby_client(None);
         loop {
@@ -33,7 +38,12 @@ impl Instance {
                     standby.try_another_endpoint();
                 }
                 // The attempt to acquire the lock handles a promotion and every other error.
-                Ok(()) | Err(_) => return,
+                Ok(()) | Err(_) => {
+                    return tracing::info!(
+                        event = "access-regained",
+                        "the standby grants access again"
+                    );
+                }
             }
         }
     }

@@ -13,10 +13,14 @@ use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
 use crate::replica::{Promoting, Replica};
 use crate::source::watch;
-use crate::standby::EtcdStandby;
+use crate::standby::{EtcdStandby, Leases as _, lock_lease_id};
 
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
                            earlier version promoted this cluster";
+
+const NO_INSTANCE: &str = "no instance of this stream is active, so NOTHING WILL FREEZE a \
+    primary that returns; hint: start `etcd-syncer run` with a working login, and check that its \
+    status shows the promotion";
 
 /// Writes what is left of the primary to the standby. Returns the number of recovered entries.
 pub(super) async fn recover(
@@ -26,6 +30,13 @@ pub(super) async fn recover(
 ) -> Result<u64, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     require_free_space(&mut standby).await?;
+    // A missing instance does not prevent the failover, so an error only omits the warning.
+    if clusters.handover.fences_primary
+        && assessment.promotion.is_none()
+        && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false)
+    {
+        steps.warning("no-active-instance", NO_INSTANCE);
+    }
     // The primary may have returned while the operator read the findings.
     let checking = check_primary_is_lost(clusters, &assessment.primary, &mut standby);
     log_if_slow("checking that the primary is lost", checking).await?;

@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use crate::harness::{
     CertificateSpec, Cluster, Login, PASSWORD, PATIENCE, SYNCER, Syncer, SyncerBuilder, Version,
-    attach_both, binary, bound, clusters, eventually, free_port, primary_args, run_quoted_commands,
+    as_strs, attach_both, binary, bound, clusters, eventually, free_port, primary_args, report,
+    run_quoted_commands, step_ids,
 };
 
 struct Stream {
@@ -221,6 +222,44 @@ async fn both_instances_warn_of_logins_that_a_failover_could_not_use() -> Result
             "{text}"
         );
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replication_resumes_once_a_revoked_role_is_granted_again() -> Result<()> {
+    let logins = [Login::Passwords; 2];
+    let mut stream = Box::pin(start_with((Version::V3_6, 1), logins, Ok)).await?;
+    stream.wait_healthy().await?;
+    stream
+        .standby
+        .client()
+        .await?
+        .user_revoke_role(SYNCER, "root")
+        .await?;
+    stream.primary.client().await?.put("b", "2", None).await?;
+    stream.instances[0].wait_logged("root-role-missing").await?;
+    stream
+        .standby
+        .client()
+        .await?
+        .user_grant_role(SYNCER, "root")
+        .await?;
+    stream.instances[0].wait_logged("access-regained").await?;
+    stream.wait_healthy().await?;
+    ensure!(stream.standby.client().await?.get("b", None).await?.count() == 1);
+
+    for instance in &mut stream.instances {
+        instance.terminate()?;
+        instance.wait_exit(PATIENCE).await?;
+    }
+    stream.primary.kill(0)?;
+    let mut args = primary_args(&stream.primary)?;
+    args.extend(["--yes", "--fence-primary"].map(str::to_owned));
+    let report = report("promote", &stream.standby, &as_strs(&args)).await?;
+    ensure!(
+        step_ids(&report).contains(&"no-active-instance"),
+        "{report}"
+    );
     Ok(())
 }
 
