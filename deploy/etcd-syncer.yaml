@@ -32,6 +32,11 @@ standby-peer-urls: auto
 # After a failover, freeze the old primary if it returns. Needs role root there.
 fence-primary: true
 
+# A continuous backup, for restore and undo. It contains all values and password hashes, needs role
+# root on the primary, and also works without the standby's options.
+#archive: s3://backups/etcd?region=eu-central-1&credentials-file=/etc/etcd-syncer/s3-credentials
+#archive-retention: 7d
+
 # For https:// URLs. The peer connections to each cluster use the same files.
 #primary-cacert: /etc/etcd-syncer/primary-ca.crt
 #primary-cert: /etc/etcd-syncer/primary.crt

@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "etcd/lease.proto",
             "checkpoint.proto",
             "ledger.proto",
+            "archive.proto",
         ],
         ["proto"],
     )?;
@@ -54,6 +55,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             ".etcdpb.AuthenticateResponse",
             ".etcdpb.AuthUserAddRequest",
             ".etcdpb.AuthUserChangePasswordRequest",
+            ".etcdpb.StoredUser",
             ".raftpb.Entry",
             ".raftpb.Snapshot",
             ".storagepb.Record",

@@ -18,6 +18,7 @@
     )
 )]
 
+pub mod archive;
 pub mod cli;
 pub mod client;
 pub mod command;

@@ -8,7 +8,7 @@
 #   tests/setup.sh cluster  a Kubernetes cluster with nodes (needs micromamba)
 #   tests/setup.sh soak     PostgreSQL, Patroni, libfaketime, a Kubernetes control plane (needs micromamba)
 #   tests/setup.sh          protoc, openssl, HAProxy, socat, four versions of etcd, two of ZooKeeper, promtool,
-#                           and the tools for `chart`
+#                           MinIO, and the tools for `chart`
 #
 # Debian's packages are installed only for root. For other users, the script prints the command.
 set -euo pipefail
@@ -61,6 +61,7 @@ case ${1:-all} in
     "$here/etcd/install.sh"
     "$here/zookeeper/install.sh"
     "$here/monitoring/install.sh"
+    "$here/s3/install.sh"
     "$0" chart
     ;;
   *)

@@ -222,6 +222,20 @@ groups:
             stray writes are saved to a file and reverted.
           runbook: standby-changed.md
 
+      - alert: EtcdSyncerArchiveStale
+        expr: |
+          (
+            time() - max by (namespace, job, stream) (etcd_syncer_archive_restorable_timestamp_seconds) > 120
+            or max by (namespace, job, stream) (etcd_syncer_archive_failing) == 1
+          )
+          and max by (namespace, job, stream) (etcd_syncer_archive_enabled) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The archive of stream {{ or $labels.stream $labels.job }} is stale or failing.
+          runbook: archive-stale.md
+
       - alert: EtcdSyncerCheckOld
         expr: |
           time() - max by (namespace, job, stream) (etcd_syncer_check_timestamp_seconds)

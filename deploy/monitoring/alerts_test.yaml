@@ -331,6 +331,50 @@ tests:
               summary: The instances of stream orders share db1. Losing that host stops replication.
               runbook: replicas-together.md
 
+  - name: an archive stops, never starts, or cannot store a base
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_archive_enabled{job="none"}
+        values: 0x20
+      - series: etcd_syncer_archive_restorable_timestamp_seconds{job="none"}
+        values: 0x20
+      - series: etcd_syncer_archive_enabled{job="healthy"}
+        values: 1x20
+      - series: etcd_syncer_archive_restorable_timestamp_seconds{job="healthy"}
+        values: 0+60x20
+      - series: etcd_syncer_archive_enabled{job="stopped"}
+        values: 1x20
+      - series: etcd_syncer_archive_restorable_timestamp_seconds{job="stopped"}
+        values: 0+60x5 300x14
+      - series: etcd_syncer_archive_enabled{job="never"}
+        values: 1x20
+      - series: etcd_syncer_archive_restorable_timestamp_seconds{job="never"}
+        values: 0x20
+      - series: etcd_syncer_archive_enabled{job="failing"}
+        values: 1x20
+      - series: etcd_syncer_archive_restorable_timestamp_seconds{job="failing"}
+        values: 0+60x20
+      - series: etcd_syncer_archive_restorable_timestamp_seconds{job="healthy", instance="passive"}
+        values: 0x20
+      - series: etcd_syncer_archive_failing{job="failing"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: EtcdSyncerArchiveStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: stopped}
+            exp_annotations:
+              summary: The archive of stream stopped is stale or failing.
+              runbook: archive-stale.md
+          - exp_labels: {severity: critical, job: never}
+            exp_annotations:
+              summary: The archive of stream never is stale or failing.
+              runbook: archive-stale.md
+          - exp_labels: {severity: critical, job: failing}
+            exp_annotations:
+              summary: The archive of stream failing is stale or failing.
+              runbook: archive-stale.md
+
   - name: ordered writes fall back for longer than an election
     interval: 1m
     input_series:

@@ -2,6 +2,7 @@
 //! this module. There is one submodule for each subcommand or pair of subcommands, plus shared
 //! helpers for parsing, help, prompts, logging and terminal output.
 
+mod archive;
 mod attach;
 mod check;
 mod config;
@@ -10,6 +11,7 @@ mod confirm;
 mod documents_tests;
 mod dump;
 mod help;
+mod initial_cluster;
 mod man_pages;
 #[cfg(test)]
 mod options_tests;
@@ -94,6 +96,14 @@ enum Command {
     AllowDeletions(zookeeper::AllowDeletions),
     /// Restart a stream from a new snapshot of the primary.
     Resync(resync::Args),
+    /// List the restorable times and the gaps of an archive.
+    Archive(archive::list::Args),
+    /// Write a snapshot file from an archive, by default of the latest state.
+    Restore(archive::restore::Args),
+    /// Show from an archive when and by whom keys were changed.
+    History(Box<archive::history::Args>),
+    /// Put keys from an archive back on the primary, after a preview.
+    Undo(Box<archive::undo::Args>),
     /// Inspect etcd snapshots, databases and raft logs offline.
     #[command(subcommand)]
     Dump(dump::Command),
@@ -154,6 +164,10 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
         Command::Check(args) => check::main(*args),
         Command::AllowDeletions(args) => zookeeper::allow_deletions(args),
         Command::Resync(args) => resync::main(args, file),
+        Command::Archive(args) => archive::list::main(&args),
+        Command::Restore(args) => archive::restore::main(&args),
+        Command::History(args) => archive::history::main(&args, file),
+        Command::Undo(args) => archive::undo::main(*args),
         Command::Dump(command) => dump::main(&command),
         Command::Version(args) => version::main(&args),
         Command::Completions(args) => version::completions(&args),
@@ -227,6 +241,7 @@ mod tests {
                 "Limits:",
                 "ZooKeeper:",
                 "Process:",
+                "Archive:",
                 "Moving clients:",
                 "Retired:",
                 "Example:"

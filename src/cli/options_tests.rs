@@ -6,9 +6,10 @@ use std::fmt::Write;
 
 use clap::{Arg, Args, Command};
 
+use super::archive::options::{KeyArgs, ReaderArgs, TargetArgs};
 use crate::config::{
-    EnsembleArgs, FenceArgs, HookArgs, PrimaryArgs, RunArgs, SourceName, StandbyArgs, StreamArgs,
-    StreamName, TlsArgs,
+    ArchiveUrl, EnsembleArgs, FenceArgs, HookArgs, PrimaryArgs, RunArgs, SourceName, StandbyArgs,
+    StreamArgs, StreamName, TlsArgs,
 };
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md");
@@ -76,6 +77,11 @@ fn groups() -> Vec<Group> {
         ("ZooKeeper replication", of_run(&["ZooKeeper"])),
         ("Moving clients", options_of::<HookArgs>()),
         ("Fencing", options_of::<FenceArgs>()),
+        ("Archive URL", options_of::<ArchiveUrl>()),
+        ("Archiving", of_run(&["Archive"])),
+        ("Reading", options_of::<ReaderArgs>()),
+        ("Past state", options_of::<TargetArgs>()),
+        ("Keys", options_of::<KeyArgs>()),
     ] {
         options.retain(|option| !groups.iter().any(|group| group.contains(option)));
         groups.push(Group { title, options });

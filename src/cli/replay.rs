@@ -102,7 +102,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-fn version(text: &str) -> Result<Version, String> {
+pub(super) fn version(text: &str) -> Result<Version, String> {
     Version::parse(text).ok_or_else(|| "expected an etcd version, such as 3.5.33".to_owned())
 }
 

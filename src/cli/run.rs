@@ -9,7 +9,7 @@ use crate::config::{FenceArgs, HookArgs, LogFormat, RunArgs};
 use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Exit, Fatal};
 use crate::source::Control;
-use crate::status::{Board, Events};
+use crate::status::{ArchiveSetup, Board, Events};
 
 /// How long the shutdown waits for blocking file operations.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,8 +46,12 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
         board.source_name = config.source.name();
         board.peer_port = config.standby.peer_port.clone();
         board.events = events;
+        board.archive_setup = config.archive.as_ref().map(|it| ArchiveSetup {
+            url: it.store.location.to_string(),
+            has_standby: config.has_standby(),
+        });
         board.checks.send_modify(|it| it.hook_error = hook_error);
-        board.check_every = config.replica.check_every;
+        board.check_every = config.replica.check_every.filter(|_| config.has_standby());
         board.connections = config.connections();
         board.connections.config = file;
         let control = Control::new(board);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use itertools::Itertools as _;
 
+use super::initial_cluster::{self, member, restore_commands};
 use super::output;
 use super::replay::cluster;
 use crate::client::log_if_slow;
@@ -18,7 +19,6 @@ use crate::etcd::plural::pluralize;
 use crate::etcd::url::with_port_offset;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::text::Command;
-use crate::tls::Target;
 
 /// Options of `seed`.
 #[derive(Debug, clap::Args)]
@@ -105,13 +105,7 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
             From::Primary(Box::new(primary))
         }
     };
-    for (_, url) in &args.initial_cluster {
-        // The error omits the URL, which may be invalid because it contains a password.
-        Target::parse(url).map_err(|why| {
-            let message = format!("--initial-cluster contains an invalid URL: {why}");
-            Fatal::new(Cause::Usage, message)
-        })?;
-    }
+    initial_cluster::check(&args.initial_cluster)?;
     let connections = match &from {
         From::Primary(primary) => primary.primary_connections(),
         From::Saved { .. } => Connections::default(),
@@ -156,15 +150,6 @@ const NO_CLUSTER: &str = "a saved snapshot does not contain its cluster ID; hint
      --primary-cluster-id to the cluster_id in the header of `etcdctl endpoint status -w json`, \
      in hexadecimal";
 
-fn member(text: &str) -> Result<(String, String), &'static str> {
-    match text.split_once('=') {
-        Some((name, url)) if !name.is_empty() && !url.is_empty() => {
-            Ok((name.to_owned(), url.to_owned()))
-        }
-        Some(_) | None => Err("expected NAME=URL, such as s1=http://10.1.0.1:2380"),
-    }
-}
-
 /// The report on the written file, and the commands that turn the file into a running standby.
 #[derive(serde::Serialize)]
 struct NextSteps<'a> {
@@ -186,23 +171,9 @@ impl<'a> NextSteps<'a> {
         members: &[(String, String)],
         primary: ConnectionFlags,
     ) -> Self {
-        let mut list = members.iter().map(|(name, url)| format!("{name}={url}"));
-        let list = list.join(",");
         // etcd derives the cluster id from the token, so it must differ from the primary's and
         // others'.
         let token = format!("seed-{}-{}", report.primary, report.revision);
-        let names = members.iter().map(|(name, _)| name).unique();
-        let restore = names.map(|name| {
-            let own = members.iter().filter(|(other, _)| other == name);
-            let urls: Vec<&str> = own.map(|(_, url)| url.as_str()).collect();
-            Command::etcdutl("snapshot restore")
-                .arg(report.file.display())
-                .option("name", name)
-                .option("initial-cluster", &list)
-                .option("initial-cluster-token", &token)
-                .option("initial-advertise-peer-urls", urls.join(","))
-                .option("data-dir", format!("{name}.etcd"))
-        });
         let is_tls = report
             .primary_peer_urls
             .iter()
@@ -228,7 +199,7 @@ impl<'a> NextSteps<'a> {
             .option("standby-peer-urls", peer_urls);
         Self {
             report,
-            restore: restore.collect(),
+            restore: restore_commands(&report.file, members, &token),
             attach: None,
             add_learner: source.needs_learner().then(|| {
                 let primary = ConnectionFlags {

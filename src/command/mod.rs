@@ -3,10 +3,12 @@
 //! Each directory is one command or a family of them. The files beside the directories serve
 //! several.
 
+pub mod archive;
 pub mod attach;
 pub mod check;
 pub mod freeze_alarms;
 pub(crate) mod old_primary;
+mod output_file;
 pub mod primary_status;
 pub mod seed;
 pub mod switchover;

@@ -235,7 +235,13 @@ impl ClusterConfig {
 impl StandbyArgs {
     /// Validates the options, and reads the files that they specify.
     pub fn check(self) -> Result<ClusterConfig, ConfigError> {
-        let endpoints = required_list("standby-endpoints", self.standby_endpoints)?;
+        required_list("standby-endpoints", self.standby_endpoints.clone())?;
+        self.check_optional()
+    }
+
+    /// Like `check`, but the result may have no endpoints.
+    pub(super) fn check_optional(self) -> Result<ClusterConfig, ConfigError> {
+        let endpoints = self.standby_endpoints.concat();
         let name = self.standby_server_name.iter();
         let name = name.map(|name| format!("--standby-server-name={name}"));
         let more = name.chain(self.peers.options()).collect();

@@ -104,6 +104,8 @@ fn derived(config: &Config, name: &str) -> Option<String> {
             };
             format!("{scheme}://{}", peers.listen)
         }),
+        "archive" => Some(config.archive.as_ref()?.store.location.to_string()),
+        "standby-endpoints" | "standby-user" if !config.has_standby() => None,
         "standby-endpoints" => Some(config.standby.endpoints.join(",")),
         "standby-user" => Some(config.standby.user.clone()),
         "primary-endpoints" => Some(primary?.endpoints.join(",")),

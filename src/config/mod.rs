@@ -6,6 +6,7 @@
 //! contain values that are individually valid. Their `check` methods validate the combination and
 //! read the referenced files, so later code does not validate again.
 
+mod archive;
 mod clients;
 mod config_file;
 mod effective;
@@ -26,6 +27,7 @@ mod url;
 mod values;
 mod zookeeper;
 
+pub use archive::ArchiveUrl;
 pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use config_file::File;
 pub use effective::{OptionOrigin, Setting, settings};
@@ -79,6 +81,8 @@ pub struct RunArgs {
     watching: WatchSettings,
     #[command(flatten)]
     process: ProcessArgs,
+    #[command(flatten)]
+    archive: archive::ArchiveArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -242,7 +246,9 @@ const RECEIVE_BYTES_MIN: usize = 16 << 20;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub source: SourceConfig,
+    /// Has no endpoints if the instance only archives.
     pub standby: ClusterConfig,
+    pub archive: Option<crate::archive::write::Settings>,
     /// The primary's client API, if `--primary-endpoints` is set.
     pub primary: Option<ClusterConfig>,
     /// How the standby is written.
@@ -283,6 +289,32 @@ pub enum AfterPromotion {
 }
 
 impl Config {
+    #[must_use]
+    pub fn has_standby(&self) -> bool {
+        !self.standby.endpoints.is_empty()
+    }
+
+    /// Rejects the options that an archive lacks, or that would silently have no effect.
+    fn check_archive(self) -> Result<Self, ConfigError> {
+        let why = match self.source.learner() {
+            _ if self.archive.is_none() => return Ok(self),
+            None => "only the raft source has a log to archive, not a watch or ZooKeeper",
+            Some(_) if self.primary.is_none() => "needs --primary-endpoints, to take snapshots",
+            Some(_) if self.has_standby() => return Ok(self),
+            Some(peers) if peers.learner_urls.len() > 1 => {
+                "a second instance (--replica-peer-urls) needs a standby, which has the lock"
+            }
+            Some(_) if !self.replica.scope.is_whole() => {
+                "always has all keys; the prefix options need --standby-endpoints"
+            }
+            Some(_) if self.capture.is_some() || self.dump_state.is_some() => {
+                "--capture and --dump-state need --standby-endpoints"
+            }
+            Some(_) => return Ok(self),
+        };
+        Err(ConfigError::Archive(why.to_owned()))
+    }
+
     /// The URL that identifies this instance in checkpoints and on the status page: its peer URL,
     /// or else its host name with the status port.
     #[must_use]
@@ -368,7 +400,10 @@ impl RunArgs {
     /// Validates all options, and reads the files that they specify.
     pub fn check(self) -> Result<Config, ConfigError> {
         let min_version = self.standby.min_version();
-        let standby = self.standby.check()?;
+        let standby = match self.archive.is_given() {
+            true => self.standby.check_optional()?,
+            false => self.standby.check()?,
+        };
         let process = self.process;
         let mut replica = replica::ReplicaOptions {
             check_every: Some(process.check_every).filter(|every| !every.is_zero()),
@@ -394,7 +429,8 @@ impl RunArgs {
         };
         let source = sources.check(primary.as_ref(), &process, &mut replica.scope, min_version)?;
         let status = status.load(None, |settings| settings)?;
-        Ok(Config {
+        let config = Config {
+            archive: self.archive.check(&replica.stream)?,
             status_tls: status,
             source,
             primary,
@@ -414,7 +450,8 @@ impl RunArgs {
             is_failback: false,
             dump_state: process.dump_state,
             capture: process.capture,
-        })
+        };
+        config.check_archive()
     }
 }
 

@@ -61,12 +61,7 @@ fn number(text: &str) -> Result<u64, ParseIntError> {
 }
 
 fn duration(text: &str, days_max: u32) -> Result<Duration, String> {
-    let mut units = text.split(|c: char| !c.is_alphabetic());
-    if units.any(|unit| unit == "M") {
-        return Err("M would mean months; hint: write minutes as 5m, and days as 30d".to_owned());
-    }
-    let parsed = humantime::parse_duration(&text.trim().to_ascii_lowercase());
-    let parsed = parsed.map_err(|_| "expected a number and a unit, such as 500ms, 5s, 5m or 1h")?;
+    let parsed = crate::text::parse_duration(text)?;
     if parsed > DAY * days_max {
         return Err(format!("must be at most {}", pluralize(days_max, "day")));
     }

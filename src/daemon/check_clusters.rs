@@ -39,6 +39,9 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
             never = Box::pin(primary_access(primary, config, control)) => never,
         }
     };
+    if !config.has_standby() {
+        return Box::pin(of_primary).await;
+    }
     tokio::select! {
         never = Box::pin(of_primary) => never,
         never = Box::pin(standby_reach(&config.standby, board)) => never,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
+use crate::archive::write::Archiver;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
@@ -31,13 +32,18 @@ pub(super) struct ActiveInstance {
 }
 
 impl Instance {
-    /// Locks the data directory, and adds the instance's metrics to `registry`.
+    /// Locks the data directory, starts any archive, and adds the instance's metrics to `registry`.
     pub fn new(
         env: Environment,
         source: Box<dyn OpenSource>,
         registry: &prometheus::Registry,
     ) -> Result<Self, Fatal> {
         let data_dir = DataDir::lock(&env.config.data_dir)?;
+        if let Some(settings) = env.config.archive.clone() {
+            let archiver =
+                Archiver::start(settings, &env.config.data_dir, env.board().archive.clone())?;
+            env.control.archiver.get_or_init(|| archiver);
+        }
         let failed = |error| Fatal::new(Cause::Failed, format!("cannot register metrics: {error}"));
         Ok(Self {
             env,
@@ -47,18 +53,19 @@ impl Instance {
         })
     }
 
-    pub(super) fn activate(&self, lock: &Lock<EtcdStandby>) -> ActiveInstance {
+    /// Without a standby there is no lock.
+    pub(super) fn activate(&self, lock: Option<&Lock<EtcdStandby>>) -> ActiveInstance {
         let quit = self.env.shutdown.child_token();
         ActiveInstance {
             cx: Context {
                 config: Arc::clone(&self.env.config),
                 control: Arc::clone(&self.env.control),
                 stop: quit.child_token(),
-                standby_endpoint: lock.standby().endpoint().to_owned(),
+                standby_endpoint: lock.map_or("", |it| it.standby().endpoint()).to_owned(),
             },
             metrics: self.metrics.clone(),
             quit,
-            holder: lock.holder().clone(),
+            holder: lock.map(Lock::holder).cloned().unwrap_or_default(),
         }
     }
 }

@@ -47,7 +47,10 @@ impl Instance {
             self.env.control.report(Event::Restarted);
             self.env.control.clear();
             let source = self.source.open(&self.env, is_first).await?;
-            let outcome = Box::pin(self.replicate_with_lock(&source, is_first)).await;
+            let outcome = match self.env.config.has_standby() {
+                true => Box::pin(self.replicate_with_lock(&source, is_first)).await,
+                false => Box::pin(self.activate(None).archive(&*source)).await,
+            };
             match source.close(outcome).await? {
                 Outcome::ShutDown => return Ok(None),
                 Outcome::Ended(cause) => return Ok(Some(cause)),
@@ -70,7 +73,7 @@ impl Instance {
             Ok(lock) => lock,
             Err(outcome) => return Ok(outcome),
         };
-        let active = self.activate(&lock);
+        let active = self.activate(Some(&lock));
         let stop = active.cx.stop.clone();
         let replicating = Box::pin(self.replicate_until_promoted(active, Arc::clone(source)));
         Box::pin(self.supervise_lock(&mut lock, &**source, &stop, replicating)).await
@@ -110,6 +113,17 @@ impl ActiveInstance {
                 None => self.cx.control.clear(),
             }
         }
+    }
+
+    /// Runs a session that has no standby to claim.
+    async fn archive(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
+        let stop = match source.connect(&self.cx).await {
+            Ok(mut session) => session.archive().await,
+            Err(stop) => stop,
+        };
+        Ok(Box::pin(self.handle_stop(stop, None))
+            .await?
+            .unwrap_or(Outcome::Yielded))
     }
 
     async fn start_session<'a>(

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! `lifecycle` runs these steps, while `lock_supervisor` holds the lock. After a promotion,
-//! `old_primary_guard` keeps the old primary from misleading clients.
+//! `old_primary_guard` keeps the old primary from misleading clients. An instance that only
+//! archives has no lock, claim or guard.
 
 mod busy_signal;
 mod check_clusters;
@@ -29,6 +30,7 @@ mod return_memory;
 mod sigterm;
 mod wait_for_access;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use prometheus::Registry;
@@ -86,16 +88,23 @@ pub async fn run(
     for tls in config.tls_configs() {
         tokio::spawn(tls.watch());
     }
-    let standby = config.standby_client(None);
     let result = tokio::select! {
         result = Box::pin(instance.run()) => result,
         never = Box::pin(check_clusters::run(&config, &instance.env.control)) => match never {},
         never = return_memory::while_idle(instance.env.board()) => match never {},
-        never = Box::pin(status::poll_standby_space(&board, standby.cluster())) => match never {},
-        never = Box::pin(flush_standby_log::after_each_installation(&config, &board)) => {
-            match never {}
-        }
+        never = Box::pin(tend_standby(&config, &board)), if config.has_standby() => match never {},
         Some(fatal) = Box::pin(zookeeper::name_clash(&instance.env.config)) => Err(fatal),
     };
+    if let Some(archiver) = instance.env.control.archiver.get() {
+        Box::pin(archiver.finish()).await;
+    }
     result.map_err(|fatal| fatal.completed(&instance.env.board().connections))
+}
+
+async fn tend_standby(config: &Config, board: &status::Board) -> Infallible {
+    let standby = config.standby_client(None);
+    tokio::select! {
+        never = Box::pin(status::poll_standby_space(board, standby.cluster())) => never,
+        never = Box::pin(flush_standby_log::after_each_installation(config, board)) => never,
+    }
 }

@@ -26,6 +26,7 @@ generated!(etcdpb, "Requests inside log entries.");
 generated!(storagepb, "Records of the WAL, `.snap` files and database.");
 generated!(checkpointpb, "The checkpoint record.");
 generated!(ledgerpb, "The records of the ledger.");
+generated!(archivepb, "The records of an archive.");
 
 /// A `Debug` that prints only the listed fields, and the length of the field after `len`.
 macro_rules! redacted {
@@ -51,6 +52,7 @@ redacted!(etcdpb::AuthenticateRequest { name });
 redacted!(etcdpb::AuthenticateResponse {});
 redacted!(etcdpb::AuthUserAddRequest { name, options });
 redacted!(etcdpb::AuthUserChangePasswordRequest { name });
+redacted!(etcdpb::StoredUser { name, roles });
 
 impl fmt::Debug for etcdpb::Compare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

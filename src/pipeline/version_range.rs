@@ -3,7 +3,7 @@
 use crate::etcd::version::Version;
 
 /// An inclusive range of etcd versions that members run or ran.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VersionRange {
     pub lowest: Version,
     pub highest: Version,

@@ -96,6 +96,18 @@ impl CandidateVersions {
     }
 }
 
+impl VersionRange {
+    /// The versions under which an entry must be evaluated if the members ran any of this range.
+    #[must_use]
+    pub fn candidates(self) -> Vec<Version> {
+        CandidateVersions {
+            span: self,
+            is_query_pending: false,
+        }
+        .versions()
+    }
+}
+
 /// Whether the version that applied an entry can be determined.
 pub(super) enum LookAhead {
     Settled,

@@ -19,10 +19,10 @@
 //! etcd `server/storage/schema/`, `server/storage/mvcc/kvstore.go`, 3.4 to 3.7, and bbolt.
 
 pub mod bbolt;
+mod compacted;
 mod contents;
 mod db_file;
 mod error;
-mod from_client_api;
 mod hash_trailer;
 mod history;
 mod keys;
@@ -32,10 +32,10 @@ mod seed;
 mod store;
 mod values;
 
+pub use compacted::write_compacted;
 pub use contents::{ClusterInfo, Compaction, Contents, RaftPosition};
 pub use db_file::{DbFile, FileError};
 pub use error::DatabaseError;
-pub use from_client_api::build_from_client_api;
 pub use hash_trailer::{FileForm, check_hash, hash};
 pub use history::{KeyVersion, RevisionChanges, revisions};
 pub use keys::{LiveKey, LiveKeys, Reputs, ValueAt};

@@ -1,12 +1,13 @@
 //! The state through which the tasks of an instance steer each other. It owns the instance's phase,
 //! which the status board can only read.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use itertools::Itertools as _;
 use tokio::sync::watch;
 
 use super::phase::{self, Event};
+use crate::archive::write::Archiver;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::replica::ReplicaControl;
@@ -24,6 +25,8 @@ pub struct Control {
     board: Arc<Board>,
     phase: watch::Sender<Phase>,
     pub replica: ReplicaControl,
+    /// Set at start-up, with `--archive`.
+    pub archiver: OnceLock<Arc<Archiver>>,
     /// Client URLs from the primary's member list, if the configured ones are outdated.
     pub discovered_endpoints: watch::Sender<Vec<String>>,
     /// The primary's member list as the watch source last read it. It outlives the lock.
@@ -39,6 +42,7 @@ impl Control {
             board: Arc::new(board),
             phase,
             replica: ReplicaControl::default(),
+            archiver: OnceLock::new(),
             discovered_endpoints: watch::Sender::default(),
             primary_members: watch::Sender::default(),
         })

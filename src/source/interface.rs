@@ -67,6 +67,11 @@ pub trait Session: Send + Sync {
     /// Writes the primary's changes to `replica` until it is cancelled or cannot continue. Called
     /// once.
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop;
+
+    /// Replaces `replicate` for an instance that has an archive and no standby.
+    async fn archive(&mut self) -> Stop {
+        Fatal::new(Cause::Usage, "this source needs --standby-endpoints").into()
+    }
 }
 
 /// How the primary sees the instances of a stream. This decides how the lock changes hands.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::archive::ArchiveSetup;
 use super::checks::Checks;
 use super::events::Events;
 use super::learner::LearnerStatus;
@@ -16,6 +17,7 @@ use super::source::SourceView;
 use super::source_kinds::DEFAULT_SOURCE;
 use super::standby_space::SpacePage;
 use super::write_rate::{Sample, WriteRate};
+use crate::archive::write::ArchiveStatus;
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::Halt;
@@ -108,6 +110,8 @@ pub struct Board {
     pub primary_login_error: watch::Sender<Option<String>>,
     /// The status of the guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
+    pub archive_setup: Option<ArchiveSetup>,
+    pub archive: watch::Sender<ArchiveStatus>,
     pace: Mutex<WriteRate>,
 }
 
@@ -143,6 +147,8 @@ impl Board {
             proof: watch::Sender::new(None),
             primary_login_error: watch::Sender::default(),
             promotion: watch::Sender::default(),
+            archive_setup: None,
+            archive: watch::Sender::default(),
             pace: Mutex::default(),
         }
     }

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
+use super::archive::ArchivePage;
 use super::board::{Board, Joined, Phase, latest};
 use super::certificates::CertificatesPage;
 use super::json_schema::{
@@ -165,6 +166,7 @@ impl Page {
             standby_trouble_id: None,
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: latest(&board.replica.auth).map(UsersPage::from),
+            archive: None,
             commands: Vec::new(),
             events: board.events.pages(now),
         };
@@ -180,6 +182,9 @@ impl Page {
         (learner, source): (&LearnerStatus, &SourceView),
         now: Instant,
     ) {
+        let (archive, is_passive) = (latest(&board.archive), self.phase == PhaseName::Waiting);
+        self.archive = (board.archive_setup.as_ref())
+            .map(|it| ArchivePage::of(it, &archive, is_passive, self.unix_time));
         let mut own = if matches!(self.phase, PhaseName::Promoting | PhaseName::Promoted) {
             Some(self.derive_promotion_health(latest(&board.promotion)))
         } else if self.source.traits().has_learner {
@@ -222,6 +227,15 @@ impl Page {
             is_lag_known.then_some(missing),
             age_now(since),
         );
+        if let Some(archive) = self.only_archive() {
+            let seconds = archive
+                .restorable_until
+                .map(|it| (self.unix_time - it).max(0.0));
+            self.loss = LossPage {
+                seconds,
+                ..LossPage::default()
+            };
+        }
         own
     }
 
@@ -235,6 +249,7 @@ impl Page {
             self.standby_trouble.as_mut(),
             self.lag.as_mut().and_then(|lag| lag.unknown.as_mut()),
             self.loss.unknown.as_mut(),
+            self.archive.as_mut().and_then(|it| it.problem.as_mut()),
         ];
         let mut commands = Vec::new();
         let risks = self.failover_risks.iter_mut().map(|it| &mut it.text);

@@ -32,7 +32,9 @@ impl Page {
             primary,
             standby: checks.standby.reach.clone(),
             has_learner: traits.has_learner,
-            can_fail_over: traits.has_revisions && !checks.is_standby_new,
+            can_fail_over: traits.has_revisions
+                && !checks.is_standby_new
+                && self.only_archive().is_none(),
         };
         let found = facts.decide();
         let state = found.as_ref().map_or(State::InSync, |it| it.state);
@@ -58,7 +60,7 @@ impl Page {
                 !self.failover_risks.is_empty()
             }
         };
-        self.verdict = Verdict::new(state, has_warnings);
+        self.verdict = Verdict::new(state, has_warnings, self.archive.as_ref());
     }
 }
 

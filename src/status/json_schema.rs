@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::archive::ArchivePage;
 use super::certificates::CertificatesPage;
 use super::events::EventPage;
 use super::legacy_leases::LeasesPage;
@@ -137,12 +138,23 @@ pub struct Page {
     pub ordered_writes: Option<OrderedStatus>,
     /// Users and roles of the standby, once the primary has any.
     pub standby_users: Option<UsersPage>,
+    /// `None` without `--archive`.
+    #[serde(default)]
+    pub archive: Option<ArchivePage>,
     /// The commands that the messages above suggest, ready to be pasted.
     #[serde(default)]
     pub commands: Vec<String>,
     /// Recent events, newest first.
     #[serde(default)]
     pub events: Vec<EventPage>,
+}
+
+impl Page {
+    /// The archive, if the instance has no standby.
+    #[must_use]
+    pub fn only_archive(&self) -> Option<&ArchivePage> {
+        self.archive.as_ref().filter(|it| !it.has_standby)
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

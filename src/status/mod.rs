@@ -12,6 +12,7 @@
 //! | `/readyz` | 200 while the instance replicates, could take over, or is promoted; else 503 |
 //! | `/insync` | 200 while the standby is verified to be in sync; else 503 with the reason |
 
+mod archive;
 mod board;
 mod build_page;
 mod certificates;
@@ -51,6 +52,7 @@ mod verdict;
 mod web;
 mod write_rate;
 
+pub use archive::{ArchivePage, ArchiveSetup};
 pub use board::{Board, Joined, Phase, Unwritten};
 pub use checks::{Checks, ClusterChecks, Others, Reach};
 pub use events::{EventPage, Events};

@@ -40,6 +40,7 @@ impl Page {
             _ if self.phase == PhaseName::Waiting => {
                 ", according to the active instance".to_owned()
             }
+            _ if self.only_archive().is_some() => ": archiving, without a standby".to_owned(),
             _ if !self.source.traits().has_learner => format!(": {}", self.source.evidence),
             Some(proof) => format!(
                 ": at index {} member {} had the standby's revision {} (verified {:.1} s ago)",
@@ -182,6 +183,16 @@ impl Page {
         [behind, followed]: [Option<f64>; 2],
     ) -> Option<Finding> {
         let voter = self.why_a_voter().map(|why| State::Voter.because(why));
+        if let Some(archive) = self.only_archive() {
+            let problem = archive.problem.clone().map(|why| match why.id() {
+                Some("archive-starting") => State::Starting.because(why),
+                _ => State::ArchiveFailing.because(why),
+            });
+            return voter
+                .or_else(|| self.why_stopped())
+                .or_else(|| self.why_no_leader_contact())
+                .or(problem);
+        }
         voter
             .or_else(|| self.why_not_ready())
             .or_else(|| self.why_lag_unknown())

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::archive::ArchivePage;
+
 /// The state of the stream, which all its instances report alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -27,6 +29,8 @@ pub enum State {
     Promoting,
     Promoted,
     SplitBrain,
+    /// Only without a standby.
+    ArchiveFailing,
     /// A passive instance has no report from the active one. Also a state of another release.
     #[default]
     #[serde(other)]
@@ -72,7 +76,12 @@ impl State {
     ];
 
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        let local = [Self::Promoting, Self::Promoted, Self::SplitBrain];
+        let local = [
+            Self::Promoting,
+            Self::Promoted,
+            Self::SplitBrain,
+            Self::ArchiveFailing,
+        ];
         let known = Self::REPORTED.into_iter().chain(local);
         known.chain([Self::Unknown])
     }
@@ -97,6 +106,7 @@ impl State {
             Self::Promoting => ("promoting", "Promoting", Busy),
             Self::Promoted => ("promoted", "Promoted", Calm),
             Self::SplitBrain => ("split_brain", "Split brain", Bad),
+            Self::ArchiveFailing => ("archive_failing", "Archive failing", Bad),
             Self::Unknown => ("unknown", "State unknown", Busy),
         }
     }
@@ -119,8 +129,19 @@ impl State {
 
 impl Verdict {
     /// `has_warnings` is true if a failover is at risk, or if the guard reports a problem.
-    pub(super) fn new(state: State, has_warnings: bool) -> Self {
+    pub(super) fn new(state: State, has_warnings: bool, archive: Option<&ArchivePage>) -> Self {
         let (headline, severity) = match (state, has_warnings) {
+            (State::InSync, _) if archive.is_some_and(|it| !it.has_standby) => (
+                "Archiving",
+                if has_warnings {
+                    Severity::Busy
+                } else {
+                    Severity::Good
+                },
+            ),
+            (State::InSync, false) if archive.is_some_and(|it| it.problem.is_some()) => {
+                ("In sync, but the archive is not", Severity::Busy)
+            }
             (State::InSync, true) => ("In sync, but a failover is at risk", Severity::Busy),
             (State::Promoted, true) => (state.headline(), Severity::Bad),
             _ => (state.headline(), state.row().2),

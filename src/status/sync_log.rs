@@ -44,7 +44,11 @@ enum SyncChange {
 impl SyncLog {
     /// Must be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
-        match self.detect_change(now, page) {
+        // An archive logs its own failures.
+        match self
+            .detect_change(now, page)
+            .filter(|_| page.only_archive().is_none())
+        {
             None => {}
             Some(SyncChange::InSync) => {
                 let (index, revision) = (page.raft.durable, page.revision.primary);

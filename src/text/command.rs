@@ -67,7 +67,7 @@ impl Command {
     #[must_use]
     pub fn syncer(words: &'static str) -> Self {
         let target = match words.split(' ').next() {
-            Some("detach" | "seed") => Some(Target::Primary),
+            Some("detach" | "seed" | "undo") => Some(Target::Primary),
             Some("allow-deletions" | "replay" | "resync") => Some(Target::Stream),
             Some("attach" | "check" | "promote" | "run" | "switch") => {
                 Some(Target::StreamAndPrimary)

@@ -6,11 +6,13 @@
 //! never searched for commands, so a key or a user name cannot become one.
 
 mod command;
+mod duration;
 mod escape;
 mod hint;
 mod message;
 
 pub use command::{Command, Side, Target};
+pub use duration::parse_duration;
 pub use escape::{Escape, printable, shell_word};
 pub use hint::{
     by_cause, join_by_cause, join_failures, with_detail, with_hint_lines, without_hints,

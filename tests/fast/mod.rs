@@ -3,6 +3,7 @@
 //! crashes and lost responses, and `tidy` checks the source code's conventions.
 
 mod aligned;
+mod archive;
 mod auth_crash;
 mod auth_faults;
 pub(crate) mod auth_model;

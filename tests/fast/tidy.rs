@@ -14,6 +14,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("pipeline", "etcd"),
     ("ledger", "etcd exit pipeline"),
     ("snapshot", "etcd pipeline"),
+    ("archive", "client etcd exit pipeline snapshot"),
     ("peer", "etcd exit tls"),
     ("zookeeper", "etcd tls"),
     ("standby", "client etcd exit peer pipeline tls"),
@@ -23,29 +24,30 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "config",
-        "client etcd exit pipeline replica standby tls zookeeper",
+        "archive client etcd exit pipeline replica standby tls zookeeper",
     ),
     (
         "status",
-        "client etcd exit ledger peer pipeline replica standby tls",
+        "archive client etcd exit ledger peer pipeline replica standby tls",
     ),
     (
         "source",
-        "client config etcd exit ledger peer pipeline replica snapshot standby status tls \
+        "archive client config etcd exit ledger peer pipeline replica snapshot standby status tls \
          zookeeper",
     ),
     (
         "command",
-        "client config etcd exit ledger peer pipeline replica snapshot source standby status tls",
+        "archive client config etcd exit ledger peer pipeline replica snapshot source standby \
+         status tls",
     ),
     (
         "daemon",
-        "client command config etcd exit ledger pipeline replica source standby status",
+        "archive client command config etcd exit ledger pipeline replica source standby status",
     ),
     (
         "cli",
-        "client command config daemon etcd exit ledger pipeline replica snapshot source status \
-         tls zookeeper",
+        "archive client command config daemon etcd exit ledger pipeline replica snapshot source \
+         status tls zookeeper",
     ),
 ];
 

@@ -22,6 +22,7 @@
 )]
 
 mod aligned;
+mod archive;
 mod auth_load;
 mod binaries;
 mod certificates;
@@ -47,6 +48,7 @@ mod prefix_check;
 mod process;
 pub mod program;
 mod restore;
+mod s3;
 mod scene;
 mod secured_cluster;
 mod sites;
@@ -62,6 +64,7 @@ mod workload;
 pub mod zookeeper;
 
 pub use aligned::{assert_aligned, at_one_revision, merged};
+pub use archive::{Archive, assert_identical, flush_archive};
 pub use auth_load::Load;
 pub use binaries::{Binaries, Version, cases, on};
 pub use certificates::{Authority, CertificateSpec, Files};
@@ -71,7 +74,7 @@ pub use cluster_builder::ClusterBuilder;
 pub use compare::{
     Keys, LeaseInfo, Leases, META_PREFIX, Stored, assert_same_keys_and_values, assert_same_leases,
     damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
-    read_leases, read_standby_leases, wait_same, wait_same_keys_and_values,
+    read_keys_at, read_leases, read_standby_leases, wait_same, wait_same_keys_and_values,
 };
 pub use fill::fill;
 pub use grpc_proxy::GrpcProxy;
@@ -87,6 +90,7 @@ pub use poll::{Fatal, PATIENCE, bound, eventually};
 pub use ports::free_port;
 pub use prefix_check::{PrefixCheck, compare_at_checkpoint};
 pub use process::Process;
+pub use s3::{S3, S3_SECRET};
 pub use scene::{Scene, SceneOutcome};
 pub use secured_cluster::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
 pub use sites::Sites;

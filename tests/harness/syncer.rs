@@ -227,6 +227,13 @@ pub struct Syncer {
 impl Syncer {
     /// Returns a builder for an instance that replicates `primary` into `standby`.
     pub fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
+        Self::builder_for(primary, Some(standby))
+    }
+
+    pub(super) fn builder_for(
+        primary: &Cluster,
+        standby: Option<&Cluster>,
+    ) -> Result<SyncerBuilder> {
         let directory = TestDir::new("syncer")?;
         let mut security = Vec::new();
         // With the default, a busy test machine would decide which revisions are merged.
@@ -240,7 +247,7 @@ impl Syncer {
             None if is_tls => security.push("--peer-insecure-skip-tls-verify".to_owned()),
             None => {}
         }
-        if let Some(standby) = standby.security() {
+        if let Some(standby) = standby.and_then(Cluster::security) {
             security.extend(standby.standby_args()?);
             let password = standby.password();
             envs.extend(
@@ -252,7 +259,7 @@ impl Syncer {
             source: Source::chosen(),
             watch_variables: watch_variables(primary)?,
             primary_peer_urls: primary.peer_urls(),
-            standby_endpoints: standby.client_endpoints(),
+            standby_endpoints: standby.map(Cluster::client_endpoints).unwrap_or_default(),
             stream: STREAM.to_owned(),
             scheme: if is_tls { "https" } else { "http" },
             security,

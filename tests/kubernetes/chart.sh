@@ -181,6 +181,7 @@ rejections() {
   rejects 'streams: {a: {config: {source: redis}}}' source
   rejects 'streams: {a: {config: {standby-endpoints: null}}}' "streams.a: a raft stream needs config.standby-endpoints"
   rejects 'streams: {a: {config: {source: watch, primary-endpoints: ""}}}' "needs config.primary-endpoints"
+  rejects 'streams: {a: {config: {standby-endpoints: null, archive: "s3://b"}}}' "set instances: 1"
   rejects 'streams: {a: {tls: {peers: {secret: x}}}}' peers
   rejects 'streams: {a: {ports: {peer: 2391}}}' "are equal"
   rejects 'streams: {a: {hostNetwork: true}}' replica-peer-urls

@@ -7,6 +7,8 @@ defaults:
   # The options of etcd-syncer, as in its configuration file (docs/options.md). `stream` defaults to
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
   # Recommended: `standby-peer-urls: auto` and `fence-primary: true`.
+  # For `archive` (docs/archive.md), pass the credentials in `env` and mount the store's CA. Without
+  # `standby-endpoints`, the stream only archives, and needs `instances: 1`.
   config: {}
 
   # 2 runs an active and a passive instance on different nodes.
@@ -53,8 +55,8 @@ defaults:
     requests:
       cpu: 15m
       memory: 64Mi
-  # Receives snapshots, so it needs as much space as the primary's database. It need not persist.
-  # An emptyDir if not set.
+  # Receives snapshots, so it needs as much space as the primary's database. It need not persist,
+  # except that an archive has a gap when its spool is lost. An emptyDir if not set.
   dataVolume: {}
 
   podSecurityContext:

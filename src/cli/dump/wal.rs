@@ -11,11 +11,12 @@ use super::wal_entries::{Lines, Listing};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::version::Version;
 use crate::etcd::wal::{self, Directory, Wal, WalEnd};
+use crate::pipeline::entry::Committed;
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
 use crate::snapshot;
-use crate::source::files::offline::{self, ComparedKeys, OfflineResolver, committed};
+use crate::source::files::offline::{self, ComparedKeys, OfflineResolver};
 use crate::source::raft::learner::{Membership, conf_state_to_raft};
 use crate::text::{Message, message};
 
@@ -64,7 +65,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let mut lines = Lines::new(out, &args.listing, effects, wal.commit());
     let mut membership = membership(&wal);
     for entry in wal.all_entries() {
-        let entry = committed(entry.map_err(Stop::input)?);
+        let entry = Committed::from(entry.map_err(Stop::input)?);
         let now = release_of(entry.index);
         if let (Some(now), Some(effects)) = (now.filter(|_| now != release), lines.effects()) {
             effects.set_rules(rules(now)?);
@@ -120,7 +121,7 @@ fn effects(
     }
     let mut compared = ComparedKeys::default();
     for entry in wal.all_entries() {
-        compared.scan(&committed(entry.map_err(Stop::input)?));
+        compared.scan(&Committed::from(entry.map_err(Stop::input)?));
     }
     let settings = ResolverSettings {
         digest_key: DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..))),

@@ -103,7 +103,14 @@ pub(super) fn summarised(command: Command) -> Command {
         example,
         ..
     } = Summary::of(&command);
-    let is_minor = ["completions", "man-pages"].contains(&command.get_name());
+    let is_minor = [
+        "allow-deletions",
+        "completions",
+        "dump",
+        "man-pages",
+        "version",
+    ]
+    .contains(&command.get_name());
     command
         .mut_args(|option| {
             let has_value = option.get_action().takes_values() || option.get_env().is_some();

@@ -31,6 +31,11 @@ const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
 const ADVERTISE: Brief = ("advertise-peer-url", "URL at which its members connect");
 const STANDBY: Brief = ("standby-endpoints", "Client URLs of the standby");
 const STANDBY_PEERS: Brief = ("standby-peer-urls", "Peer URLs of the standby, or auto");
+const ARCHIVE: Brief = ("archive", "Directory or bucket of the archive");
+const UNTIL_TIME: Brief = ("until-time", "Use the state at this time or age");
+const UNTIL_REVISION: Brief = ("until-revision", "Use the state at this revision");
+const PREFIX: Brief = ("prefix", "Keys that start with P");
+const PATTERN: Brief = ("pattern", "Keys that match P, with * for any text");
 const STREAM: Brief = ("stream", "Name of the stream");
 
 const PROGRAM: Summary = Summary {
@@ -65,6 +70,7 @@ const SUBCOMMANDS: &[Summary] = &[
             ADVERTISE,
             STANDBY,
             STANDBY_PEERS,
+            ARCHIVE,
             STREAM,
             ("zookeeper-servers", "Replicate ZooKeeper instead"),
             ("include-prefix", "Replicate only these keys"),
@@ -212,6 +218,52 @@ const SUBCOMMANDS: &[Summary] = &[
         about: "Restart a stream from a new snapshot",
         options: &[STANDBY, STREAM],
         example: "etcd-syncer resync --standby-endpoints=http://10.1.0.1:2379",
+    },
+    Summary {
+        command: "archive",
+        about: "List or verify what an archive can restore",
+        options: &[
+            ("verify", "Also restore and compare"),
+            JSON,
+            ARCHIVE,
+            STREAM,
+        ],
+        example: "etcd-syncer archive --config=/etc/etcd-syncer.yaml --verify",
+    },
+    Summary {
+        command: "restore",
+        about: "Write a snapshot file from an archive",
+        options: &[UNTIL_TIME, UNTIL_REVISION, JSON, ARCHIVE, STREAM],
+        example: "etcd-syncer restore --config=/etc/etcd-syncer.yaml restored.db",
+    },
+    Summary {
+        command: "history",
+        about: "Show when and by whom keys were changed",
+        options: &[
+            PREFIX,
+            PATTERN,
+            ("since", "Start at this time or age"),
+            JSON,
+            ARCHIVE,
+            STREAM,
+        ],
+        example: "etcd-syncer history --config=/etc/etcd-syncer.yaml --prefix=/app/",
+    },
+    Summary {
+        command: "undo",
+        about: "Put deleted or changed keys back",
+        options: &[
+            PREFIX,
+            PATTERN,
+            UNTIL_TIME,
+            UNTIL_REVISION,
+            ("missing-only", "Overwrite no key that exists"),
+            DRY_RUN,
+            YES,
+            ARCHIVE,
+            PRIMARY,
+        ],
+        example: "etcd-syncer undo --config=/etc/etcd-syncer.yaml --prefix=/app/ --until-time=5m",
     },
     Summary {
         command: "dump",

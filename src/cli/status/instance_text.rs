@@ -57,6 +57,13 @@ fn rows(page: &Page) -> Vec<(&'static str, Option<String>)> {
         let at_risk = ("at risk", is_at_risk.then(|| loss(page)));
         return vec![stream, at_risk, ("instance", instance(page))];
     }
+    let archive = (
+        "archive",
+        page.archive.as_ref().map(|it| it.summary.clone()),
+    );
+    if page.only_archive().is_some() {
+        return vec![stream, archive, ("headroom", headroom(page))];
+    }
     vec![
         stream,
         ("at risk", Some(loss(page))),
@@ -65,6 +72,7 @@ fn rows(page: &Page) -> Vec<(&'static str, Option<String>)> {
         ("standby", standby(page)),
         ("revisions", revisions(page)),
         ("check", check(page)),
+        archive,
     ]
 }
 
@@ -318,6 +326,12 @@ fn warnings(page: &Page) -> Vec<String> {
         .collect();
     warnings.extend(page.promotion.iter().flat_map(|it| it.warnings.clone()));
     warnings.extend(page.failover_risks.iter().map(|it| it.text.to_string()));
+    let archive = page.archive.as_ref().and_then(|it| it.problem.as_deref());
+    warnings.extend(
+        archive
+            .filter(|it| page.not_in_sync.as_deref() != Some(it))
+            .map(str::to_owned),
+    );
     let ordered = page.ordered_writes.as_ref();
     if let Some(why) = ordered.and_then(|it| it.fallback.as_ref()) {
         warnings.push(format!(

@@ -52,7 +52,7 @@ pub(super) async fn find<'a>(
     if let Some(learner) = urls.iter().find_map(with) {
         return Some(learner);
     }
-    learners.first()?;
+    learners.first().filter(|_| config.has_standby())?;
     let (recorded, is_connected) = stream_learner(config, primary.cluster).await?;
     match learners[..] {
         // An idle, aligned standby has not recorded the learner yet.

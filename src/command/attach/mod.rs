@@ -14,6 +14,7 @@
 //! memory and, if auth is enabled, a login or a read request in the raft log.
 
 mod add_learner;
+mod archive;
 mod check_rules;
 mod checklist;
 mod data_dir;
@@ -89,8 +90,11 @@ impl AttachOptions {
         }
         let used_bytes = open.as_ref().map(|open| open.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
+        Box::pin(archive::check(config, &mut report)).await;
         if let Some(primary) = &primary {
-            Box::pin(standby::check(config, primary, used_bytes, &mut report)).await;
+            if config.has_standby() {
+                Box::pin(standby::check(config, primary, used_bytes, &mut report)).await;
+            }
             // Measuring the write rate takes seconds, so skip it after an error.
             if let Some(open) = open.as_ref().filter(|_| !report.has_errors()) {
                 open.check_log(primary, &mut report).await;

@@ -10,12 +10,11 @@
 //! The file contains a checkpoint, so the restored cluster is a standby from its first start, and
 //! `run` resumes from that checkpoint without any further step.
 
-mod output_file;
-
 use std::path::PathBuf;
 
 use bytes::Bytes;
 
+use super::output_file;
 use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
@@ -142,7 +141,9 @@ impl SeedOptions {
         drop(state);
         let key = reserved::checkpoint_key(&self.stream);
         own.push((key, Bytes::from(checkpoint.encode())));
-        let bytes = output_file::write(&self.output, self.overwrite, source, &contents, &own)?;
+        let bytes = output_file::write(&self.output, self.overwrite, |out| {
+            snapshot::write_seed(source, &contents, &own, out).map(drop)
+        })?;
         let voters = || origin.voters(&contents);
         Ok(SeedReport {
             file: self.output.clone(),

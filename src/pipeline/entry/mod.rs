@@ -19,6 +19,7 @@ pub use op::{Entry, Header, Op};
 use bytes::Bytes;
 
 use crate::etcd::ids::{RaftIndex, Term};
+use crate::etcd::pb::raftpb;
 
 /// A committed raft entry as the learner delivers it, not yet decoded.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,6 +31,17 @@ pub struct Committed {
     /// The raft entry type: 0 is normal and 1 is a conf change. The decoder rejects all others.
     pub kind: u32,
     pub data: Bytes,
+}
+
+impl From<raftpb::Entry> for Committed {
+    fn from(entry: raftpb::Entry) -> Self {
+        Self {
+            index: RaftIndex(entry.index),
+            term: Term(entry.term),
+            kind: entry.r#type,
+            data: entry.data,
+        }
+    }
 }
 
 impl std::fmt::Debug for Committed {

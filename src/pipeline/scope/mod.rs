@@ -29,6 +29,7 @@ mod validate;
 mod warnings;
 
 pub use error::{ScopeError, ScopeProblem};
+pub use prefix_syntax::prefix as parse_prefix;
 pub use prefixes::{ForeignPrimary, Mode, ModeTraits, Prefixes, Rewrite, parse};
 
 use bytes::Bytes;

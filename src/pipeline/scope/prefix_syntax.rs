@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-pub(super) fn prefix(text: &str) -> Result<Bytes, &'static str> {
+pub fn prefix(text: &str) -> Result<Bytes, &'static str> {
     if text.trim() != text {
         return Err(
             "leading or trailing whitespace is probably a mistake (write an intended space as \

@@ -24,7 +24,7 @@ impl ActiveLearner<'_> {
             known.push(self.peers.advertise.clone());
         }
         callers.retain(|(_, url)| is_as_secure(url, &known));
-        if callers.is_empty() {
+        if callers.is_empty() || !self.cx.config.has_standby() {
             return None;
         }
         let key = reserved::checkpoint_key(&self.cx.config.replica.stream);

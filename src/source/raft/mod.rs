@@ -3,8 +3,11 @@
 //! `source` and `session` implement the daemon's traits. `join` finds this member in the primary,
 //! [`learner`] turns the messages of [`crate::peer`] into committed entries and snapshots, and
 //! `replicate` and `install` write those to the standby. The `voter_*` files handle a learner that
-//! was promoted by mistake.
+//! was promoted by mistake, and the `archive_*` files feed the archive.
 
+mod archive_only;
+mod archive_position;
+mod archive_tap;
 pub mod capture;
 mod capture_tap;
 mod discover_urls;

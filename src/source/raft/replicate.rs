@@ -9,6 +9,7 @@ use raft::eraftpb::ConfState;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::archive_tap::ArchiveTap;
 use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError, LogStart};
 use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::{join, unfinished_snapshot};
@@ -35,7 +36,14 @@ impl ActiveLearner<'_> {
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Fatal> {
         unfinished_snapshot::discard(&self.cx.config.data_dir).await;
-        let (learner, mut channels) = self.new_learner(state, replica.checkpoint(), inbox)?;
+        let at = replica.checkpoint();
+        let start = (at.phase == checkpoint::Phase::Streaming).then(|| LogStart {
+            index: at.index,
+            term: at.term,
+            fingerprint: at.fingerprint,
+            members: members(at),
+        });
+        let (learner, mut channels) = self.new_learner(state.member, (at.index, start), inbox)?;
         let current_from = &self.cx.control.replica.current_from;
         current_from.send_replace(RaftIndex(u64::MAX));
         let stop_learner = CancellationToken::new();
@@ -68,14 +76,15 @@ impl ActiveLearner<'_> {
         Ok(Stop::Halt(Box::pin(self.with_member_urls(halt)).await))
     }
 
-    fn new_learner(
+    /// Without a start, the learner waits for a snapshot.
+    pub(super) fn new_learner(
         &self,
-        state: &ReplicationState,
-        checkpoint: &Checkpoint,
+        member: MemberId,
+        (durable, start): (RaftIndex, Option<LogStart>),
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<(Learner, LearnerChannels), Fatal> {
         let (deliveries_in, deliveries) = mpsc::unbounded_channel();
-        let (durable, durable_out) = watch::channel(checkpoint.index);
+        let (durable, durable_out) = watch::channel(durable);
         let channels = learner::Channels {
             inbox,
             deliveries: deliveries_in,
@@ -85,14 +94,8 @@ impl ActiveLearner<'_> {
             view: self.cx.board().learner.clone(),
         };
         let (limit, transport) = (self.cx.config.receive_bytes_max, self.transport.clone());
-        let mut learner = Learner::new(state.member, limit, transport, channels);
-        if checkpoint.phase == checkpoint::Phase::Streaming {
-            let start = LogStart {
-                index: checkpoint.index,
-                term: checkpoint.term,
-                fingerprint: checkpoint.fingerprint,
-                members: members(checkpoint),
-            };
+        let mut learner = Learner::new(member, limit, transport, channels);
+        if let Some(start) = start {
             let following = learner.follow(start);
             following.map_err(|error| Fatal::new(Cause::Failed, error))?;
         }
@@ -148,6 +151,7 @@ impl ActiveLearner<'_> {
         channels: &mut LearnerChannels,
     ) -> Result<ControlFlow<Stop, Delivery>, Fatal> {
         self.start_capture(state, replica.checkpoint())?;
+        let tap = self.tap_after(replica.checkpoint(), state.member);
         let (entries_in, entries) = mpsc::unbounded_channel();
         let flush = Arc::<Notify>::default();
         let input = replica::Input {
@@ -166,7 +170,7 @@ impl ActiveLearner<'_> {
             halt = self.wait_for_divergence() => diverged = Some(halt),
             () = self.request_flushes(&flush) => {}
             ended = &mut following => end = Some(ended),
-            next = self.forward_entries(state, &mut channels.deliveries, entries_in) => {
+            next = self.forward_entries(state, tap, &mut channels.deliveries, entries_in) => {
                 delivery = next;
                 // The replica writes the earlier entries, and then finds its input closed.
                 end = self.cx.unless_stopped(&mut following).await;
@@ -221,12 +225,16 @@ impl ActiveLearner<'_> {
     async fn forward_entries(
         &self,
         state: &mut ReplicationState,
+        tap: Option<ArchiveTap>,
         deliveries: &mut mpsc::UnboundedReceiver<Delivery>,
         entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
     ) -> Option<Delivery> {
         loop {
             match deliveries.recv().await {
                 Some(Delivery::Entries(committed)) => {
+                    if let Some(tap) = &tap {
+                        tap.recorder().append(&committed);
+                    }
                     self.capture_entries(state, &committed).await;
                     // If the replica has stopped, it reports the reason itself.
                     let _stopped = entries.send(committed);
@@ -237,7 +245,7 @@ impl ActiveLearner<'_> {
     }
 
     /// After a removal, the suggested `member add` must list the URLs of all instances.
-    async fn with_member_urls(&self, mut halt: Halt) -> Halt {
+    pub(super) async fn with_member_urls(&self, mut halt: Halt) -> Halt {
         if halt.cause == Cause::Removed {
             let connections = join::connections(&self.cx.config, &self.transport).await;
             halt.reason = connections.complete(&halt.reason);

@@ -130,6 +130,24 @@ impl Session for RaftSession<'_> {
         self.learner.find_new_history(&self.joined, stored).await
     }
 
+    async fn archive(&mut self) -> Stop {
+        let Some(inbox) = self.inbox.take() else {
+            return Stop::Yield;
+        };
+        let Enrollment {
+            identity,
+            members,
+            versions,
+            ..
+        } = &self.joined;
+        self.learner
+            .transport
+            .join(*identity, members.clone(), *versions);
+        let archiving = self.learner.archive((identity.cluster, identity.us), inbox);
+        let (Ok(stop) | Err(stop)) = Box::pin(archiving).await;
+        stop
+    }
+
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let (Ok(stop) | Err(stop)) = Box::pin(self.run(replica)).await;
         stop

@@ -294,6 +294,6 @@ impl Spool {
                 .read_exact_at(&mut record, slot.offset)?;
             Ok((slot.modified, record))
         });
-        snapshot::build_from_client_api(revision, records, ttls, BufWriter::new(out))?.flush()
+        snapshot::write_compacted(revision, records, ttls, None, BufWriter::new(out))?.flush()
     }
 }

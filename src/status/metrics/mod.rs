@@ -1,6 +1,7 @@
 //! Exports the status page as Prometheus metrics for `/metrics`. The values are set at each scrape,
 //! except for the batch histograms, which the replica fills.
 
+mod archive;
 pub(super) mod legacy;
 mod promotion;
 pub(super) mod row;
@@ -177,6 +178,7 @@ mod tests {
         json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});
         json["revision"]["merged"] = json!([3, 5]);
         json["ordered_writes"] = json!({"fallback": "refused", "fallbacks": 2, "proposed": 7});
+        json["archive"] = json!({"url": "", "has_standby": true, "summary": "", "spool_bytes": 0});
         json["promotion"] = json!(crate::status::PromotionPage::default());
         serde_json::from_value(json).unwrap()
     }

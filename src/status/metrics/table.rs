@@ -451,6 +451,7 @@ pub(in crate::status) const ALL: &[(&str, &[Family])] = &[
     ("Snapshots of the primary", SNAPSHOT),
     ("Checks and certificates", CHECKS),
     ("After a promotion", super::promotion::FAMILIES),
+    ("Archive", super::archive::FAMILIES),
     ("Source", super::sources::SOURCE),
     ("Identity", INFO),
     ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),

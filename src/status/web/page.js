@@ -52,8 +52,8 @@ function flows(status) {
 }
 
 function showWay(status, rates) {
-  // Only the active instance has figures.
-  const isActive = status.phase !== "waiting" && !status.promotion;
+  // Only the active instance of a standby has figures.
+  const isActive = status.phase !== "waiting" && !status.promotion && hasStandby(status);
   for (const section of document.querySelectorAll(".if-active")) section.hidden = !isActive;
   const shown = stations(status, rates).flatMap(({ name, flow, isStill, state, index, indexLabel, rows }) => {
     const values = rows.flatMap(([what, value]) => [element("dt", {}, what), element("dd", {}, value)]);
@@ -110,6 +110,10 @@ function details(status) {
   if (status.is_voter) {
     rows.push(["The learner was promoted to a voter", "Remove it from the primary, and add it again as a learner", "bad"]);
   }
+  if (status.archive) {
+    const { url, summary, problem } = status.archive;
+    rows.push(["Archive", `${url}: ${summary}`, problem ? "busy" : null]);
+  }
   if (check) {
     const found = check.differed ? `${digits.format(check.differed)} changed by other clients` : "no difference";
     const left = check.left ? `, ${digits.format(check.left)} not repaired` : check.differed ? ", all repaired" : "";
@@ -118,7 +122,7 @@ function details(status) {
   }
   const { primary, standby } = status.scope_keys ?? {};
   const isOfNothing = standby === 0 && !primary;
-  if (status.phase === "streaming" && !isOfNothing && !isZooKeeper(status)) {
+  if (status.phase === "streaming" && !isOfNothing && !isZooKeeper(status) && hasStandby(status)) {
     const owed = revision.primary - revision.standby;
     const later = owed > 0 ? ` (${count(owed, "padding revision")} still to write)` : "";
     const [first, last] = revision.merged ?? [];
@@ -154,7 +158,7 @@ function details(status) {
   rows.push(["Keys in scope", `${status.scope || "all"}${counts}`, isOfNothing ? "busy" : null]);
   const named = (id, host) => (id && host ? `${id} (${host})` : id ?? host ?? "unknown");
   rows.push(["Primary", isZooKeeper(status) ? "ZooKeeper" : named(status.primary_cluster_id, status.primary_host)]);
-  rows.push(["Standby", named(status.standby_cluster_id, status.standby_host)]);
+  rows.push(["Standby", hasStandby(status) ? named(status.standby_cluster_id, status.standby_host) : "none"]);
   if (status.member_id) rows.push(["Learner", status.member_id]);
   return rows;
 }

@@ -2,12 +2,14 @@
 
 const isLearner = (status) => status.source.name === "raft";
 const isZooKeeper = (status) => status.source.name === "zookeeper";
+const hasStandby = (status) => status.archive?.has_standby !== false;
 const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 function verdict(status) {
   const { state, severity, headline } = status.verdict;
   const { primary, standby } = status.scope_keys ?? {};
   const risks = status.failover_risks.map(({ text }) => sentence(text));
+  if (status.archive?.problem && hasStandby(status)) risks.push(sentence(status.archive.problem));
   if (state === "in_sync" && standby === 0 && !primary) {
     const why = `No key of the primary is in scope: ${status.scope}.`;
     return { state: "busy", word: "In sync, but no keys", why: [why, ...risks] };
@@ -19,11 +21,12 @@ function reasons(status) {
   const { halted, promotion, not_in_sync: why } = status;
   if (status.phase === "promoted") return [`the old primary is ${promotion.summary}`, ...promotion.warnings].map(sentence);
   if (status.verdict.state === "halted" && halted) {
-    return ["Replication is stopped until an operator intervenes.", sentence(halted.reason)];
+    return ["Replication is stopped until an operator fixes the cause.", sentence(halted.reason)];
   }
   // The progress bar has the figures.
   if (status.not_in_sync_id === "snapshot-needed") return ["The standby needs a snapshot of the primary."];
   if (why) return [sentence(why)];
+  if (!hasStandby(status)) return [sentence(status.archive.summary)];
   if (status.phase === "waiting") return ["According to the active instance."];
   return [isLearner(status) ? evidence(status.proof) : sentence(status.source.evidence)];
 }

@@ -15,7 +15,27 @@ use crate::harness::{
 use crate::real::manual_steps;
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
-const ELSEWHERE: [(&str, &str, &[&str]); 22] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 25] = [
+    (
+        "e2e/archive/undo.rs",
+        "two_commands_bring_a_deleted_prefix_back",
+        &[
+            "history --prefix",
+            "history --pattern",
+            "undo",
+            "undo --prefix --until-time",
+        ],
+    ),
+    (
+        "e2e/archive/restore.rs",
+        "a_random_revision_of_etcd_3_6_is_restored",
+        &["restore"],
+    ),
+    (
+        "e2e/archive/faults.rs",
+        "takeovers_leave_no_gap_once_the_killed_instance_is_back",
+        &["archive", "archive --verify"],
+    ),
     (
         "e2e/tenants.rs",
         "one_tenant_moves_into_a_cluster_whose_residents_keep_working",

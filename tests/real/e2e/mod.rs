@@ -3,6 +3,7 @@
 //! sources other than raft, and `bad_input` covers misconfiguration.
 
 mod aligned;
+mod archive;
 mod attach;
 mod backlog;
 mod bad_input;

@@ -7,9 +7,9 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::etcd::wal;
+use etcd_syncer::pipeline::entry::Committed;
 use etcd_syncer::pipeline::resolve::{DigestKey, ResolverSettings};
 use etcd_syncer::snapshot::{self, DbFile};
-use etcd_syncer::source::files::offline::committed;
 
 use crate::real::histories::compare;
 use crate::real::histories::log_resolver::{LogResolver, rules};
@@ -26,7 +26,7 @@ pub(crate) fn differences(
 ) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let wal = wal::Wal::open(wal::locate(dir)?)?;
-    let entries = wal.all_entries().map(|entry| Ok(committed(entry?)));
+    let entries = wal.all_entries().map(|entry| Ok(Committed::from(entry?)));
     let entries: Vec<_> = entries.collect::<Result<_>>()?;
     if entries != log.entries {
         found.push(format!(

@@ -105,7 +105,14 @@ The settings of the stream .key as JSON: its values over the defaults, and these
   {{- if get .config "primary-peer-urls" -}}
     {{- $_ := set $needs "raft" "primary-peer-urls" -}}
   {{- end -}}
-  {{- range list "standby-endpoints" (get $needs .source) -}}
+  {{- $required := list "standby-endpoints" (get $needs .source) -}}
+  {{- if get .config "archive" -}}
+    {{- $required = list "primary-endpoints" -}}
+    {{- if and (not (get .config "standby-endpoints")) (ne (int .instances) 1) -}}
+      {{- fail (printf "streams.%s: an archive without a standby has no lock; hint: set instances: 1" $s.key) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range $required -}}
     {{- if not (get $s.config .) -}}
       {{- fail (printf "streams.%s: a %s stream needs config.%s; hint: set it in the stream or in defaults" $s.key $s.source .) -}}
     {{- end -}}

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::convert_entry::{CONF_CHANGE, committed};
+use super::convert_entry::CONF_CHANGE;
 use super::error::RecoveryError;
 use super::snap_dir::{MemberDatabase, SnapDir};
 use super::snap_file::SnapName;
@@ -197,7 +197,7 @@ impl MemberDir {
     ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
         let failed = |source| self.wal_error(source);
         let entries = self.wal.entries(first, last).map_err(failed)?;
-        Ok(entries.map(move |entry| entry.map(committed).map_err(failed)))
+        Ok(entries.map(move |entry| entry.map(Into::into).map_err(failed)))
     }
 
     pub(super) fn wal_error(&self, source: wal::WalError) -> RecoveryError {

@@ -37,7 +37,7 @@ mod tests;
 
 pub use choose_log::{Candidate, Election, decide};
 pub use committed_entries::{CommitEvidence, Recovery, Undetermined};
-pub use convert_entry::{committed, with_members};
+pub use convert_entry::with_members;
 pub use effects::{ComparedKeys, OfflineResolver};
 pub use error::RecoveryError;
 pub use member_dir::{MemberDir, restored_at};

@@ -1,15 +1,14 @@
-//! Writes the output file of `seed` atomically, readable only by its owner.
+//! Writes the output file of `seed` or `restore` atomically, readable only by its owner.
 
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use bytes::Bytes;
 use tempfile::NamedTempFile;
 
 use crate::exit::{Cause, Fatal, with_causes};
 use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, Contents, DbFile, SeedError};
+use crate::snapshot::{self, DbFile};
 
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -30,22 +29,20 @@ pub(super) fn unnamed(output: &Path) -> Result<File, Fatal> {
     tempfile::tempfile_in(folder(output)).map_err(|error| failed(output, &error))
 }
 
-/// Writes the standby's database, followed by the hash that `etcdutl snapshot restore` expects at
+/// Writes a database, followed by the hash that `etcdutl snapshot restore` expects at
 /// the end of a saved snapshot. Returns the file's size in bytes.
-pub(super) fn write(
+pub(super) fn write<E: std::error::Error + From<io::Error>>(
     output: &Path,
     overwrite: bool,
-    source: &DbFile,
-    contents: &Contents,
-    own: &[(Bytes, Bytes)],
+    database: impl FnOnce(BufWriter<&File>) -> Result<(), E>,
 ) -> Result<u64, Fatal> {
     let written = || {
-        let partial = NamedTempFile::with_prefix_in(".etcd-syncer-seed-", folder(output))?;
+        let partial = NamedTempFile::with_prefix_in(".etcd-syncer-", folder(output))?;
         let mut file = partial.as_file();
         let out = BufWriter::with_capacity(BUFFER_BYTES, file);
-        drop(snapshot::write_seed(source, contents, own, out)?);
+        database(out)?;
         let database = DbFile::of(file.try_clone()?)?;
-        file.write_all(&snapshot::hash(&database, database.size())?)?;
+        file.write_all(&snapshot::hash(&database, database.size()).map_err(io::Error::other)?)?;
         file.sync_all()?;
         let persisted = if overwrite {
             partial.persist(output)
@@ -54,7 +51,7 @@ pub(super) fn write(
         };
         let file = persisted.map_err(|error| error.error)?;
         File::open(folder(output))?.sync_all()?;
-        Ok::<_, SeedError>(file.metadata()?.len())
+        Ok::<_, E>(file.metadata()?.len())
     };
     written().map_err(|error| failed(output, &error))
 }

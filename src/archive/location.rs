@@ -1,0 +1,88 @@
+//! Parses the URL of an archive. Pure.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use reqwest::Url;
+
+/// Displayed as its URL, which contains no secret.
+#[derive(Clone, Debug)]
+pub struct Location {
+    url: Url,
+    pub(super) kind: Kind,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Kind {
+    Directory(PathBuf),
+    Bucket(Bucket),
+}
+
+/// Whatever is `None` comes from the environment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Bucket {
+    pub(super) name: String,
+    /// Percent-encoded.
+    pub(super) prefix: String,
+    pub(super) endpoint: Option<String>,
+    pub(super) region: Option<String>,
+    pub(super) credentials_file: Option<String>,
+    pub(super) ca_file: Option<String>,
+}
+
+const EXPECTED: &str = "expected file:///ABSOLUTE/PATH or s3://BUCKET/PREFIX";
+
+impl Location {
+    /// No error quotes the text, which may contain a misplaced secret.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let text = text.trim();
+        let url = Url::from_file_path(text).or_else(|()| Url::parse(text));
+        let url = url.map_err(|_| EXPECTED)?;
+        let kind = match url.scheme() {
+            _ if url.fragment().is_some() => return Err(EXPECTED),
+            "file" if url.query().is_none() => {
+                Kind::Directory(url.to_file_path().map_err(|()| EXPECTED)?)
+            }
+            "s3" if text.contains('@') => {
+                return Err(
+                    "the URL must not contain credentials; hint: set AWS_ACCESS_KEY_ID \
+                            and AWS_SECRET_ACCESS_KEY, or append ?credentials-file=FILE",
+                );
+            }
+            "s3" if url.port().is_none() => Kind::Bucket(Bucket::of(&url)?),
+            _ => return Err(EXPECTED),
+        };
+        Ok(Self { url, kind })
+    }
+}
+
+impl Bucket {
+    fn of(url: &Url) -> Result<Self, &'static str> {
+        let mut bucket = Self {
+            name: url.host_str().ok_or(EXPECTED)?.to_owned(),
+            prefix: url.path().to_owned(),
+            ..Self::default()
+        };
+        for (name, value) in url.query_pairs() {
+            *match &*name {
+                "endpoint" => &mut bucket.endpoint,
+                "region" => &mut bucket.region,
+                "credentials-file" => &mut bucket.credentials_file,
+                "ca-file" => &mut bucket.ca_file,
+                _ => {
+                    return Err(
+                        "unknown parameter; hint: the parameters are endpoint, region, \
+                                credentials-file and ca-file",
+                    );
+                }
+            } = Some(value.into_owned());
+        }
+        Ok(bucket)
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.url.fmt(f)
+    }
+}

@@ -1,0 +1,188 @@
+//! The names of an archive's objects. Pure.
+//!
+//! ```text
+//! TIMELINE/base/INDEX-REVISION-TIME-CHECKSUM.db.lz4
+//! TIMELINE/log/AFTER-LAST-TIME-LOWEST_VERSION-HIGHEST_VERSION-CHECKSUM.log.lz4
+//! ```
+//!
+//! The checksum covers the content and the rest of the name. One comparison therefore finds an
+//! object that is damaged, truncated, renamed or copied from another timeline, and two writers
+//! never give different content the same name.
+
+use std::fmt;
+
+use sha2::{Digest as _, Sha256};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::time::Timestamp;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
+use crate::etcd::version::Version;
+use crate::pipeline::VersionRange;
+
+/// One history of one cluster, in which an index identifies an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Timeline {
+    pub cluster: ClusterId,
+    id: u64,
+}
+
+impl Timeline {
+    /// A restored cluster may keep its ID, and even its learner. `history` must be random bytes
+    /// that are replaced whenever replication starts over.
+    #[must_use]
+    pub fn new(cluster: ClusterId, learner: MemberId, history: &[u8]) -> Self {
+        let id = xxh3_64_with_seed(&Sha256::digest(history), learner.0);
+        Self { cluster, id }
+    }
+
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let parts = text.split_once('-');
+        let parts = parts.and_then(|(cluster, id)| hexadecimal(cluster).zip(hexadecimal(id)));
+        let (cluster, id) = parts.ok_or("expected a timeline as `etcd-syncer archive` lists it")?;
+        let cluster = ClusterId(cluster);
+        Ok(Self { cluster, id })
+    }
+}
+
+impl fmt::Display for Timeline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:016x}", self.cluster, self.id)
+    }
+}
+
+impl serde::Serialize for Timeline {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// A saved snapshot with the effect of all entries up to `index`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Base {
+    pub index: RaftIndex,
+    /// The snapshot contains no write after this time.
+    pub time: Timestamp,
+    pub revision: Revision,
+}
+
+/// The entries after `after`, up to `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Segment {
+    pub after: RaftIndex,
+    /// The arrival of the last record.
+    pub time: Timestamp,
+    pub last: RaftIndex,
+    /// The etcd versions that the primary's voters reported.
+    pub versions: VersionRange,
+}
+
+/// What an object contains, as a part of its name.
+pub trait Content: Copy {
+    const DIRECTORY: &str;
+    const EXTENSION: &str;
+    fn fields(&self) -> String;
+    fn parse(fields: &[&str]) -> Option<Self>;
+}
+
+impl Content for Base {
+    const DIRECTORY: &str = "base";
+    const EXTENSION: &str = ".db.lz4";
+
+    fn fields(&self) -> String {
+        format!("{:016}-{}-{}", self.index.0, self.revision, self.time.0)
+    }
+
+    fn parse(fields: &[&str]) -> Option<Self> {
+        let [index, revision, time] = fields else {
+            return None;
+        };
+        Some(Self {
+            index: RaftIndex(index.parse().ok()?),
+            time: Timestamp(time.parse().ok()?),
+            revision: Revision(revision.parse().ok()?),
+        })
+    }
+}
+
+impl Content for Segment {
+    const DIRECTORY: &str = "log";
+    const EXTENSION: &str = ".log.lz4";
+
+    fn fields(&self) -> String {
+        let (after, last, time) = (self.after.0, self.last.0, self.time.0);
+        let VersionRange { lowest, highest } = self.versions;
+        format!("{after:016}-{last:016}-{time}-{lowest}-{highest}")
+    }
+
+    fn parse(fields: &[&str]) -> Option<Self> {
+        let [after, last, time, lowest, highest] = fields else {
+            return None;
+        };
+        let (lowest, highest) = (Version::parse(lowest)?, Version::parse(highest)?);
+        Some(Self {
+            after: RaftIndex(after.parse().ok()?),
+            time: Timestamp(time.parse().ok()?),
+            last: RaftIndex(last.parse().ok()?),
+            versions: VersionRange { lowest, highest },
+        })
+    }
+}
+
+/// Displayed as its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Object<C> {
+    pub timeline: Timeline,
+    pub content: C,
+    checksum: u64,
+    pub bytes: u64,
+}
+
+impl<C: Content> Object<C> {
+    /// `hash` is the XXH3 of the stored bytes.
+    pub(super) fn new(timeline: Timeline, content: C, hash: u64, bytes: u64) -> Self {
+        let name = format!("{timeline}/{}", content.fields());
+        let checksum = xxh3_64_with_seed(name.as_bytes(), hash);
+        Self {
+            timeline,
+            content,
+            checksum,
+            bytes,
+        }
+    }
+
+    pub(super) fn of(timeline: Timeline, content: C, stored: &[u8]) -> Self {
+        Self::new(timeline, content, xxh3_64(stored), stored.len() as u64)
+    }
+
+    pub(super) fn has_hash(&self, hash: u64) -> bool {
+        Self::new(self.timeline, self.content, hash, self.bytes).checksum == self.checksum
+    }
+
+    pub(super) fn parse(name: &str, bytes: u64) -> Option<Self> {
+        let (timeline, rest) = name.strip_suffix(C::EXTENSION)?.split_once('/')?;
+        let fields: Vec<&str> = rest.split_once('/')?.1.split('-').collect();
+        let (checksum, fields) = fields.split_last()?;
+        let object = Self {
+            timeline: Timeline::parse(timeline).ok()?,
+            content: C::parse(fields)?,
+            checksum: hexadecimal(checksum)?,
+            bytes,
+        };
+        (object.to_string() == name).then_some(object)
+    }
+}
+
+impl<C: Content> fmt::Display for Object<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (timeline, fields, checksum) = (self.timeline, self.content.fields(), self.checksum);
+        let (directory, extension) = (C::DIRECTORY, C::EXTENSION);
+        write!(
+            f,
+            "{timeline}/{directory}/{fields}-{checksum:016x}{extension}"
+        )
+    }
+}
+
+fn hexadecimal(text: &str) -> Option<u64> {
+    u64::from_str_radix(text, 16).ok()
+}

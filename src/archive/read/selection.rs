@@ -1,0 +1,47 @@
+//! Selects keys by prefixes and patterns. Pure.
+
+use bytes::Bytes;
+use wildcard::Wildcard;
+
+use crate::pipeline::reserved;
+use crate::pipeline::scope::parse_prefix;
+
+/// Without any prefix or pattern, all keys. etcd-syncer's own keys are never selected.
+#[derive(Debug)]
+pub struct Selection {
+    prefixes: Vec<Bytes>,
+    patterns: Vec<Wildcard<'static>>,
+}
+
+impl Selection {
+    pub fn new(prefixes: &[String], patterns: &[String]) -> Result<Self, String> {
+        if prefixes.iter().chain(patterns).any(String::is_empty) {
+            let text = "--prefix or --pattern is empty; hint: --pattern='*' selects all keys";
+            return Err(text.to_owned());
+        }
+        let prefixes = prefixes.iter();
+        let prefixes =
+            prefixes.map(|it| parse_prefix(it).map_err(|why| format!("--prefix {it:?}: {why}")));
+        let patterns = patterns.iter().map(|it| {
+            let pattern = Wildcard::from_owned(it.clone().into_bytes());
+            pattern.map_err(|why| format!("--pattern {it:?}: {why}"))
+        });
+        Ok(Self {
+            prefixes: prefixes.collect::<Result<_, _>>()?,
+            patterns: patterns.collect::<Result<_, _>>()?,
+        })
+    }
+
+    #[must_use]
+    pub fn is_everything(&self) -> bool {
+        self.prefixes.is_empty() && self.patterns.is_empty()
+    }
+
+    #[must_use]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        !key.starts_with(reserved::PREFIX.as_bytes())
+            && (self.is_everything()
+                || self.prefixes.iter().any(|it| key.starts_with(it))
+                || self.patterns.iter().any(|it| it.is_match(key)))
+    }
+}

@@ -1,0 +1,57 @@
+//! The content of a segment: records, each preceded by its CRC-32C and length. The spool has the
+//! same bytes, and the store has them in an LZ4 frame. Pure.
+
+use std::io::{self, Read as _, Write as _};
+
+use bytes::{Buf as _, Bytes};
+use lz4_flex::frame::{FrameDecoder, FrameEncoder};
+use prost::Message as _;
+
+use crate::etcd::pb::archivepb::Record;
+
+const HEADER_BYTES: usize = 12;
+
+impl Record {
+    /// The index at which the log ends with this record.
+    pub(super) fn last(&self) -> u64 {
+        self.entries.last().map_or(self.after, |it| it.index)
+    }
+
+    pub(super) fn framed(&self) -> Vec<u8> {
+        let length = self.encoded_len();
+        let mut frame = Vec::with_capacity(HEADER_BYTES + length);
+        frame.extend([0; 4]);
+        frame.extend((length as u64).to_be_bytes());
+        self.encode_raw(&mut frame);
+        // The CRC includes the length, so that the zeros after a power loss are no valid record.
+        let crc = crc32c::crc32c(&frame[4..]);
+        frame[..4].copy_from_slice(&crc.to_be_bytes());
+        frame
+    }
+}
+
+/// Removes the first frame from `rest`, and returns its encoded record. `None` unless the frame is
+/// complete and intact.
+pub(super) fn take_frame(rest: &mut Bytes) -> Option<Bytes> {
+    let mut header = rest.get(..HEADER_BYTES)?;
+    let (crc, length) = (header.get_u32(), usize::try_from(header.get_u64()).ok()?);
+    let end = length.checked_add(HEADER_BYTES)?;
+    (crc32c::crc32c(rest.get(4..end)?) == crc).then(|| rest.split_to(end).slice(HEADER_BYTES..))
+}
+
+pub(super) fn compress(frames: &[u8]) -> io::Result<Vec<u8>> {
+    let mut encoder = FrameEncoder::new(Vec::new());
+    encoder.write_all(frames)?;
+    Ok(encoder.finish()?)
+}
+
+pub(super) fn decode(stored: &[u8]) -> io::Result<Vec<Record>> {
+    let mut frames = Vec::new();
+    FrameDecoder::new(stored).read_to_end(&mut frames)?;
+    let (mut rest, mut records) = (Bytes::from(frames), Vec::new());
+    while !rest.is_empty() {
+        let frame = take_frame(&mut rest).ok_or_else(|| io::Error::other("invalid record"))?;
+        records.push(Record::decode(frame)?);
+    }
+    Ok(records)
+}

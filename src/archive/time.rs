@@ -1,0 +1,67 @@
+//! Points in time as the archive records, prints and parses them.
+
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use chrono::{DateTime, SecondsFormat};
+
+/// Milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Timestamp(pub u64);
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Timestamp {
+    #[must_use]
+    pub fn now() -> Self {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH);
+        Self(milliseconds(since.unwrap_or_default()))
+    }
+
+    /// Parses RFC 3339, or a duration before now. A time without a zone is rejected, because a
+    /// wrong guess would restore another hour.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let text = text.trim();
+        if let Ok(ago) = crate::text::parse_duration(text.trim_end_matches("ago")) {
+            return Ok(Self::now().minus(ago));
+        }
+        let time = DateTime::parse_from_rfc3339(text).ok();
+        let time = time.and_then(|it| u64::try_from(it.timestamp_millis()).ok());
+        time.map(Self).ok_or(
+            "expected a time with its zone, such as 2026-03-01T14:05:00Z, or an age, such as 10m",
+        )
+    }
+
+    #[must_use]
+    pub fn minus(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(milliseconds(duration)))
+    }
+
+    /// Zero if `earlier` is later.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+
+    #[must_use]
+    pub fn unix_seconds(self) -> f64 {
+        self.since(Self(0)).as_secs_f64()
+    }
+}
+
+impl fmt::Display for Timestamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match DateTime::from_timestamp_millis(self.0.cast_signed()) {
+            Some(time) => f.write_str(&time.to_rfc3339_opts(SecondsFormat::Millis, true)),
+            None => write!(f, "{} ms after 1970", self.0),
+        }
+    }
+}
+
+impl serde::Serialize for Timestamp {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}

@@ -1,0 +1,252 @@
+//! The local files in which records wait for their upload. One thread owns them, so that a slow
+//! disk delays nothing else. A record that does not fit is dropped, which leaves a gap. IO.
+
+use std::collections::VecDeque;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use super::spool_file::{Origin, SpoolFile};
+use super::status::{ArchiveStatus, Task};
+use crate::etcd::pb::archivepb::Record;
+use crate::exit::{Cause, Fatal};
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The limit for records that wait for the thread.
+const QUEUE_BYTES_MAX: u32 = 256 << 20;
+/// While the primary is idle, a segment without entries advances the restorable time this often.
+const IDLE_SEGMENT_EVERY: Duration = Duration::from_secs(30);
+
+const FULL: &str = "the archive's spool is full, so new entries are dropped and leave a gap; hint: \
+                    repair the connection to the archive, or raise --archive-spool-bytes-max";
+const SLOW: &str = "the disk of --data-dir is too slow, so entries are dropped and leave a gap";
+
+type Job = Box<dyn FnOnce(&mut Files) + Send>;
+
+#[derive(Clone, Debug)]
+pub(super) struct Spool {
+    jobs: mpsc::UnboundedSender<Job>,
+    queue: Arc<Semaphore>,
+    status: watch::Sender<ArchiveStatus>,
+}
+
+pub(super) struct Files {
+    directory: PathBuf,
+    bytes_max: u64,
+    closed: VecDeque<SpoolFile>,
+    closed_bytes: u64,
+    open: Option<OpenFile>,
+    next_number: u64,
+    /// The origin and the last index of the previous record.
+    end: Option<(Origin, u64)>,
+    /// Set when a record did not fit, until the spool is empty, so that an outage causes one gap.
+    is_full: bool,
+    status: watch::Sender<ArchiveStatus>,
+}
+
+struct OpenFile {
+    name: SpoolFile,
+    file: File,
+    due: Instant,
+}
+
+fn unusable(error: &io::Error) -> Fatal {
+    let text = format!("cannot use the archive's spool in --data-dir: {error}");
+    Fatal::new(Cause::DataDir, text).with_id("archive-spool-unusable")
+}
+
+fn dropped(why: &str) -> Result<(), Fatal> {
+    Err(Fatal::new(Cause::Failed, why).with_id("archive-spool-full"))
+}
+
+fn create_directory(directory: &Path) -> io::Result<()> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)
+}
+
+impl Spool {
+    pub(super) fn start(
+        directory: PathBuf,
+        bytes_max: u64,
+        status: watch::Sender<ArchiveStatus>,
+    ) -> Result<Self, Fatal> {
+        let closed = create_directory(&directory).and_then(|()| SpoolFile::find_all(&directory));
+        let closed = closed.map_err(|error| unusable(&error))?;
+        let mut files = Files {
+            directory,
+            bytes_max,
+            next_number: closed.last().map_or(0, |it| it.number + 1),
+            closed_bytes: closed.iter().map(|it| it.bytes).sum(),
+            closed: closed.into(),
+            open: None,
+            end: None,
+            is_full: false,
+            status: status.clone(),
+        };
+        let (jobs, mut waiting) = mpsc::unbounded_channel::<Job>();
+        let thread = std::thread::Builder::new().name("archive-spool".to_owned());
+        let started = thread.spawn(move || {
+            while let Some(job) = waiting.blocking_recv() {
+                job(&mut files);
+            }
+        });
+        started.map_err(|error| unusable(&error))?;
+        let queue = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
+        Ok(Self {
+            jobs,
+            queue,
+            status,
+        })
+    }
+
+    pub(super) fn append(&self, origin: Origin, record: Record) {
+        let queued = self.reserve(&record).is_some_and(|permit| {
+            let job = move |files: &mut Files| {
+                let appended = files.append(origin, &record);
+                Task::Spool.report(&files.status, appended);
+                drop(permit);
+            };
+            self.jobs.send(Box::new(job)).is_ok()
+        });
+        if !queued {
+            Task::Spool.report(&self.status, dropped(SLOW));
+        }
+    }
+
+    fn reserve(&self, record: &Record) -> Option<OwnedSemaphorePermit> {
+        let entries = record
+            .entries
+            .iter()
+            .map(|it| size_of_val(it) + it.data.len());
+        let bytes = u32::try_from(size_of_val(record) + entries.sum::<usize>()).unwrap_or(u32::MAX);
+        Arc::clone(&self.queue)
+            .try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX))
+            .ok()
+    }
+
+    /// Runs `job` after all earlier records are appended.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Fatal> {
+        let (result, received) = oneshot::channel();
+        let sent = self
+            .jobs
+            .send(Box::new(|files| drop(result.send(job(files)))));
+        sent.map_err(|_| Fatal::panicked())?;
+        received
+            .await
+            .map_err(|_| Fatal::panicked())?
+            .map_err(|error| unusable(&error))
+    }
+}
+
+impl Files {
+    fn append(&mut self, origin: Origin, record: &Record) -> Result<(), Fatal> {
+        let bytes = self.closed_bytes + self.open.as_ref().map_or(0, |it| it.name.bytes);
+        self.is_full = bytes >= self.bytes_max || self.is_full && bytes > 0;
+        if self.is_full {
+            return dropped(FULL);
+        }
+        self.write(origin, record).map_err(|error| unusable(&error))
+    }
+
+    fn write(&mut self, origin: Origin, record: &Record) -> io::Result<()> {
+        // After an error `end` stays unset, so no record follows a torn one.
+        let continues = self.end.take() == Some((origin, record.after));
+        if !continues
+            || self
+                .open
+                .as_ref()
+                .is_some_and(|it| it.name.bytes >= FILE_BYTES_MAX)
+        {
+            self.close()?;
+        }
+        let open = self.open.take().map_or_else(|| self.create(origin), Ok)?;
+        let (open, frame) = (self.open.insert(open), record.framed());
+        if !continues || !record.entries.is_empty() {
+            open.due = Instant::now();
+        }
+        open.file.write_all(&frame)?;
+        open.name.bytes += frame.len() as u64;
+        self.end = Some((origin, record.last()));
+        Ok(())
+    }
+
+    fn create(&mut self, origin: Origin) -> io::Result<OpenFile> {
+        create_directory(&self.directory)?;
+        let name = SpoolFile::new(&self.directory, self.next_number, origin);
+        self.next_number += 1;
+        let file = OpenOptions::new()
+            .append(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&name.path)?;
+        let due = Instant::now() + IDLE_SEGMENT_EVERY;
+        Ok(OpenFile { name, file, due })
+    }
+
+    fn close(&mut self) -> io::Result<()> {
+        match self.open.take() {
+            Some(open) if open.name.bytes == 0 => return fs::remove_file(open.name.path),
+            Some(open) => {
+                self.closed_bytes += open.name.bytes;
+                self.closed.push_back(open.name);
+                self.status
+                    .send_modify(|it| it.spool_bytes = self.closed_bytes);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Syncs the files from number `first` on. Returns the number to pass next time.
+    pub(super) fn sync(&mut self, first: u64) -> io::Result<u64> {
+        let open = self.open.as_ref().map(|it| &it.name);
+        for file in self
+            .closed
+            .iter()
+            .chain(open)
+            .filter(|it| it.number >= first)
+        {
+            File::open(&file.path)?.sync_data()?;
+        }
+        Ok(open.map_or(self.next_number, |it| it.number))
+    }
+
+    /// The files to upload. During an outage of the store, the open file keeps growing instead.
+    pub(super) fn pending(&mut self, closes: Closing) -> io::Result<Vec<SpoolFile>> {
+        let is_due = self
+            .open
+            .as_ref()
+            .is_some_and(|it| it.due <= Instant::now());
+        if closes == Closing::Always || closes == Closing::IfDue && (is_due || self.is_full) {
+            self.close()?;
+        }
+        Ok(self.closed.iter().cloned().collect())
+    }
+
+    pub(super) fn remove(&mut self, file: &SpoolFile) -> io::Result<()> {
+        self.closed.retain(|it| it.number != file.number);
+        self.closed_bytes = self.closed.iter().map(|it| it.bytes).sum();
+        self.status
+            .send_modify(|it| it.spool_bytes = self.closed_bytes);
+        fs::remove_file(&file.path)
+    }
+}
+
+/// Whether the open file is closed for an upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Closing {
+    Never,
+    IfDue,
+    Always,
+}

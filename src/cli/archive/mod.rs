@@ -1,0 +1,8 @@
+//! The arguments and output of the commands that read an archive, one in each file. `options` has
+//! what they share.
+
+pub(super) mod history;
+pub(super) mod list;
+pub(super) mod options;
+pub(super) mod restore;
+pub(super) mod undo;

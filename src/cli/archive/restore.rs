@@ -1,0 +1,111 @@
+//! The arguments and report of `etcd-syncer restore`.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete, with_progress};
+use crate::archive::{Target, Timestamp};
+use crate::cli::initial_cluster::{self, restore_commands};
+use crate::cli::output;
+use crate::command::archive::{Restored, restore};
+use crate::etcd::plural::pluralize;
+use crate::exit::{Exit, Fatal};
+use crate::text::Command;
+
+/// Options of `restore`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Snapshot file to write.
+    #[arg(value_name = "FILE")]
+    output: PathBuf,
+    /// Members of the new cluster, for the printed commands. [default: the archived members]
+    #[arg(
+        long,
+        value_name = "NAME=URL,..",
+        value_delimiter = ',',
+        value_parser = initial_cluster::member
+    )]
+    initial_cluster: Vec<(String, String)>,
+    /// Overwrite the file if it exists.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+    #[command(flatten)]
+    reader: ReaderArgs,
+}
+
+#[derive(serde::Serialize)]
+struct Report<'a> {
+    file: &'a Path,
+    #[serde(flatten)]
+    restored: Restored,
+    /// One command for each member.
+    restore: Vec<Command>,
+}
+
+pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
+    initial_cluster::check(&args.initial_cluster)?;
+    let (runtime, file) = (crate::cli::runtime()?, &args.output);
+    let reader = runtime.block_on(args.reader.open())?;
+    let target = args.target.target().unwrap_or(Target::Latest);
+    let restored = runtime.block_on(with_progress(restore(&reader, target, file, args.force)))?;
+    let members = match args.initial_cluster.is_empty() {
+        true => &restored.members,
+        false => &args.initial_cluster,
+    };
+    // Another token gives another cluster ID, which keeps surviving members out.
+    let token = format!("restored-{}", Timestamp::now().0);
+    let restore = restore_commands(file, members, &token).into_iter();
+    let bump = |it: Command| {
+        it.option("bump-revision", restored.bump_revision)
+            .arg("--mark-compacted")
+    };
+    let restore = restore.map(bump).collect();
+    output::print(
+        &Report {
+            file,
+            restored,
+            restore,
+        },
+        args.reader.json,
+        print,
+    )?;
+    Ok(Exit::Ok)
+}
+
+fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
+    let Restored {
+        at,
+        keys,
+        leases,
+        users,
+        ..
+    } = &report.restored;
+    writeln!(
+        out,
+        "{}: {}, {} and {} of cluster {} at revision {}, as of {}",
+        report.file.display(),
+        pluralize(keys, "key"),
+        pluralize(leases, "lease"),
+        pluralize(users, "user"),
+        at.timeline.cluster,
+        at.revision,
+        at.time,
+    )?;
+    warn_if_incomplete(at, out)?;
+    writeln!(
+        out,
+        "\nStop all members, restore the file on each, and start etcd with the new data directory. \
+         The bump makes clients such as Kubernetes discard their caches; it needs etcdutl 3.5.10 or \
+         etcdctl 3.4.27.\n"
+    )?;
+    report
+        .restore
+        .iter()
+        .try_for_each(|it| writeln!(out, "    {it}"))?;
+    writeln!(
+        out,
+        "\nThe new cluster is not archived until you attach and restart etcd-syncer."
+    )
+}

@@ -1,0 +1,75 @@
+//! The options of the archive: where it is, and how `run` writes it.
+
+use std::time::Duration;
+
+use super::error::ConfigError;
+use super::units::{period, size};
+use super::values::required;
+use crate::archive::write::Settings;
+use crate::archive::{Location, Store};
+
+/// Which archive is meant.
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Archive")]
+pub struct ArchiveUrl {
+    /// Continuous backup of all keys, values and password hashes: file:///PATH or
+    /// s3://BUCKET/PREFIX. With it, `run` needs no standby.
+    #[arg(long, env = "ETCD_SYNCER_ARCHIVE", value_name = "URL")]
+    archive: Option<String>,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Archive")]
+pub(super) struct ArchiveArgs {
+    #[command(flatten)]
+    url: ArchiveUrl,
+    /// How far back the archive stays restorable. The newest state is never deleted.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ARCHIVE_RETENTION",
+        default_value = "7d",
+        value_parser = retention,
+        value_name = "TIME"
+    )]
+    archive_retention: Duration,
+    /// Space in --data-dir for entries that wait for their upload. Further entries leave a gap.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ARCHIVE_SPOOL_BYTES_MAX",
+        default_value_t = 1 << 30,
+        value_parser = size(1_u64 << 20),
+        value_name = "BYTES"
+    )]
+    archive_spool_bytes_max: u64,
+}
+
+/// Rejects 0s, which other tools read as "forever".
+fn retention(text: &str) -> Result<Duration, String> {
+    let retention = Some(period(text)?).filter(|it| it.as_secs() >= 10);
+    retention.ok_or_else(|| "must be at least 10s".to_owned())
+}
+
+impl ArchiveUrl {
+    /// Parses the URL here and not in clap, whose error would quote a secret in it.
+    pub fn open(self, stream: &str) -> Result<Store, ConfigError> {
+        let location = Location::parse(&required("archive", self.archive)?).map_err(str::to_owned);
+        location
+            .and_then(|it| Store::open(&it, stream))
+            .map_err(ConfigError::Archive)
+    }
+}
+
+impl ArchiveArgs {
+    pub(super) fn is_given(&self) -> bool {
+        self.url.archive.is_some()
+    }
+
+    pub(super) fn check(self, stream: &str) -> Result<Option<Settings>, ConfigError> {
+        let store = self.is_given().then(|| self.url.open(stream)).transpose()?;
+        Ok(store.map(|store| Settings {
+            store,
+            retention: self.archive_retention,
+            spool_bytes_max: self.archive_spool_bytes_max,
+        }))
+    }
+}

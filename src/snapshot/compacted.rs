@@ -1,0 +1,112 @@
+//! Writes a database that is compacted at its revision, and has no members or raft index: for a
+//! restore from the archive, and for the watch source, which installs it like a snapshot. Pure.
+
+use std::collections::BTreeMap;
+use std::io::{self, Seek, Write};
+
+use prost::Message as _;
+
+use super::Contents;
+use super::bbolt::BboltWriter;
+use super::store::RecordKey;
+use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
+use crate::etcd::pb::{etcdpb, storagepb};
+use crate::pipeline::resolve::{AuthState, Login, Password};
+
+const EMPTY: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
+
+/// `records` yields encoded `KeyValue` messages, each with its mod revision, in ascending order of
+/// that revision.
+pub fn write_compacted<W: Write + Seek>(
+    revision: Revision,
+    records: impl Iterator<Item = io::Result<(Revision, Vec<u8>)>>,
+    ttls: &BTreeMap<LeaseId, i64>,
+    auth: Option<&AuthState>,
+    out: W,
+) -> io::Result<W> {
+    let mut writer = BboltWriter::new(out)?;
+    let mut bucket = writer.bucket("key");
+    let mut last = (Revision(0), 0);
+    for record in records {
+        let (modified, record) = record?;
+        last = (modified, if last.0 == modified { last.1 + 1 } else { 0 });
+        bucket.put(&RecordKey::encode(modified, last.1), &record)?;
+    }
+    bucket.finish()?;
+    let mut leases: Vec<_> = ttls
+        .iter()
+        .map(|(id, &ttl)| storagepb::Lease { id: id.0, ttl })
+        .collect();
+    leases.sort_by_key(|lease| lease.id.to_be_bytes());
+    let mut bucket = writer.bucket("lease");
+    for lease in leases {
+        bucket.put(&lease.id.to_be_bytes(), &lease.encode_to_vec())?;
+    }
+    bucket.finish()?;
+    let mut bucket = writer.bucket("meta");
+    for name in ["finishedCompactRev", "scheduledCompactRev"] {
+        bucket.put(name.as_bytes(), &RecordKey::encode(revision, 0))?;
+    }
+    bucket.finish()?;
+    write_auth(&mut writer, auth)?;
+    for name in EMPTY {
+        writer.bucket(name).finish()?;
+    }
+    writer.finish()
+}
+
+fn write_auth<W: Write + Seek>(
+    writer: &mut BboltWriter<W>,
+    auth: Option<&AuthState>,
+) -> io::Result<()> {
+    let mut bucket = writer.bucket("auth");
+    if let Some(auth) = auth {
+        bucket.put(b"authEnabled", &[u8::from(auth.is_enabled())])?;
+        bucket.put(b"authRevision", &auth.revision().to_be_bytes())?;
+    }
+    bucket.finish()?;
+    let mut bucket = writer.bucket("authRoles");
+    for (name, role) in auth.into_iter().flat_map(AuthState::roles) {
+        let permissions = role.permissions().iter().map(|it| etcdpb::Permission {
+            perm_type: it.kind,
+            key: it.key.clone(),
+            range_end: it.range_end.clone(),
+        });
+        let role = etcdpb::StoredRole {
+            name: name.clone(),
+            permissions: permissions.collect(),
+        };
+        bucket.put(name.as_bytes(), &role.encode_to_vec())?;
+    }
+    bucket.finish()?;
+    let mut bucket = writer.bucket("authUsers");
+    for (name, user) in auth.into_iter().flat_map(AuthState::users) {
+        let hash = match &user.password {
+            Password::None => Vec::new(),
+            Password::Hash(hash) => hash.expose().to_vec(),
+            Password::Clear(_) | Password::Digest(_) => {
+                return Err(io::Error::other("a password has no hash"));
+            }
+        };
+        let options = etcdpb::UserAddOptions {
+            no_password: user.login == Login::NoPassword,
+        };
+        let user = etcdpb::StoredUser {
+            name: name.clone(),
+            password: hash.into(),
+            roles: user.roles.clone(),
+            options: (user.login != Login::Unspecified).then_some(options),
+        };
+        bucket.put(name.as_bytes(), &user.encode_to_vec())?;
+    }
+    bucket.finish()
+}
+
+impl Contents {
+    /// True if the watch source built the database, which then has no information about
+    /// the primary's users.
+    #[must_use]
+    pub fn is_from_client_api(&self) -> bool {
+        self.raft.index == RaftIndex(0) && self.cluster.members.is_empty()
+    }
+}

@@ -1,0 +1,103 @@
+//! Where a learner without a standby resumes: a file beside the archive's spool, or else the end of
+//! the primary's log. IO.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::archive::write::LogEnd;
+use crate::client::Cluster;
+use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::exit::{Cause, Fatal};
+
+const FILE: &str = "position.json";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) learner: MemberId,
+    /// Random; determines the timeline.
+    pub(super) history: u64,
+    pub(super) end: LogEnd,
+    /// The lowest and the highest etcd version of the members, once known.
+    pub(super) versions: Vec<String>,
+}
+
+fn unusable(directory: &Path, error: &io::Error) -> Fatal {
+    let text = format!(
+        "cannot use {}: {error}; hint: if the file is damaged, delete it to start a new timeline",
+        directory.join(FILE).display()
+    );
+    Fatal::new(Cause::DataDir, text)
+}
+
+impl Position {
+    pub(super) fn load(directory: &Path) -> Result<Option<Self>, Fatal> {
+        match fs::read(directory.join(FILE)).and_then(|it| Ok(serde_json::from_slice(&it)?)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(|error| unusable(directory, &error)),
+        }
+    }
+
+    pub(super) async fn save(&self, directory: &Path) -> Result<(), Fatal> {
+        let (position, owned) = (self.clone(), directory.to_owned());
+        let saving = tokio::task::spawn_blocking(move || {
+            let partial = owned.join(FILE).with_extension("new");
+            let mut file = File::create(&partial)?;
+            file.write_all(&serde_json::to_vec(&position)?)?;
+            file.sync_data()?;
+            fs::rename(partial, owned.join(FILE))?;
+            File::open(owned)?.sync_all()
+        });
+        saving
+            .await
+            .map_err(|_| Fatal::panicked())?
+            .map_err(|error| unusable(directory, &error))
+    }
+
+    pub(super) fn delete(directory: &Path) -> Result<(), Fatal> {
+        fs::remove_file(directory.join(FILE)).map_err(|error| unusable(directory, &error))
+    }
+
+    /// Starts a timeline at a member's last applied entry, so that the leader sends no snapshot.
+    /// That entry is at or after everything that an earlier process has acknowledged.
+    pub(super) async fn current(member: &Cluster, learner: MemberId) -> Result<Self, Fatal> {
+        let (before, members) = (member.status().await?, member.member_list().await?);
+        // A linearizable read, after which the member has applied an entry of the current term.
+        member.revision().await?;
+        let index = RaftIndex(member.status().await?.raft_applied_index());
+        let term = member.status().await?.raft_term();
+        if term != before.raft_term() || members != member.member_list().await? {
+            return Err(Fatal::new(
+                Cause::Failed,
+                "the primary's leader or members are changing",
+            ));
+        }
+        if !members.iter().any(|it| it.id == learner) {
+            let text = "the cluster at --primary-endpoints does not have this learner; hint: specify \
+                        URLs of one cluster only";
+            return Err(Fatal::new(Cause::ClusterMismatch, text));
+        }
+        let ids = |is_learner| {
+            members
+                .iter()
+                .filter(|it| it.is_learner == is_learner)
+                .map(|it| it.id)
+                .collect()
+        };
+        let (voters, learners) = (ids(false), ids(true));
+        Ok(Self {
+            learner,
+            history: fastrand::u64(..),
+            end: LogEnd {
+                index,
+                term: Term(term),
+                fingerprint: None,
+                voters,
+                learners,
+            },
+            versions: Vec::new(),
+        })
+    }
+}

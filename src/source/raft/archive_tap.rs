@@ -1,0 +1,128 @@
+//! Passes committed entries to the archive, and tells it when they are complete. IO.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio_util::task::AbortOnDropHandle;
+
+use super::shared_state::ActiveLearner;
+use crate::archive::write::{BaseKeeper, LogEnd, Recorder};
+use crate::archive::{Timeline, Timestamp};
+use crate::client::Role;
+use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::peer::Transport;
+use crate::pipeline::VersionRange;
+use crate::status::{Board, COMMIT_INDEX_KNOWN_AFTER};
+
+const CONFIRM_EVERY: Duration = Duration::from_millis(500);
+
+/// Archives one unbroken run of entries.
+pub(super) struct ArchiveTap {
+    recorder: Arc<Mutex<Recorder>>,
+    _tasks: [AbortOnDropHandle<()>; 2],
+}
+
+fn lock(recorder: &Mutex<Recorder>) -> MutexGuard<'_, Recorder> {
+    // Readers detect a record that does not continue the log.
+    recorder.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl ArchiveTap {
+    pub(super) fn recorder(&self) -> MutexGuard<'_, Recorder> {
+        lock(&self.recorder)
+    }
+}
+
+impl ActiveLearner<'_> {
+    /// Every instance derives the same timeline from the checkpoint, whose digest key is replaced
+    /// by a resync.
+    pub(super) fn tap_after(
+        &self,
+        checkpoint: &Checkpoint,
+        learner: MemberId,
+    ) -> Option<ArchiveTap> {
+        let timeline = Timeline::new(checkpoint.primary, learner, &checkpoint.ledger.digest_key);
+        let end = LogEnd {
+            index: checkpoint.index,
+            term: checkpoint.term,
+            fingerprint: checkpoint.fingerprint.map(|it| it.0),
+            voters: checkpoint.voters.clone(),
+            learners: checkpoint.learners.clone(),
+        };
+        self.tap((timeline, learner), end, checkpoint.etcd_versions)
+    }
+
+    /// `None` without `--archive`. The members ran the versions `before` at `end`.
+    pub(super) fn tap(
+        &self,
+        (timeline, learner): (Timeline, MemberId),
+        end: LogEnd,
+        before: Option<VersionRange>,
+    ) -> Option<ArchiveTap> {
+        let (control, primary) = (
+            Arc::clone(&self.cx.control),
+            self.cx.config.primary.clone()?,
+        );
+        let archiver = Arc::clone(control.archiver.get()?);
+        let versions = before.into_iter().chain(running(&self.transport));
+        let versions = versions.reduce(VersionRange::union)?;
+        let recorder = Recorder::new(Arc::clone(&archiver), timeline, end, versions);
+        let (recorder, board) = (Arc::new(Mutex::new(recorder)), Arc::clone(self.cx.board()));
+        let primary = Box::new(move || {
+            control
+                .with_discovered(primary.clone())
+                .cluster(Role::PRIMARY, Duration::ZERO)
+        });
+        let bases = BaseKeeper {
+            archiver,
+            timeline,
+            learner,
+            primary,
+        }
+        .spawn();
+        let confirming = keep_confirming(Arc::clone(&recorder), board, self.transport.clone());
+        let _tasks = [bases, AbortOnDropHandle::new(tokio::spawn(confirming))];
+        Some(ArchiveTap { recorder, _tasks })
+    }
+}
+
+fn running(transport: &Transport) -> Option<VersionRange> {
+    let at_join = transport.versions().map(|it| it.server);
+    let versions = transport.voter_versions().into_iter().chain(at_join);
+    versions
+        .map(VersionRange::exactly)
+        .reduce(VersionRange::union)
+}
+
+async fn keep_confirming(recorder: Arc<Mutex<Recorder>>, board: Arc<Board>, transport: Transport) {
+    let mut awaited = None;
+    loop {
+        tokio::time::sleep(CONFIRM_EVERY).await;
+        awaited = awaited.or_else(|| current_commit_index(&board));
+        let (running, mut recorder) = (running(&transport), lock(&recorder));
+        let running = running.unwrap_or(recorder.versions);
+        match awaited.take_if(|it| it.1 <= recorder.end.index) {
+            Some((time, _)) => {
+                recorder.versions = running;
+                recorder.confirm(time);
+            }
+            // An earlier version may have applied the entries that are still to come.
+            None => recorder.versions = recorder.versions.union(running),
+        }
+    }
+}
+
+/// The primary's commit index with its time, if the leader has just been heard.
+fn current_commit_index(board: &Board) -> Option<(Timestamp, RaftIndex)> {
+    let learner = board.learner.borrow().clone();
+    let (since, heard) = learner.following_since.zip(learner.last_heard)?;
+    // A learner that waits for its standby gets heartbeats, but no new commit index.
+    let is_receiving = board.replica.write_error.borrow().is_none()
+        && learner
+            .behind_since
+            .is_none_or(|it| it.elapsed() < 4 * CONFIRM_EVERY);
+    let is_current = heard >= since + COMMIT_INDEX_KNOWN_AFTER && heard.elapsed() < CONFIRM_EVERY;
+    let time = Timestamp::now().minus(heard.elapsed());
+    (is_receiving && is_current).then(|| (time, RaftIndex(board.committed())))
+}

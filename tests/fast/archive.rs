@@ -1,0 +1,169 @@
+//! Reads the stored archive in `fixtures/archive`, intact and with each object damaged, and tests the
+//! archive's usage errors.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use etcd_syncer::snapshot::{self, DbFile};
+use serde_json::{Value, json};
+
+use crate::harness::program::assert_contains_all;
+use crate::harness::{Archive, STREAM, assert_fails};
+
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/archive");
+
+fn copy_of_fixture() -> Result<Archive> {
+    let (archive, mut copy) = (Archive::in_directory()?, std::process::Command::new("cp"));
+    fs::create_dir(archive.path("store"))?;
+    copy.args(["-r", &format!("{FIXTURE}/default")])
+        .arg(archive.path("store").join(STREAM));
+    ensure!(copy.status()?.success());
+    Ok(archive)
+}
+
+/// Compares the restored file with etcd's own response, and deletes the file.
+fn assert_restored(archive: &Archive) -> Result<()> {
+    let expected: Value = serde_json::from_slice(&fs::read(format!("{FIXTURE}/keys.json"))?)?;
+    let file = DbFile::open(&archive.path("restored.db"))?;
+    let (contents, mut keys) = (snapshot::read(&file)?, Vec::new());
+    for key in contents.keys.iter() {
+        let mut found = json!({
+            "key": BASE64_STANDARD.encode(key.key),
+            "value": BASE64_STANDARD.encode(snapshot::value(&file, key.value)?),
+            "create_revision": key.created, "mod_revision": key.modified, "version": key.version,
+        });
+        if key.lease.0 != 0 {
+            found["lease"] = json!(key.lease);
+        }
+        keys.push(found);
+    }
+    ensure!(
+        expected["kvs"] == json!(keys) && contents.auth.users().contains_key("alice"),
+        "{keys:?}"
+    );
+    Ok(fs::remove_file(archive.path("restored.db"))?)
+}
+
+fn name(file: &Path) -> Result<&str> {
+    file.file_name()
+        .and_then(|it| it.to_str())
+        .context("no name")
+}
+
+#[tokio::test]
+async fn the_stored_archive_restores_from_each_base() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    ensure!(archive.json(&["archive", "--verify"]).await?["ranges"][0]["bases"] == 2);
+    for base in archive.files("base")?.iter().rev() {
+        archive.text(&["restore", "restored.db"]).await?;
+        assert_restored(&archive)?;
+        fs::remove_file(base)?;
+    }
+    assert_fails(
+        &archive.run(&["restore", "restored.db"]).await?,
+        1,
+        "archive-empty",
+    )
+}
+
+#[tokio::test]
+async fn a_damaged_or_foreign_object_is_named_and_never_restored() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    let files = [archive.files("base")?, archive.files("log")?].concat();
+    for (place, file) in files.iter().enumerate() {
+        let (intact, other) = (
+            fs::read(file)?,
+            fs::read(&files[(place + 1) % files.len()])?,
+        );
+        let mut flipped = intact.clone();
+        flipped[intact.len() / 2] ^= 1;
+        for content in [&flipped[..], &intact[..intact.len() - 1], &[], &other] {
+            fs::write(file, content)?;
+            let verified = archive.run(&["archive", "--verify"]).await?;
+            ensure!(verified.status.code() == Some(1), "{file:?}: {verified:?}");
+            assert_contains_all(&String::from_utf8(verified.stdout)?, &[name(file)?])?;
+            let restored = archive.run(&["restore", "restored.db"]).await?;
+            if restored.status.success() {
+                assert_restored(&archive)?;
+                continue;
+            }
+            assert_fails(&restored, 1, "archive-object-damaged")?;
+            assert_contains_all(&String::from_utf8(restored.stderr)?, &[name(file)?])?;
+            ensure!(!archive.path("restored.db").exists());
+        }
+        fs::write(file, intact)?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_missing_segment_is_not_taken_for_the_end() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    let log = archive.files("log")?;
+    fs::remove_file(&log[3])?;
+    let listing = archive.json(&["archive"]).await?;
+    ensure!(
+        listing["gaps"][0]["until"] == listing["ranges"][1]["from"]
+            && listing["gaps"][0].is_object()
+    );
+    fs::remove_file(&archive.files("base")?[1])?;
+    let refused = archive.run(&["restore", "restored.db"]).await?;
+    assert_fails(&refused, 1, "archive-object-missing")?;
+    let text = String::from_utf8(refused.stderr)?;
+    assert_contains_all(&text, &[name(&log[4])?])?;
+    let suggested = text.split_whitespace().last().context("no hint")?;
+    archive
+        .text(&["restore", "restored.db", suggested])
+        .await
+        .map(drop)
+}
+
+#[tokio::test]
+async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    for (line, fact) in [
+        ("run --source=watch --primary-endpoints=URL", "raft source"),
+        (
+            "run --zookeeper-servers=127.0.0.1:1 --standby-endpoints=URL",
+            "raft source",
+        ),
+        (
+            "run --advertise-peer-url=URL --primary-peer-urls=URL",
+            "--primary-endpoints",
+        ),
+        (
+            "run --advertise-peer-url=URL --primary-endpoints=URL --include-prefix=a",
+            "all keys",
+        ),
+        (
+            "run --advertise-peer-url=URL --primary-endpoints=URL --replica-peer-urls=URL0",
+            "lock",
+        ),
+        ("run --archive-retention=0s", "at least"),
+        (
+            "archive --archive=s3://id:SECRET@bucket?endpoint=URL",
+            "credentials",
+        ),
+        (
+            "archive --archive=s3://bucket?endpoint=URL&key=SECRET",
+            "unknown parameter",
+        ),
+        ("archive --archive=file://relative/path", "file:///"),
+        ("restore out.db --until-time=14:05", "zone"),
+        ("undo --until-time=5m", "--prefix"),
+        ("undo --until-time=5m --prefix=", "empty"),
+        ("undo --prefix=a", "--until-time"),
+    ] {
+        let line = line.replace("URL", "http://127.0.0.1:1");
+        let output = archive.run(&line.split(' ').collect::<Vec<_>>()).await?;
+        let text = String::from_utf8(output.stderr)?;
+        ensure!(
+            output.status.code() == Some(64) && text.contains(fact),
+            "{line}: {text}"
+        );
+        ensure!(!text.contains("SECRET"), "{text}");
+    }
+    Ok(())
+}

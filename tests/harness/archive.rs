@@ -1,0 +1,162 @@
+//! An archive under test: starts instances that write it, and runs the commands that read it.
+
+use std::path::PathBuf;
+use std::process::Output;
+
+use anyhow::{Context, Result, ensure};
+use etcd_syncer::archive::Timestamp;
+use serde_json::Value;
+
+use super::cluster::Cluster;
+use super::compare::{Keys, key_differences, read_keys};
+use super::poll::PATIENCE;
+use super::secured_cluster::Security;
+use super::source::Source;
+use super::start_replication::{attach_within, primary_args};
+use super::subcommand::STREAM;
+use super::syncer::{Syncer, SyncerBuilder};
+use super::test_dir::TestDir;
+
+#[derive(Debug)]
+pub struct Archive {
+    pub url: String,
+    directory: TestDir,
+}
+
+impl Archive {
+    pub fn in_directory() -> Result<Self> {
+        let directory = TestDir::new("archive")?;
+        Ok(Self {
+            url: format!("file://{}/store", directory.path().display()),
+            directory,
+        })
+    }
+
+    pub fn at(url: String) -> Result<Self> {
+        Ok(Self {
+            url,
+            ..Self::in_directory()?
+        })
+    }
+
+    /// A path in the commands' working directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// The files in each timeline's `base` or `log`, in order.
+    pub fn files(&self, kind: &str) -> Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        for timeline in std::fs::read_dir(self.path(&format!("store/{STREAM}/v1")))? {
+            for file in std::fs::read_dir(timeline?.path().join(kind))? {
+                files.push(file?.path());
+            }
+        }
+        files.sort();
+        Ok(files)
+    }
+
+    pub fn instance(&self, primary: &Cluster, standby: Option<&Cluster>) -> Result<SyncerBuilder> {
+        let builder = Syncer::builder_for(primary, standby)?.source(Source::Raft);
+        let builder = builder
+            .args(primary_args(primary)?)
+            .env("ETCD_SYNCER_ARCHIVE", &self.url);
+        Ok(match primary.security().and_then(Security::password) {
+            Some(password) => builder.env("ETCD_SYNCER_PRIMARY_PASSWORD", password),
+            None => builder,
+        })
+    }
+
+    /// Adds the learner, starts an instance, and waits for the first base.
+    pub async fn attach(
+        &self,
+        primary: &Cluster,
+        standby: Option<&Cluster>,
+        args: &[&str],
+    ) -> Result<Syncer> {
+        let builder = self.instance(primary, standby)?.args(args.iter().copied());
+        let (mut syncer, _) = Box::pin(attach_within(primary, builder, PATIENCE)).await?;
+        wait_archived(&mut syncer, Timestamp(0)).await?;
+        Ok(syncer)
+    }
+
+    pub async fn run(&self, args: &[&str]) -> Result<Output> {
+        let envs = [
+            ("ETCD_SYNCER_ARCHIVE", &*self.url),
+            ("ETCD_SYNCER_STREAM", STREAM),
+        ];
+        super::program::run(self.directory.path(), args, &envs).await
+    }
+
+    /// The output of a command that must succeed.
+    pub async fn text(&self, args: &[&str]) -> Result<String> {
+        let output = self.run(args).await?;
+        ensure!(output.status.success(), "{args:?}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    pub async fn json(&self, args: &[&str]) -> Result<Value> {
+        Ok(serde_json::from_str(
+            &self.text(&[args, &["--json"]].concat()).await?,
+        )?)
+    }
+
+    /// The last command that `history` suggests.
+    pub async fn suggested_undo(&self, args: &[&str]) -> Result<String> {
+        let text = self.text(&[&["history"], args].concat()).await?;
+        let undo = text
+            .lines()
+            .map(str::trim)
+            .rfind(|it| it.starts_with("etcd-syncer undo"));
+        Ok(undo.with_context(|| text.clone())?.to_owned())
+    }
+
+    /// Replaces the data of `cluster` with a state of the archive, and returns that state.
+    pub async fn restore_into(&self, cluster: &mut Cluster, args: &[&str]) -> Result<(i64, Keys)> {
+        let report = self
+            .json(&[&["restore", "restored.db", "--force"], args].concat())
+            .await?;
+        cluster.restore(&self.path("restored.db")).await?;
+        let state = read_keys(&cluster.client().await?).await?;
+        ensure!(report["revision"] == state.0, "{report}: {}", state.0);
+        Ok(state)
+    }
+}
+
+/// Compares the revision, and each key's value, revisions, version and lease.
+pub fn assert_identical(expected: &(i64, Keys), found: &(i64, Keys)) -> Result<()> {
+    let differences = key_differences(&expected.1, &found.1);
+    ensure!(
+        expected == found,
+        "revisions {} and {}: {differences:?}",
+        expected.0,
+        found.0
+    );
+    Ok(())
+}
+
+/// Waits until the instance reports no problem, and that `time` is restorable.
+async fn wait_archived(syncer: &mut Syncer, time: Timestamp) -> Result<()> {
+    let is_archived = |status: &Value| {
+        let until = status["archive"]["restorable_until"].as_f64();
+        status["archive"]["problem"].is_null() && until > Some(time.unix_seconds())
+    };
+    syncer
+        .wait_status("the archive is current", PATIENCE, is_archived)
+        .await
+        .map(drop)
+}
+
+/// Waits until all writes so far are restorable.
+pub async fn flush_archive(syncer: &mut Syncer, primary: &Cluster) -> Result<()> {
+    let index = primary.client().await?.status().await?.raft_index();
+    let has_all = |status: &Value| status["raft"]["committed"].as_u64() >= Some(index);
+    syncer
+        .wait_status("the entries have arrived", PATIENCE, has_all)
+        .await?;
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    // An entry without a revision, so that the next segment is due although the primary is idle.
+    let now = Timestamp::now();
+    primary.client().await?.delete("absent", None).await?;
+    wait_archived(syncer, now).await
+}

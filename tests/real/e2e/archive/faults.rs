@@ -1,0 +1,240 @@
+//! Archives to a real S3 server under faults. Every listed range must restore, and every gap must be
+//! listed and refused.
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::Client;
+use etcd_syncer::archive::Timestamp;
+use serde_json::Value;
+
+use crate::harness::{
+    Archive, Cluster, Link, PATIENCE, S3, S3_SECRET, Version, Workload, assert_fails,
+    assert_identical, attach_both, clusters, eventually, flush_archive, read_keys, read_keys_at,
+    wait_in_sync, wait_phase,
+};
+
+fn time(listed: &Value) -> Result<Timestamp> {
+    Timestamp::parse(listed.as_str().context("no time")?).map_err(anyhow::Error::msg)
+}
+
+/// Restores the start, a random time and the end of each range. Returns the number of gaps.
+async fn check_listing(archive: &Archive, primary: &Client) -> Result<usize> {
+    let mut restored = Cluster::builder(Version::V3_6).start().await?;
+    let listing = archive.json(&["archive", "--verify"]).await?;
+    let mut last = 0;
+    for range in listing["ranges"].as_array().context("no ranges")? {
+        let (from, until) = (time(&range["from"])?, time(&range["until"])?);
+        for at in [from, Timestamp(fastrand::u64(from.0..=until.0)), until] {
+            let found = archive
+                .restore_into(&mut restored, &[&format!("--until-time={at}")])
+                .await?;
+            assert_identical(&read_keys_at(primary, found.0).await?, &found)?;
+            last = found.0;
+        }
+    }
+    ensure!(last == read_keys(primary).await?.0, "{last}: {listing}");
+    let gaps = listing["gaps"].as_array().context("no gaps")?;
+    for gap in gaps {
+        let ends = [time(&gap["from"])?, time(&gap["until"])?];
+        let inside = format!("--until-time={}", Timestamp(ends[0].0.midpoint(ends[1].0)));
+        let refused = archive.run(&["restore", "none.db", &inside]).await?;
+        assert_fails(&refused, 1, "not-restorable")?;
+        let text = String::from_utf8(refused.stderr)?;
+        ensure!(
+            ends.iter().all(|it| text.contains(&it.to_string())),
+            "{text}"
+        );
+    }
+    Ok(gaps.len())
+}
+
+async fn work(primary: &Cluster, seed: u64) -> Result<()> {
+    Workload::new(seed)
+        .operations(150)
+        .run(primary)
+        .await
+        .map(drop)
+}
+
+async fn bucket() -> Result<(S3, Archive)> {
+    let s3 = S3::start().await?;
+    let archive = Archive::at(s3.url_via(&s3.endpoint()))?;
+    Ok((s3, archive))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kills_a_new_leader_and_a_slow_store_leave_no_gap() -> Result<()> {
+    let (s3, archive) = bucket().await?;
+    let mut primary = Cluster::builder(Version::V3_6).members(3).start().await?;
+    let link = Link::slow(&s3.endpoint(), 100_000).await?;
+    let mut syncer = Archive::at(s3.url_via(&link.url))?
+        .attach(&primary, None, &[])
+        .await?;
+    link.pause_after(2_000);
+    for seed in 0..3 {
+        let index = primary.status(0).await?.raft_index() + 30;
+        let killing = async {
+            let is_midway = |it: &Value| it["raft"]["received"].as_u64() > Some(index);
+            syncer
+                .wait_status("entries arrive", PATIENCE, is_midway)
+                .await?;
+            syncer.respawn()
+        };
+        tokio::try_join!(work(&primary, seed), killing)?;
+    }
+    let leader = primary.leader().await?;
+    primary.move_leader((leader + 1) % 3).await?;
+    work(&primary, 3).await?;
+    link.resume();
+    flush_archive(&mut syncer, &primary).await?;
+    ensure!(check_listing(&archive, &primary.client().await?).await? == 0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync() -> Result<()> {
+    let (mut s3, archive) = bucket().await?;
+    let (primary, standby) = clusters(Version::V3_5, Version::V3_6).await?;
+    let args = ["--archive-spool-bytes-max=1MiB", "--log-level=debug"];
+    let mut syncer = archive.attach(&primary, Some(&standby), &args).await?;
+    s3.process.kill()?;
+    work(&primary, 1).await?;
+    let mut client = primary.client().await?;
+    // Incompressible, and enough for a base of two parts.
+    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..))
+        .take(300_000)
+        .collect();
+    for _ in 0..30 {
+        client.put("large", value.clone(), None).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+    }
+    for id in ["archive-spool-full", "archive-unavailable"] {
+        syncer.wait_logged(id).await?;
+    }
+    let status = wait_in_sync(&mut syncer, &primary).await?;
+    ensure!(status["verdict"]["severity"] == "busy", "{status}");
+    ensure!(syncer.metric("etcd_syncer_archive_failing").await? == 1.0);
+    let files = std::fs::read_dir(syncer.data_dir().join("archive-spool"))?;
+    let bytes: Result<u64> = files.map(|it| Ok(it?.metadata()?.len())).sum();
+    ensure!(bytes? < (1 << 20) + 310_000);
+
+    s3.restart().await?;
+    flush_archive(&mut syncer, &primary).await?;
+    work(&primary, 2).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    ensure!(check_listing(&archive, &client).await? == 1);
+    ensure!(!syncer.log()?.contains(S3_SECRET));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn takeovers_leave_no_gap_once_the_killed_instance_is_back() -> Result<()> {
+    let (_s3, archive) = bucket().await?;
+    let (primary, standby) = clusters(Version::V3_7, Version::V3_6).await?;
+    let instance = || archive.instance(&primary, Some(&standby));
+    let [mut one, mut two] = attach_both(&primary, [instance()?, instance()?]).await?;
+    flush_archive(&mut one, &primary).await?;
+    work(&primary, 1).await?;
+    one.terminate()?;
+    work(&primary, 2).await?;
+    one.wait_exit(PATIENCE).await?;
+    flush_archive(&mut two, &primary).await?;
+    let listing = archive.json(&["archive"]).await?;
+    ensure!(listing["gaps"][0].is_null(), "{listing}");
+
+    work(&primary, 3).await?;
+    one.respawn()?;
+    wait_phase(&mut one, "waiting").await?;
+    two.kill()?;
+    work(&primary, 4).await?;
+    flush_archive(&mut one, &primary).await?;
+    two.respawn()?;
+    eventually(
+        "the passive instance uploads its spool",
+        PATIENCE,
+        async || {
+            let listing = archive.json(&["archive"]).await?;
+            ensure!(listing["gaps"][0].is_null(), "{listing}");
+            Ok(())
+        },
+    )
+    .await?;
+    ensure!(check_listing(&archive, &primary.client().await?).await? == 0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compacted_log_and_a_lost_data_directory_each_leave_a_listed_gap() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6)
+        .snapshot_count(20)
+        .catch_up_entries(20);
+    let (primary, archive) = (primary.start().await?, Archive::in_directory()?);
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    for is_lost in [false, true] {
+        syncer.kill()?;
+        if is_lost {
+            std::fs::remove_dir_all(syncer.data_dir())?;
+        }
+        Workload::new(1).operations(400).run(&primary).await?;
+        syncer.respawn()?;
+        flush_archive(&mut syncer, &primary).await?;
+    }
+    ensure!(check_listing(&archive, &primary.client().await?).await? == 2);
+    Ok(())
+}
+
+/// Old data files keep the cluster ID and the learner, and reuse indexes and revisions.
+async fn rolled_back_primary(has_standby: bool) -> Result<()> {
+    let (_s3, archive) = bucket().await?;
+    let (mut primary, mut other) = clusters(Version::V3_6, Version::V3_6).await?;
+    let standby = has_standby.then_some(&other);
+    let mut syncer = archive
+        .attach(&primary, standby, &["--on-new-history=copy"])
+        .await?;
+    primary.stop(0).await?;
+    primary.copy_files(0, &archive.path("files"))?;
+    primary.restart(0).await?;
+    work(&primary, 1).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    let lost = read_keys(&primary.client().await?).await?;
+
+    primary.kill(0)?;
+    primary.restore_files(0, &archive.path("files"))?;
+    primary.restart(0).await?;
+    if has_standby {
+        syncer.wait_exit(PATIENCE).await?;
+        syncer.respawn()?;
+    } else {
+        syncer.wait_logged("new-timeline").await?;
+    }
+    flush_archive(&mut syncer, &primary).await?;
+    work(&primary, 2).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    syncer.kill()?;
+
+    let listing = archive.json(&["archive", "--verify"]).await?;
+    let old = listing["ranges"][0]["timeline"]
+        .as_str()
+        .context("no timeline")?;
+    assert_identical(
+        &lost,
+        &archive
+            .restore_into(&mut other, &["--timeline", old])
+            .await?,
+    )?;
+    let current = read_keys(&primary.client().await?).await?;
+    assert_identical(&current, &archive.restore_into(&mut other, &[]).await?)?;
+    let refused = archive
+        .run(&["restore", "none.db", "--until-revision=10"])
+        .await?;
+    assert_fails(&refused, 1, "timeline-ambiguous")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_primary_starts_a_timeline() -> Result<()> {
+    Box::pin(rolled_back_primary(false)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resync_of_the_standby_starts_a_timeline() -> Result<()> {
+    Box::pin(rolled_back_primary(true)).await
+}

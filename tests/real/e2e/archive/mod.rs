@@ -1,0 +1,6 @@
+//! Tests the archive: `restore` compares restored clusters with the primary's own history, `faults`
+//! does so on a real S3 server under faults, and `undo` follows the runbook for deleted keys.
+
+mod faults;
+mod restore;
+mod undo;

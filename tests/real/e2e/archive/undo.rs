@@ -1,0 +1,148 @@
+//! Finds a deletion with `history`, and reverts it with `undo`.
+
+use anyhow::{Result, ensure};
+use etcd_client::{DeleteOptions, PutOptions};
+use etcd_syncer::archive::read::{Reader, Selection};
+use etcd_syncer::archive::{Location, Store, Target, Timestamp};
+use etcd_syncer::command::archive::{Undo, UndoState};
+use etcd_syncer::etcd::auth_session::AuthSession;
+use serde_json::json;
+
+use crate::harness::program::assert_contains_all;
+use crate::harness::{
+    Archive, Cluster, Login, STREAM, Terminal, Version, as_strs, assert_fails, flush_archive,
+    primary_args, read_keys, standby,
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_7)
+        .secured(Login::Certificates)
+        .start()
+        .await?;
+    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
+    client
+        .put(b"/app/\x1b`\xff".to_vec(), vec![7; 1_400_000], None)
+        .await?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    for number in 0..150 {
+        client
+            .put(format!("/app/{number}"), number.to_string(), None)
+            .await?;
+    }
+    let lease = client.lease_grant(600, None).await?.id();
+    client
+        .put("/app/lock", "", Some(PutOptions::new().with_lease(lease)))
+        .await?;
+    flush_archive(&mut syncer, &primary).await?;
+    let ((_, before), time) = (read_keys(&client).await?, Timestamp::now());
+    client
+        .delete("/app/", Some(DeleteOptions::new().with_prefix()))
+        .await?;
+    for key in ["/app/1", "/app/new", "/other"] {
+        client.put(key, "later", None).await?;
+    }
+    flush_archive(&mut syncer, &primary).await?;
+    let deleted = read_keys(&client).await?;
+    client.compact(deleted.0, None).await?;
+
+    let shown = archive.text(&["history", "--pattern=/a*"]).await?;
+    assert_contains_all(
+        &shown,
+        &[r#"deleted  "/app/\x1b\x60\xff"  by "root""#, "152 keys"],
+    )?;
+    let (login, until) = (primary_args(&primary)?, format!("--until-time={time}"));
+    let selected = [as_strs(&login), vec!["--prefix=/app/"]].concat();
+    let by_time = [&["undo", &until], &selected[..]].concat();
+    let preview = archive
+        .json(&[&by_time[..], &["--dry-run", "--missing-only"]].concat())
+        .await?;
+    ensure!(preview["keys"]["kept"] == json!(["/app/1"]), "{preview}");
+    let (undo, terminal) = (
+        archive.suggested_undo(&selected).await?,
+        Terminal::new(primary.binaries()?)?,
+    );
+    ensure!(terminal.run(&undo, "no\n").await.is_err());
+    ensure!(read_keys(&client).await? == deleted);
+
+    terminal.run(&undo, "yes\n").await?;
+    let after = read_keys(&client).await?;
+    for (key, found) in &after.1 {
+        match before.get(key) {
+            Some(old) => ensure!((&old.value, old.lease) == (&found.value, found.lease)),
+            None => ensure!(*found == deleted.1[key]),
+        }
+    }
+    ensure!(after.1.len() == before.len() + 2);
+    archive.text(&by_time).await?;
+    ensure!(
+        read_keys(&client).await? == after,
+        "a repeated undo has written"
+    );
+    let mistyped = [&["undo", &until, "--prefix=/ap/"], &as_strs(&login)[..]].concat();
+    assert_fails(&archive.run(&mistyped).await?, 1, "nothing-selected")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_4)
+        .extra_args(["--max-txn-ops=4"])
+        .start()
+        .await?;
+    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
+    let (early, late) = (
+        client.lease_grant(600, None).await?.id(),
+        client.lease_grant(600, None).await?.id(),
+    );
+    for (key, lease) in [
+        ("a", 0),
+        ("b", 0),
+        ("c", 0),
+        ("d", early),
+        ("e", late),
+        ("f", 0),
+    ] {
+        client
+            .put(key, "old", Some(PutOptions::new().with_lease(lease)))
+            .await?;
+    }
+    archive.attach(&primary, None, &[]).await?.kill()?;
+    client
+        .delete("a", Some(DeleteOptions::new().with_from_key()))
+        .await?;
+    client.put("c", "new", None).await?;
+    client.lease_revoke(early).await?;
+
+    let store = Store::open(&Location::parse(&archive.url).unwrap(), STREAM).unwrap();
+    let (past, _) = Reader::open(store, None, None)
+        .await?
+        .state_at(Target::Latest)
+        .await?;
+    let (live, all) = (
+        standby(primary.client_endpoints(), AuthSession::new(None)),
+        Selection::new(&[], &[]).unwrap(),
+    );
+    let mut undo = Undo::preview(&past, live.cluster(), &all, false).await?;
+    let states = |undo: &Undo<'_>| undo.items.iter().map(|it| it.state).collect::<Vec<_>>();
+    use UndoState::{Conflict, Differs, LeaseExpired, Missing, Restored};
+    ensure!(states(&undo) == [Missing, Missing, Differs, LeaseExpired, Missing, Missing]);
+    for (key, value) in [("b", "newer"), ("c", "newer"), ("f", "old")] {
+        client.put(key, value, None).await?;
+    }
+    client.lease_revoke(late).await?;
+    undo.apply().await?;
+    ensure!(
+        states(&undo)
+            == [
+                Restored,
+                Conflict,
+                Conflict,
+                LeaseExpired,
+                LeaseExpired,
+                Restored
+            ]
+    );
+    let values = read_keys(&client).await?.1.into_values().map(|it| it.value);
+    ensure!(values.eq(["old", "newer", "newer", "old"].map(str::as_bytes)));
+    Ok(())
+}
