@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "copy,follow,recover,large"
+        default_value = "copy,follow,recover,large,restore"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced")]
@@ -26,7 +26,7 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "ordered,any,client-api,watch,mirror"
+        default_value = "ordered,archive,any,client-api,watch,mirror"
     )]
     pub(crate) modes: Vec<Kind>,
     /// The databases of the part `large`, which needs 12 GB of memory and 10 GB of disk.
@@ -50,6 +50,9 @@ pub(crate) struct Args {
     /// Concurrent writers.
     #[arg(long, default_value_t = 64)]
     pub(crate) writers: usize,
+    /// The absolute path of Gardener's etcdbrctl, for the part `restore`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) etcdbrctl: Option<PathBuf>,
     /// Write all figures to this file as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
@@ -64,4 +67,5 @@ pub(crate) enum Part {
     Follow,
     Recover,
     Large,
+    Restore,
 }

@@ -8,6 +8,7 @@
 //!    the same standby, and the duration of a promotion.
 //! 4. **Large** (`large`). The slowest put and the pause of a switchover, by the size of the
 //!    database.
+//! 5. **Restore** (`restore`). A restore from the archive, beside `replay` and etcdbrctl.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -24,6 +25,7 @@ mod load;
 mod markers;
 mod recover;
 mod report;
+mod restore;
 mod results;
 mod setup;
 mod tool;
@@ -84,7 +86,12 @@ async fn run(args: &Args) -> Result<()> {
             large.push(Box::pin(large::run(&setup, *shape)).await?);
         }
     }
+    let mut restore = Vec::new();
+    if args.parts.contains(&Part::Restore) {
+        restore = Box::pin(restore::run(&setup, args.etcdbrctl.as_deref())).await?;
+    }
     let figures = Figures {
+        restore,
         conditions: setup.conditions,
         copy,
         follow,

@@ -22,6 +22,16 @@ pub(crate) fn tables(figures: &Figures) -> String {
                     pause | attaching";
         parts.push(table(head, figures.large.iter().map(large)));
     }
+    if !figures.restore.is_empty() {
+        let rows = figures.restore.iter().map(|it| {
+            let (what, revisions, seconds) = (it.what, it.revisions, it.seconds);
+            format!(
+                "{what} | {revisions} | {seconds:.1} | {}",
+                it.peak_rss_bytes >> 20
+            )
+        });
+        parts.push(table("tool | revisions | seconds | peak MiB", rows));
+    }
     parts.join("\n\n")
 }
 

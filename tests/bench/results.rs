@@ -14,6 +14,7 @@ pub(crate) struct Figures {
     pub(crate) follow: Vec<Follow>,
     pub(crate) recover: Option<Recover>,
     pub(crate) large: Vec<Large>,
+    pub(crate) restore: Vec<crate::restore::Restore>,
 }
 
 #[derive(Debug, Serialize)]

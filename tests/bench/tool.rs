@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
 
-use crate::harness::{Cluster, Process, Source, Syncer, SyncerBuilder};
+use crate::harness::{Cluster, Process, Source, Syncer, SyncerBuilder, primary_args};
 use crate::setup::Setup;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -16,6 +16,8 @@ pub(crate) enum Kind {
     Ordered,
     /// The same between clusters with TLS and auth.
     Secured,
+    /// Ordered writes, and an archive in a directory.
+    Archive,
     /// The learner with --revisions any.
     Any,
     /// The learner with default options.
@@ -30,6 +32,7 @@ impl Kind {
         match self {
             Self::Ordered => "ordered writes",
             Self::Secured => "ordered writes, TLS and auth",
+            Self::Archive => "ordered writes and archive",
             Self::Any => "`--revisions any`",
             Self::ClientApi => "client API only",
             Self::Watch => "watch source, ordered writes",
@@ -51,6 +54,13 @@ pub(crate) fn builder(
             .source(Source::Watch)
             .env("ETCD_SYNCER_WATCH_POLL_EVERY", "30s")
             .args(standby.ordered_args()?),
+        Kind::Archive => builder
+            .args(standby.ordered_args()?)
+            .args(primary_args(primary)?)
+            .args([format!(
+                "--archive={}",
+                primary.data_dir(0)?.with_extension("archive").display()
+            )]),
         Kind::Any => builder.args(["--revisions=any"]),
         Kind::ClientApi | Kind::Mirror => builder,
     };
@@ -84,7 +94,12 @@ impl Tool {
         standby: &Cluster,
     ) -> Result<Self> {
         match kind {
-            Kind::Ordered | Kind::Secured | Kind::Any | Kind::ClientApi | Kind::Watch => {
+            Kind::Ordered
+            | Kind::Archive
+            | Kind::Secured
+            | Kind::Any
+            | Kind::ClientApi
+            | Kind::Watch => {
                 let builder = builder(kind, setup, primary, standby)?;
                 if kind != Kind::Watch {
                     primary.add_learner(&builder.peer_url()).await?;

@@ -43,10 +43,11 @@ impl Commands {
         Ok(stdout.into_owned())
     }
 
-    /// Prints a command, runs it, and prints its stdout.
-    pub(crate) async fn show(&self, screen: &mut Screen, args: &str) -> Result<()> {
+    /// Prints a command, runs it, and prints and returns its stdout.
+    pub(crate) async fn show(&self, screen: &mut Screen, args: &str) -> Result<String> {
         screen.say(format!("   $ etcd-syncer {args}"));
-        screen.quote(&self.run(args).await?);
-        Ok(())
+        let output = self.run(args).await?;
+        screen.quote(&output);
+        Ok(output)
     }
 }

@@ -1,6 +1,6 @@
 //! `make demo`: replicates a real etcd cluster to a seeded standby, kills the primary's leader
-//! under load, switches over, and checks that a client kept its watch and its lock. `steps`
-//! contains the sequence.
+//! under load, undoes a deletion, switches over, and checks that a client kept its watch and its
+//! lock. `steps` contains the sequence.
 //!
 //! Exits with 0 on success, with 1 if a step or a check fails, and with 130 if interrupted. One
 //! future owns everything that is started, so dropping it kills the processes and deletes their
@@ -17,6 +17,7 @@ mod load;
 mod screen;
 mod steps;
 mod switchover;
+mod undo;
 
 use std::process::ExitCode;
 

@@ -7,7 +7,8 @@ use anyhow::{Result, bail};
 use crate::clients::{Clients, LEASE_TTL, LOCK, ORDERS};
 use crate::commands::{CONFIG_VARIABLE, Commands};
 use crate::harness::{
-    Cluster, STREAM, Syncer, SyncerBuilder, Version, Workload, clusters, eventually, wait_in_sync,
+    Archive, Cluster, STREAM, Syncer, SyncerBuilder, Version, Workload, clusters, eventually,
+    wait_in_sync,
 };
 use crate::screen::Screen;
 use crate::{Args, load, switchover};
@@ -33,11 +34,12 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     let (mut primary, mut standby) =
         clusters(cluster(3).with_reconfig_check(), cluster(members)).await?;
     let builder = Syncer::builder(&primary, &standby)?;
-    let config = config(&primary, &standby, &builder);
+    let archive = Archive::in_directory()?;
+    let config = config(&primary, &standby, &builder, &archive);
     screen.quote(&config);
     let commands = Commands::new(&config)?;
     seed(screen, &commands, &primary, &mut standby).await?;
-    let syncer = replicate(screen, &commands, &primary, builder).await?;
+    let mut syncer = replicate(screen, &commands, &primary, builder).await?;
     let clients = start_clients(screen, &primary).await?;
     load::run(
         screen,
@@ -53,6 +55,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     screen.say("   $ etcd-syncer status");
     screen.quote(&status);
     commands.show(screen, "check").await?;
+    Box::pin(crate::undo::run(screen, &commands, &primary, &mut syncer)).await?;
     if let Err(error) = Box::pin(switchover::run(screen, &commands, &clients, &standby)).await {
         // The log reports merged revisions, after which a watch can be cancelled or repeat a key.
         bail!("{error:#}\n\netcd-syncer's log:\n{}", syncer.log()?);
@@ -67,7 +70,12 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-fn config(primary: &Cluster, standby: &Cluster, builder: &SyncerBuilder) -> String {
+fn config(
+    primary: &Cluster,
+    standby: &Cluster,
+    builder: &SyncerBuilder,
+    archive: &Archive,
+) -> String {
     let settings = [
         ("stream", STREAM.to_owned()),
         ("primary-endpoints", primary.endpoints()),
@@ -77,6 +85,7 @@ fn config(primary: &Cluster, standby: &Cluster, builder: &SyncerBuilder) -> Stri
         ("listen-peer-url", builder.listen_url()),
         ("advertise-peer-url", builder.peer_url()),
         ("listen-status", builder.status_address()),
+        ("archive", archive.url.clone()),
         // With the default, a busy machine could merge revisions, which cancels older watches.
         ("exact-replay-max", "30s".to_owned()),
     ];

@@ -24,7 +24,7 @@ pub(crate) async fn run(
     standby: &Cluster,
 ) -> Result<()> {
     screen.say(
-        "\n7. Switch over while the producer keeps writing. The worker's watch is disconnected \
+        "\n8. Switch over while the producer keeps writing. The worker's watch is disconnected \
          first, so\n   that it falls behind and has to resume from the standby's history.",
     );
     clients.disconnect_watch();
@@ -35,7 +35,7 @@ pub(crate) async fn run(
         (now.written.len(), now.watched.len(), now.watched_up_to)
     };
     screen.say(
-        "\n8. Reconnect the clients to the promoted standby. In production, a load balancer does \
+        "\n9. Reconnect the clients to the promoted standby. In production, a load balancer does \
          this.",
     );
     clients.move_to(standby.client_endpoints());

@@ -33,6 +33,7 @@ mod learner_outages;
 mod ledger_costs;
 mod lost;
 mod moves;
+mod namespace_undo;
 mod network_namespaces;
 mod partitions;
 mod read_only_user;

@@ -1,0 +1,227 @@
+//! The benchmark's "restore" part: restores one history from the archive, with `replay` and with
+//! Gardener's etcdbrctl, and measures the memory of a restore with ten times the log.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Error, Result, ensure};
+use etcd_syncer::archive::write::{Archiver, LogEnd, Recorder, Settings};
+use etcd_syncer::archive::{Location, Store};
+use etcd_syncer::etcd::ids::{MemberId, Term};
+use etcd_syncer::etcd::pb::etcdpb::PutRequest;
+use etcd_syncer::pipeline::CommittedEntry;
+use etcd_syncer::pipeline::entry::Committed;
+use serde::Serialize;
+
+use crate::harness::{
+    Archive, Cluster, Process, STREAM, assert_identical, binary, flush_archive, read_keys,
+};
+use crate::load::{self, Until};
+use crate::setup::Setup;
+
+const PREFIX: &str = "load/";
+/// How often each key is overwritten after the base.
+const ROUNDS: u64 = 10;
+/// More than etcdbrctl's default period of deltas.
+const DELTA_WITHIN: Duration = Duration::from_secs(25);
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Restore {
+    pub(crate) what: &'static str,
+    pub(crate) revisions: u64,
+    pub(crate) seconds: f64,
+    pub(crate) peak_rss_bytes: u64,
+}
+
+/// Runs a command to its end.
+async fn measure(
+    what: &'static str,
+    revisions: u64,
+    command: Command,
+    archive: &Archive,
+) -> Result<Restore> {
+    let (started, mut peak_rss_bytes) = (Instant::now(), 0);
+    let mut process = Process::spawn(what, command, &archive.path("command.log"))?;
+    while process.exit_status()?.is_none() {
+        // The process may exit between the two calls.
+        peak_rss_bytes = process.peak_rss_bytes().unwrap_or(peak_rss_bytes);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let is_success = process.exit_status()?.is_some_and(|it| it.success());
+    ensure!(is_success, "{what}: {}", process.log_excerpt());
+    let seconds = started.elapsed().as_secs_f64();
+    eprintln!("restore: {what}, {seconds:.1} s");
+    Ok(Restore {
+        what,
+        revisions,
+        seconds,
+        peak_rss_bytes,
+    })
+}
+
+async fn restore(archive: &Archive, revisions: u64) -> Result<Restore> {
+    let mut command = Command::new(binary());
+    command.args([
+        "restore",
+        "--force",
+        "--stream",
+        STREAM,
+        "--archive",
+        &archive.url,
+    ]);
+    command.arg(archive.path("restored.db"));
+    measure("`restore`", revisions, command, archive).await
+}
+
+fn gardener(program: &Path, archive: &Archive, args: &[&str]) -> Command {
+    let mut command = Command::new(program);
+    command
+        .args(args)
+        .args(["--storage-provider=Local", "--store-container=gardener"]);
+    command
+        .env("HOME", archive.path(""))
+        .current_dir(archive.path(""));
+    command
+}
+
+pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<Restore>> {
+    let primary = setup.standby().extra_args(["--max-wals=0"]);
+    let (mut primary, archive) = (primary.start().await?, Archive::in_directory()?);
+    let revisions = setup.conditions.keys * ROUNDS;
+    Box::pin(record_history(setup, &primary, &archive, etcdbrctl)).await?;
+    let expected = read_keys(&primary.client().await?).await?;
+    primary.stop(0).await?;
+
+    let mut cluster = setup.standby().start().await?;
+    let (file, started) = (restore(&archive, revisions).await?, Instant::now());
+    cluster.restore(&archive.path("restored.db")).await?;
+    let seconds = file.seconds + started.elapsed().as_secs_f64();
+    let serving = Restore {
+        what: "`restore`, etcdutl and the start of etcd",
+        seconds,
+        ..file
+    };
+    assert_identical(&expected, &read_keys(&cluster.client().await?).await?)?;
+
+    cluster = setup.standby().start().await?;
+    let mut replay = Command::new(binary());
+    replay.args(["replay", "--standby-endpoints", &cluster.endpoints()]);
+    replay
+        .arg("--snapshot")
+        .arg(archive.path("base.db"))
+        .arg("--wal")
+        .arg(primary.data_dir(0)?);
+    let mut rows = vec![
+        file,
+        serving,
+        measure("`replay`", revisions, replay, &archive).await?,
+    ];
+    drop(cluster);
+    if let Some(program) = etcdbrctl {
+        let command = gardener(program, &archive, &["restore", "--data-dir=gardener.etcd"]);
+        rows.push(measure("`etcdbrctl restore`", revisions, command, &archive).await?);
+    }
+    extend_log(setup, &archive, 9 * revisions).await?;
+    rows.push(restore(&archive, 10 * revisions).await?);
+    let file = etcd_syncer::snapshot::DbFile::open(&archive.path("restored.db"))?;
+    let reached = etcd_syncer::snapshot::read(file)?.revision.0;
+    ensure!(
+        reached == expected.0 + i64::try_from(9 * revisions)?,
+        "revision {reached}"
+    );
+    Ok(rows)
+}
+
+async fn record_history(
+    setup: &Setup,
+    primary: &Cluster,
+    archive: &Archive,
+    etcdbrctl: Option<&Path>,
+) -> Result<()> {
+    let keys = Until::Keys(setup.conditions.keys);
+    setup.write(primary, PREFIX, keys).await?;
+    let args = [
+        "snapshot",
+        "--schedule=0 0 1 1 *",
+        "--endpoints",
+        &primary.endpoints(),
+    ];
+    let deltas = etcdbrctl.map(|it| {
+        Process::spawn(
+            "etcdbrctl",
+            gardener(it, archive, &args),
+            &archive.path("deltas.log"),
+        )
+    });
+    let deltas = deltas.transpose()?;
+    let mut syncer = archive.attach(primary, None, &[]).await?;
+    primary.save(0, &archive.path("base.db")).await?;
+    for _ in 0..ROUNDS {
+        setup.write(primary, PREFIX, keys).await?;
+    }
+    flush_archive(&mut syncer, primary).await?;
+    ensure!(
+        archive.files("base")?.len() == 1,
+        "a later base shortens the restore: {}",
+        syncer.log()?
+    );
+    if let Some(mut deltas) = deltas {
+        tokio::time::sleep(DELTA_WITHIN).await;
+        ensure!(deltas.exit_status()?.is_none(), "{}", deltas.log_excerpt());
+    }
+    Ok(())
+}
+
+/// Appends generated puts, because an instance would take another base long before.
+async fn extend_log(setup: &Setup, archive: &Archive, puts: u64) -> Result<()> {
+    let location = Location::parse(&archive.url).map_err(Error::msg)?;
+    let store = Store::open(&location, STREAM).map_err(Error::msg)?;
+    let last = store
+        .list()
+        .await?
+        .segments
+        .pop_last()
+        .context("no segment")?;
+    let settings = Settings {
+        store,
+        retention: Duration::MAX,
+        spool_bytes_max: u64::MAX,
+    };
+    let archiver = Archiver::start(settings, &archive.path("data"), Default::default())?;
+    let (index, term) = (last.content.last, Term(2));
+    let end = LogEnd {
+        index,
+        term,
+        fingerprint: None,
+        voters: vec![MemberId(1)],
+        learners: Vec::new(),
+    };
+    let mut recorder = Recorder::new(archiver.clone(), last.timeline, end, last.content.versions);
+    let padding = vec![0; setup.conditions.value_bytes.saturating_sub(8)];
+    for number in 0..puts {
+        let put = PutRequest {
+            key: format!("{PREFIX}{:09}", number % setup.conditions.keys).into(),
+            value: [&load::value(8)[..], &padding].concat().into(),
+            ..PutRequest::default()
+        };
+        // The header with a request ID, and the put, as fields of etcd's InternalRaftRequest.
+        let mut data = vec![0xa2, 0x06, 2, 0x08, 1];
+        prost::encoding::message::encode(4, &put, &mut data);
+        let entry = Committed {
+            index: recorder.end.index.next(),
+            term,
+            kind: 0,
+            data: data.into(),
+        };
+        recorder.append(&[CommittedEntry {
+            entry,
+            members: None,
+        }]);
+        if number % 50_000 == 0 {
+            archiver.finish().await;
+        }
+    }
+    archiver.finish().await;
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! The demo's accident: deletes a prefix, and gets it back from the archive.
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{DeleteOptions, GetOptions};
+
+use crate::commands::Commands;
+use crate::harness::{Cluster, Syncer, flush_archive};
+use crate::screen::Screen;
+
+const SETTINGS: [(&str, &str); 2] = [("settings/currency", "EUR"), ("settings/tax", "19")];
+
+pub(crate) async fn run(
+    screen: &mut Screen,
+    commands: &Commands,
+    primary: &Cluster,
+    syncer: &mut Syncer,
+) -> Result<()> {
+    screen.say(
+        "\n7. Delete settings/ by mistake. The standby copies the deletion, but the archive has \
+         the keys.",
+    );
+    flush_archive(syncer, primary).await?;
+    let mut client = primary.client().await?;
+    for (key, value) in SETTINGS {
+        client.put(key, value, None).await?;
+    }
+    client
+        .delete("settings/", Some(DeleteOptions::new().with_prefix()))
+        .await?;
+    flush_archive(syncer, primary).await?;
+    let history = commands.show(screen, "history --prefix=settings/").await?;
+    let undo = history
+        .lines()
+        .find_map(|it| it.trim().strip_prefix("etcd-syncer "));
+    commands
+        .show(
+            screen,
+            &format!("{} --yes", undo.context("no undo command")?),
+        )
+        .await?;
+    let found = client
+        .get("settings/", Some(GetOptions::new().with_prefix()))
+        .await?;
+    let values = found.kvs().iter().map(|it| it.value());
+    ensure!(
+        values.eq(SETTINGS.map(|it| it.1.as_bytes())),
+        "the keys are not back"
+    );
+    Ok(())
+}
