@@ -1,7 +1,7 @@
 //! Error messages for a rejected login or a missing permission, with the options or the command
 //! that fix it.
 
-use super::{Cluster, Role};
+use super::{Cluster, Failure, Role};
 use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// The identifier of the message for a wrong password or an unknown user.
@@ -39,6 +39,14 @@ impl Cluster {
             text += "; hint: check whether the standby was promoted, which removes this user";
         }
         Message::plain(text).with_id(LOGIN_REJECTED)
+    }
+
+    /// Logs in again if requests succeed only as the user of the client certificate.
+    pub async fn check_password(&self) -> Result<(), Failure> {
+        if self.session.has_rejected_password() {
+            self.log_in(&self.connection_without_login().await?).await?;
+        }
+        Ok(())
     }
 
     /// The warning for a primary that rejected the password, but accepts the client certificate.
@@ -84,13 +92,13 @@ impl Cluster {
                 message!["{what}: user {user} needs role root; hint: run ", grant]
                     .with_id(ROOT_ROLE_MISSING)
             }
-            None => Message::plain(self.missing_login_message(what)).with_id(LOGIN_MISSING),
+            None => self.missing_login_message(what),
         }
     }
 
-    pub(super) fn missing_login_message(&self, what: &str) -> String {
+    pub(super) fn missing_login_message(&self, what: &str) -> Message {
         let Role { name, options, .. } = self.options.role;
-        match self.session.certificate_user().map(|user| user.in_quotes()) {
+        let text = match self.session.certificate_user().map(|user| user.in_quotes()) {
             Some(user) => format!(
                 "{what}: the {name} has auth enabled and does not accept the client certificate \
                  as user {user}; hint: start its members with --client-cert-auth and grant that \
@@ -101,6 +109,7 @@ impl Cluster {
                  {options}user and {options}password-file, or {options}cert, to a user with role \
                  root"
             ),
-        }
+        };
+        Message::plain(text).with_id(LOGIN_MISSING)
     }
 }

@@ -346,7 +346,7 @@ impl Cluster {
             self.session.note_refused();
             if self.session.credentials().is_none() && !auth_session::is_stale_auth_revision(status)
             {
-                return Failure::Refused(self.missing_login_message(status.message()).into());
+                return Failure::Refused(self.missing_login_message(status.message()));
             }
         }
         if let Some(why) = self.explain_by_rejected_password(status.message()) {

@@ -169,18 +169,22 @@ impl<'a> Access<'a> {
 
     /// Publishes whether `cluster` can be read. True if the check of the user's role is due.
     async fn check(&mut self, cluster: &Cluster) -> bool {
-        let found = cluster.find_reachable_endpoint().await;
+        let found = async {
+            cluster.find_reachable_endpoint().await?;
+            cluster.check_password().await
+        }
+        .await;
         let error: Option<Message> = match (cluster.rejected_password_warning(), found) {
             (Some(warning), _) => Some(warning.into()),
             (None, Err(failure)) if failure.is_login_rejected() || failure.is_retryable() => {
                 let name = cluster.role().name();
                 Some(message![
-                    "a new connection to the {name}, as a failover needs, fails: ",
+                    "a new connection to the {name} fails: ",
                     failure.detail()
                 ])
             }
             // A user may have permissions for a prefix only.
-            (None, Ok(_) | Err(_)) => None,
+            (None, Ok(()) | Err(_)) => None,
         };
         let had_failed = std::mem::replace(&mut self.has_failed, error.is_some());
         self.wait = match (self.has_failed, had_failed) {

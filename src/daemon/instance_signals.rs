@@ -25,6 +25,9 @@ const AFTER_REFUSAL: Duration = Duration::from_secs(20);
 /// A takeover does not wait longer for the revocation, because the leases expire anyway.
 const REVOKE_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// After an outage, etcd extends every lease by its TTL and an election timeout, so an old report
+/// seems current for this long.
+const REVIVED_FOR: Duration = Duration::from_secs(6);
 const CAN_TAKE_OVER: &str = "can-take-over";
 const CANNOT_TAKE_OVER: &str = "cannot-take-over";
 const PORT_BLOCKED: &str = "port-blocked";
@@ -58,18 +61,27 @@ impl InstanceSignals {
             &url
         };
         let waiting = (waiting_lease(&self.stream, url), WAITING_TTL_SECONDS);
+        let mut trusted_from = Instant::now();
         loop {
             // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(EXCHANGE_EVERY).await;
             let page = Page::of(board, Instant::now());
             if page.phase != PhaseName::Waiting {
+                trusted_from = Instant::now() + REVIVED_FOR;
                 publish(board, Others::default());
                 continue;
             }
             let ability = page.not_ready.map_or(CAN_TAKE_OVER, |_| CANNOT_TAKE_OVER);
             let earlier = board.checks.borrow().others.state;
             let report = self.read_report(earlier).await;
-            publish(board, report.clone().unwrap_or_default());
+            if report.is_err() {
+                trusted_from = Instant::now() + REVIVED_FOR;
+            }
+            let mut others = report.clone().unwrap_or_default();
+            others
+                .state
+                .take_if(|it| *it == State::InSync && Instant::now() < trusted_from);
+            publish(board, others);
             let wanted = vec![waiting, (self.lease(ability), TTL_SECONDS)];
             let result = self.raise_only(wanted).await;
             self.note(report.and(result)).await;

@@ -37,6 +37,7 @@ impl Instance {
                     tracing::debug!(%error, "no access to the standby, retrying");
                     standby.try_another_endpoint();
                 }
+                Ok(()) if standby.cluster().check_password().await.is_err() => {}
                 // The attempt to acquire the lock handles a promotion and every other error.
                 Ok(()) | Err(_) => {
                     return tracing::info!(

@@ -40,7 +40,11 @@ impl Page {
         let state = found.as_ref().map_or(State::InSync, |it| it.state);
         self.not_in_sync = found.map(|it| it.why);
         if self.phase == PhaseName::Waiting {
-            self.not_ready = self.not_ready.take().or_else(|| why_cut_off(checks));
+            self.not_ready = self
+                .not_ready
+                .take()
+                .or_else(|| why_cut_off(checks))
+                .or_else(|| checks.standby.access_error.clone());
             if let Some(at) = checks.others.last_in_sync {
                 let seconds = now.saturating_duration_since(at) + REPORT_AGE_MAX;
                 self.loss = LossPage {

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::plural::pluralize;
+use crate::tls::is_certificate_error;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PromotionPage {
@@ -73,9 +74,16 @@ impl PromotionPage {
         };
     }
 
+    fn has_certificate_error(&self) -> bool {
+        self.detail.as_deref().is_some_and(is_certificate_error)
+    }
+
     pub(super) fn summarize(&self) -> String {
         let mut text = self.old_primary.name().to_owned();
-        if self.keeps_frozen && self.old_primary == OldPrimaryState::Unreachable {
+        if self.keeps_frozen
+            && self.old_primary == OldPrimaryState::Unreachable
+            && !self.has_certificate_error()
+        {
             text += ", and will be frozen if it returns";
         }
         match (self.old_primary, &self.detail) {
@@ -97,9 +105,15 @@ impl PromotionPage {
                 cause.unwrap_or_default()
             ));
         }
-        if self.freezes > 0 {
+        if self.has_certificate_error() {
+            let text = "the old primary is running, and cannot be guarded because TLS fails; hint: \
+                        correct the certificate, or stop its members";
+            warnings.push(text.to_owned());
+        }
+        if self.freezes > 0 && self.old_primary != OldPrimaryState::Released {
             warnings.push(format!(
-                "the old primary accepted writes, and was frozen again ({})",
+                "this instance found the old primary writable, and froze it ({}); hint: the dry \
+                 run of a failback lists any writes",
                 pluralize(self.freezes, "time")
             ));
         }

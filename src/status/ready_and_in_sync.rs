@@ -73,7 +73,10 @@ impl Page {
     /// instance is ready, as restarting it would not help.
     pub(super) fn derive_promotion_health(&mut self, mut promotion: PromotionPage) -> Finding {
         let why = Message::plain(match self.phase == PhaseName::Promoted {
-            true => "the standby was promoted, so replication has ended",
+            true => {
+                "the standby was promoted, so replication has ended; hint: set up a standby for \
+                 that cluster, or follow the failback runbook"
+            }
             false => {
                 "the standby is being promoted; hint: if the promotion was interrupted, run the \
                  same command again, or abort it with --abort"

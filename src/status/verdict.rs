@@ -6,6 +6,7 @@ use super::phase_name::PhaseName;
 use super::state::State;
 use crate::client::Failure;
 use crate::text::{Command, Message, ToMessage as _, message};
+use crate::tls::is_certificate_error;
 
 const CHECK_STANDBY: &str =
     "check that the standby is running and reachable at --standby-endpoints";
@@ -79,6 +80,13 @@ impl Facts {
         let waits = matches!(state, State::Starting | State::Installing)
             && self.phase != PhaseName::Contacting;
         let (state, why) = match (&self.primary, state) {
+            (Reach::Silent(errors), _)
+                if is_certificate_error(errors)
+                    && (is_lost || state == State::Unknown || waits && !self.is_passive()) =>
+            {
+                let why = message!["the primary is running, but TLS fails: {errors}"];
+                return Disconnected.because(why.with_id("primary-certificate-error"));
+            }
             // The active instance has compared its own connections.
             _ if self.is_passive() && state != State::Unknown => (state, why),
             (Reach::Silent(errors), State::Unknown) => {

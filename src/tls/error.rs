@@ -84,3 +84,85 @@ pub enum ConnectionError {
     #[error("TLS connection with {who} failed: {why}")]
     Other { who: String, why: io::Error },
 }
+
+/// True if `error` contains a [`ConnectionError`] about either side's certificate, which shows that
+/// the server is running. The gRPC client passes such errors on only as text.
+#[must_use]
+pub fn is_certificate_error(error: &str) -> bool {
+    [
+        "the certificate of ",
+        " rejected the connection: ",
+        "the CA that signed the certificate",
+        " requires a client certificate",
+        " closed the connection after receiving ",
+    ]
+    .iter()
+    .any(|it| error.contains(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_about_certificates_are_recognised() {
+        let (who, name) = (|| "host:2379".to_owned(), || "a certificate".to_owned());
+        let alert = AlertDescription::BadCertificate;
+        for (error, expected) in [
+            (
+                ConnectionError::RemoteCertificate {
+                    who: who(),
+                    fault: CertificateFault::Expired {
+                        at: std::time::UNIX_EPOCH,
+                    },
+                },
+                true,
+            ),
+            (
+                ConnectionError::LocalCertificate {
+                    who: who(),
+                    name: name(),
+                    fault: CertificateFault::Expired {
+                        at: std::time::UNIX_EPOCH,
+                    },
+                },
+                true,
+            ),
+            (
+                ConnectionError::LocalCertificateUntrusted {
+                    who: who(),
+                    name: name(),
+                    alert,
+                    issuer: name(),
+                },
+                true,
+            ),
+            (
+                ConnectionError::LocalCertificateMissing {
+                    who: who(),
+                    option: "--primary-cert",
+                },
+                true,
+            ),
+            (
+                ConnectionError::HungUpAfterCertificate {
+                    who: who(),
+                    name: name(),
+                    serial: name(),
+                },
+                true,
+            ),
+            (ConnectionError::HungUp { who: who() }, false),
+            (
+                ConnectionError::ConnectTimeout(who(), Duration::ZERO),
+                false,
+            ),
+        ] {
+            assert_eq!(
+                is_certificate_error(&error.to_string()),
+                expected,
+                "{error}"
+            );
+        }
+    }
+}

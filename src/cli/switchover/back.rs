@@ -133,7 +133,10 @@ fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
         None => "`etcd-syncer switch` with the same endpoints".into(),
     };
     if !args.json {
-        let text = format!("\nNext steps:\n- {start}\n- to move the clients back, run {switch}");
+        let host = connections.standby.host().unwrap_or_default();
+        let text = format!(
+            "\nNext steps:\n- {start}\n- whenever the clients should move to {host}, run {switch}"
+        );
         output::ignore_broken_pipe(writeln!(io::stdout(), "{text}"))?;
     }
     Ok(Exit::Ok)

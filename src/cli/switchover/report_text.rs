@@ -13,9 +13,10 @@ const MOVE_CLIENTS: &str = "point clients at this cluster";
 const RESTART_CLIENTS: &str = "RESTART EVERY CLIENT, and only then point it at this cluster";
 const STOP_FROZEN: &str = "stop the old primary's members, which still serve stale reads; until \
                            then, keep etcd-syncer running, and let no job clear their alarms";
-const KEEP_FENCED: &str = "keep the old primary stopped, and keep etcd-syncer running, which \
-                           freezes it if it returns";
-const NO_STANDBY: &str = "this cluster now has no standby, unless it had its own: set one up";
+const KEEP_FENCED: &str = "keep the old primary stopped: if it returns, only a running etcd-syncer \
+                           whose status shows the promotion freezes it";
+const NO_STANDBY: &str =
+    "this cluster now has no standby or archive, unless it had its own: set one up";
 const CLIENTS_LEFT: &str = "check that all clients have moved: `etcd-syncer status` lists no \
                             lease, and the metric etcd_debugging_mvcc_watch_stream_total is 0 on \
                             each member of the old primary";

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::command::primary_status::MemberResponse;
 use crate::command::switchover::{
-    Assessment, Forecast, Handover, RecoveryOptions, replay_unfinished,
+    Assessment, Forecast, Handover, RecoveryOptions, UNGUARDED_WARNING, replay_unfinished,
 };
 use crate::etcd::command_hints::Connections;
 use crate::etcd::plural::pluralize;
@@ -245,7 +245,9 @@ impl Summary<'_> {
             let user = user.in_quotes();
             format!("user {user} cannot log in to the standby until it gets a new password")
         });
-        let split_brain = split_brain.map(str::to_owned).into_iter();
+        let unguarded =
+            (self.assessment.is_unguarded && !self.is_switchover).then_some(UNGUARDED_WARNING);
+        let split_brain = split_brain.into_iter().chain(unguarded).map(str::to_owned);
         split_brain.chain(caveats).chain(locked_out).collect()
     }
 }

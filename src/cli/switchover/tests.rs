@@ -69,6 +69,7 @@ fn failover(members: &[Response]) -> Input {
     let members = members.iter().cloned().zip(1..);
     let members = members.map(|(response, number)| (format!("http://p{number}"), response));
     let assessment = Assessment {
+        is_unguarded: false,
         cluster: ClusterId(0xb),
         checkpoint: Checkpoint {
             index: RaftIndex(10),

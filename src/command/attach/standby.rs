@@ -120,6 +120,13 @@ async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static 
 /// Returns true if all reachable standby endpoints belong to one cluster.
 async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checklist<'_>) -> bool {
     let client = &config.standby;
+    if let Err(failure) = client
+        .cluster(Role::STANDBY, client.timeout)
+        .check_password()
+        .await
+    {
+        report.warning("standby", failure.detail(), None);
+    }
     let members = MemberClients::new(client.endpoints.clone(), &client.session);
     let clusters = members.clusters(RESPONSE_TIMEOUT).await;
     let other = clusters

@@ -21,6 +21,8 @@ pub struct Assessment {
     /// A promotion that has already started, and the guard for writing its record.
     pub promotion: Option<(Promotion, Guard)>,
     pub primary: PrimaryStatus,
+    /// A failover is meant to fence the primary, and no instance holds the lock.
+    pub is_unguarded: bool,
 }
 
 impl Assessment {
@@ -72,6 +74,9 @@ pub(crate) fn diverged_history_message() -> Message {
     ]
     .with_id("history-diverged")
 }
+
+pub const UNGUARDED_WARNING: &str = "no instance of this stream is active, so NOTHING WILL FREEZE \
+    a primary that returns; hint: start etcd-syncer with a working login";
 
 /// The warning for a standby that is promoted with a half-installed snapshot.
 pub(super) const HALF_INSTALLED_WARNING: &str =

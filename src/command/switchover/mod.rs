@@ -45,7 +45,7 @@ mod take_over;
 mod thaw_lock;
 mod wait_for_instance;
 
-pub use assessment::Assessment;
+pub use assessment::{Assessment, UNGUARDED_WARNING};
 pub use caveat::Caveat;
 pub use client_impact::ClientImpact;
 pub use clusters::{Clusters, Handover, Margins, RecoveryOptions, Surroundings, replay_unfinished};

@@ -12,7 +12,7 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::replica::read_guard_policy;
-use crate::standby::{EtcdStandby, Leases as _, Standby as _};
+use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
 use crate::text::{Command, message};
 
 /// Inspects the standby and the primary, and fails if the standby must not be promoted.
@@ -41,7 +41,12 @@ pub(super) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     // The primary may have been unfrozen since, which the checkpoint does not show.
     let frozen = checkpoint.frozen;
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
+    // A missing instance does not prevent a failover, so an error only omits the warning.
+    let is_unguarded = clusters.handover.fences_primary
+        && promotion.is_none()
+        && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false);
     let assessment = Assessment {
+        is_unguarded,
         cluster,
         checkpoint,
         promotion,

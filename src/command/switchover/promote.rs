@@ -1,7 +1,7 @@
 //! The steps that only a failover has: recovers what is left of a lost primary, and keeps a primary
 //! that is not lost from accepting writes.
 
-use super::assessment::{Assessment, require_free_space};
+use super::assessment::{Assessment, UNGUARDED_WARNING, require_free_space};
 use super::clusters::Clusters;
 use super::recover_entries::recover_entries;
 use super::refuse_live_primary::check_primary_is_lost;
@@ -13,14 +13,10 @@ use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
 use crate::replica::{Promoting, Replica};
 use crate::source::watch;
-use crate::standby::{EtcdStandby, Leases as _, lock_lease_id};
+use crate::standby::EtcdStandby;
 
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
                            earlier version promoted this cluster";
-
-const NO_INSTANCE: &str = "no instance of this stream is active, so NOTHING WILL FREEZE a \
-    primary that returns; hint: start `etcd-syncer run` with a working login, and check that its \
-    status shows the promotion";
 
 /// Writes what is left of the primary to the standby. Returns the number of recovered entries.
 pub(super) async fn recover(
@@ -30,12 +26,8 @@ pub(super) async fn recover(
 ) -> Result<u64, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     require_free_space(&mut standby).await?;
-    // A missing instance does not prevent the failover, so an error only omits the warning.
-    if clusters.handover.fences_primary
-        && assessment.promotion.is_none()
-        && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false)
-    {
-        steps.warning("no-active-instance", NO_INSTANCE);
+    if assessment.is_unguarded {
+        steps.warning("no-active-instance", UNGUARDED_WARNING);
     }
     // The primary may have returned while the operator read the findings.
     let checking = check_primary_is_lost(clusters, &assessment.primary, &mut standby);

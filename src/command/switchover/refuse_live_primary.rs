@@ -11,6 +11,7 @@ use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
 use crate::standby::{EtcdStandby, Leases as _};
 use crate::text::{Command, message};
+use crate::tls::is_certificate_error;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Added to the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
@@ -32,6 +33,16 @@ pub(super) async fn check_primary_is_lost(
     }
     if primary.accepts_writes() {
         return Err(Fatal::new(Cause::Failed, WRITABLE));
+    }
+    let mut errors = primary.members.iter().filter_map(|it| it.1.as_ref().err());
+    if let Some(error) = errors.find(|it| is_certificate_error(it))
+        && !primary.has_response()
+    {
+        let message = format!(
+            "the primary is running and may accept writes (split brain), but it {error}; hint: \
+             correct the certificate, stop the primary's members, or pass --force"
+        );
+        return Err(Fatal::new(Cause::Failed, message).with_id("primary-certificate-error"));
     }
     // A primary with a quorum that rejects writes is frozen, and its leader still sends heartbeats.
     if primary.has_quorum() || !has_leader_contact(standby, &clusters.stream).await? {

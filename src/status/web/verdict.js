@@ -47,12 +47,14 @@ function facts(status, writes) {
   if (status.promotion) return [];
   if (status.phase === "waiting") {
     const role = ["This instance", status.not_ready ? "Passive, cannot take over" : "Passive", status.waiting_for];
-    return status.not_in_sync && !loss.unknown ? [["At risk", ...lost(loss)], role] : [role];
+    return status.not_in_sync && !loss.unknown ? [["At risk", ...lost(status)], role] : [role];
   }
   const shown = [
     lag.unknown ? ["Lag", "Unknown", ""] : ["Lag", lag.entries ? duration(lag.seconds) : "None", `${entries(lag.entries)} behind`],
   ];
-  if (loss) shown.push(["At risk", ...lost(loss)]);
+  if (loss && hasStandby(status)) shown.push(["At risk", ...lost(status)]);
+  const archived = status.archive?.restorable_until;
+  if (archived) shown.push(["Archive", ago(Math.max(status.unix_time - archived, 0)), "newest restorable time"]);
   if (headroom) {
     const { entries: left, seconds } = headroom;
     const size = count(left, "log entry", "log entries");
@@ -65,12 +67,13 @@ function facts(status, writes) {
   return shown;
 }
 
-function lost(loss) {
+function lost({ loss, not_in_sync: why }) {
   if (loss.is_everything) return ["Everything", "the standby cannot be promoted until the snapshot is installed"];
   if (loss.unknown) return ["Not counted", loss.unknown];
   if (loss.entries === null) {
     return ["Unknown", loss.seconds === null ? "" : `any writes of the last ${duration(loss.seconds)}`];
   }
+  if (loss.entries === 0 && why) return ["None known", "no write was unreplicated at the last contact with the primary"];
   if (loss.entries === 0) return ["Nothing", "no unreplicated writes"];
   const size = loss.bytes === null ? [] : [`about ${bytes(loss.bytes)}`];
   const since = loss.seconds === null ? [] : [`from the last ${duration(loss.seconds)}`];

@@ -8,9 +8,9 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
 use serde_json::Value;
 
 use crate::harness::{
-    CertificateSpec, Cluster, Login, PASSWORD, PATIENCE, SYNCER, Syncer, SyncerBuilder, Version,
-    as_strs, attach_both, binary, bound, clusters, eventually, free_port, primary_args, report,
-    run_quoted_commands, step_ids,
+    CertificateSpec, Cluster, LEARNER, Login, PASSWORD, PATIENCE, SYNCER, Syncer, SyncerBuilder,
+    Version, as_strs, assert_fails, attach_both, binary, bound, clusters, command, eventually,
+    free_port, primary_args, report, run_quoted_commands, step_ids,
 };
 
 struct Stream {
@@ -222,6 +222,79 @@ async fn both_instances_warn_of_logins_that_a_failover_could_not_use() -> Result
             "{text}"
         );
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_rejects_the_certificates_is_not_taken_for_lost() -> Result<()> {
+    let mut stream = Box::pin(start((Version::V3_6, 1), Login::Certificates, Ok)).await?;
+    stream.wait_healthy().await?;
+    let args = primary_args(&stream.primary)?;
+    let security = stream.primary.security().context("not secured")?;
+    for name in [SYNCER, LEARNER] {
+        let mut spec = CertificateSpec::new(name, &["127.0.0.1"]);
+        spec.until = SystemTime::now() - Duration::from_secs(1);
+        security.issue_like(&spec, name)?;
+    }
+    for instance in &mut stream.instances {
+        instance.respawn()?;
+    }
+    for instance in &mut stream.instances {
+        let is_explained = |it: &Value| it["not_in_sync_id"] == "primary-certificate-error";
+        let status = instance
+            .wait_status("the cause", PATIENCE, is_explained)
+            .await?;
+        ensure!(
+            status["verdict"]["state"] == "disconnected" && status["commands"][0].is_null(),
+            "{status}"
+        );
+    }
+    let args = [as_strs(&args), vec!["--yes"]].concat();
+    assert_fails(
+        &command("promote", &stream.standby, &args).await?,
+        1,
+        "primary-certificate-error",
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_does_not_hide_the_wrong_password_of_a_passive_instance() -> Result<()> {
+    let logins = [Login::Certificates, Login::Both];
+    let mut stream = Box::pin(start_with((Version::V3_6, 1), logins, Ok)).await?;
+    stream.wait_healthy().await?;
+    let [active, passive] = &mut stream.instances;
+    let file = passive.data_dir().with_extension("password");
+    std::fs::write(&file, "wrong")?;
+    passive.add_arg(format!("--standby-password-file={}", file.display()));
+    passive.respawn()?;
+    passive
+        .wait_status("the cause", PATIENCE, |it| {
+            risks(it) == ["takeover", "standby_access"]
+        })
+        .await?;
+    active
+        .wait_status("the risk", PATIENCE, |it| risks(it) == ["takeover"])
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_report_that_a_restart_of_the_standby_revives_is_not_believed() -> Result<()> {
+    let mut stream = Box::pin(start((Version::V3_6, 1), Login::Certificates, Ok)).await?;
+    stream.wait_healthy().await?;
+    stream.standby.stop(0).await?;
+    let [active, passive] = &mut stream.instances;
+    active.pause()?;
+    passive
+        .wait_status("the outage", PATIENCE, |it| {
+            it["verdict"]["state"] == "standby_unavailable"
+        })
+        .await?;
+    stream.standby.restart(0).await?;
+    let status = passive
+        .wait_status("in sync", PATIENCE, |it| it["not_in_sync"].is_null())
+        .await?;
+    ensure!(status["phase"] == "streaming", "{status}");
     Ok(())
 }
 
