@@ -109,6 +109,10 @@ async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
             false => reach_of(members.statuses().await),
         };
         publish_reach(board, Side::Standby, reach, &mut was_down);
+        if was_down {
+            let now = Some(Instant::now());
+            board.checks.send_modify(|it| it.last_standby_outage = now);
+        }
     }
 }
 

@@ -28,6 +28,8 @@ const REVOKE_TIMEOUT: Duration = Duration::from_millis(200);
 /// After an outage, etcd extends every lease by its TTL and an election timeout, so an old report
 /// seems current for this long.
 const REVIVED_FOR: Duration = Duration::from_secs(6);
+/// With [`EXCHANGE_EVERY`], the TTL of the previous report.
+const LATE_AFTER: Duration = Duration::from_secs(2);
 const CAN_TAKE_OVER: &str = "can-take-over";
 const CANNOT_TAKE_OVER: &str = "cannot-take-over";
 const PORT_BLOCKED: &str = "port-blocked";
@@ -61,29 +63,27 @@ impl InstanceSignals {
             &url
         };
         let waiting = (waiting_lease(&self.stream, url), WAITING_TTL_SECONDS);
-        let mut trusted_from = Instant::now();
         loop {
             // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(EXCHANGE_EVERY).await;
             let page = Page::of(board, Instant::now());
             if page.phase != PhaseName::Waiting {
-                trusted_from = Instant::now() + REVIVED_FOR;
                 publish(board, Others::default());
                 continue;
             }
             let ability = page.not_ready.map_or(CAN_TAKE_OVER, |_| CANNOT_TAKE_OVER);
             let earlier = board.checks.borrow().others.state;
-            let report = self.read_report(earlier).await;
-            if report.is_err() {
-                trusted_from = Instant::now() + REVIVED_FOR;
-            }
-            let mut others = report.clone().unwrap_or_default();
-            others
-                .state
-                .take_if(|it| *it == State::InSync && Instant::now() < trusted_from);
-            publish(board, others);
             let wanted = vec![waiting, (self.lease(ability), TTL_SECONDS)];
-            let result = self.raise_only(wanted).await;
+            let exchange = async {
+                let result = self.raise_only(wanted).await;
+                (result, self.read_report(earlier).await)
+            };
+            let (is_late, (result, report)) = forget_report_if_late(board, exchange).await;
+            if is_late || report.is_err() {
+                let now = Some(Instant::now());
+                board.checks.send_modify(|it| it.last_standby_outage = now);
+            }
+            publish(board, report.clone().unwrap_or_default());
             self.note(report.and(result)).await;
         }
     }
@@ -186,8 +186,23 @@ impl InstanceSignals {
     }
 }
 
-fn publish(board: &Board, others: Others) {
+/// A request can outlast an outage of the standby without failing. Returns true if `exchange` was
+/// late.
+async fn forget_report_if_late<T>(board: &Board, exchange: impl Future<Output = T>) -> (bool, T) {
+    let mut exchange = Box::pin(exchange);
+    if let Ok(result) = timeout(LATE_AFTER, &mut exchange).await {
+        return (false, result);
+    }
+    publish(board, Others::default());
+    (true, exchange.await)
+}
+
+fn publish(board: &Board, mut others: Others) {
     board.checks.send_modify(|checks| {
+        let outage = checks.last_standby_outage;
+        if outage.is_some_and(|at| at.elapsed() < REVIVED_FOR) {
+            others.state.take_if(|it| *it == State::InSync);
+        }
         let now = (others.state == Some(State::InSync)).then(Instant::now);
         checks.others = Others {
             last_in_sync: now.or(checks.others.last_in_sync),

@@ -53,6 +53,8 @@ pub struct Checks {
     pub is_standby_new: bool,
     /// Since when a voter has been sending to this instance without connecting to its peer port.
     pub port_blocked_since: Option<Instant>,
+    /// When the standby last failed to respond in time, or had no leader.
+    pub last_standby_outage: Option<Instant>,
     /// The warning that `--on-open` could not run on this host.
     pub hook_error: Option<String>,
     pub others: Others,
