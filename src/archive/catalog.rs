@@ -90,11 +90,20 @@ impl Catalog {
                 continue;
             }
             let (mut last, mut until, mut log) = (index, time, Vec::new());
-            while let Some(segment) =
-                segments.next_if(|it| (it.timeline, it.content.after) <= (timeline, last))
-            {
-                if segment.timeline == timeline && segment.content.last >= last {
-                    (last, until) = (segment.content.last, until.max(segment.content.time));
+            let mut candidates = BTreeSet::new();
+            loop {
+                let next = segments
+                    .peeking_take_while(|it| (it.timeline, it.content.after) <= (timeline, last));
+                candidates.extend(
+                    next.filter(|it| it.timeline == timeline)
+                        .map(|it| (it.content.time, it)),
+                );
+                // An entry that was received twice keeps its first arrival time.
+                let Some((time, segment)) = candidates.pop_first() else {
+                    break;
+                };
+                if segment.content.last >= last {
+                    (last, until) = (segment.content.last, until.max(time));
                     log.push(segment);
                 }
             }

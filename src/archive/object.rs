@@ -1,7 +1,7 @@
 //! The names of an archive's objects. Pure.
 //!
 //! ```text
-//! TIMELINE/base/INDEX-REVISION-TIME-CHECKSUM.db.lz4
+//! TIMELINE/base/INDEX-REVISION-TIME-(first|next)-CHECKSUM.db.lz4
 //! TIMELINE/log/AFTER-LAST-TIME-LOWEST_VERSION-HIGHEST_VERSION-CHECKSUM.log.lz4
 //! ```
 //!
@@ -63,6 +63,8 @@ pub struct Base {
     /// The snapshot contains no write after this time.
     pub time: Timestamp,
     pub revision: Revision,
+    /// No log led to this base when it was taken. A gap before any other base is a lost object.
+    pub is_first: bool,
 }
 
 /// The entries after `after`, up to `last`.
@@ -89,17 +91,22 @@ impl Content for Base {
     const EXTENSION: &str = ".db.lz4";
 
     fn fields(&self) -> String {
-        format!("{:016}-{}-{}", self.index.0, self.revision, self.time.0)
+        let kind = if self.is_first { "first" } else { "next" };
+        format!(
+            "{:016}-{}-{}-{kind}",
+            self.index.0, self.revision, self.time.0
+        )
     }
 
     fn parse(fields: &[&str]) -> Option<Self> {
-        let [index, revision, time] = fields else {
+        let [index, revision, time, kind] = fields else {
             return None;
         };
         Some(Self {
             index: RaftIndex(index.parse().ok()?),
             time: Timestamp(time.parse().ok()?),
             revision: Revision(revision.parse().ok()?),
+            is_first: *kind == "first",
         })
     }
 }

@@ -71,10 +71,18 @@ impl Store {
     pub async fn list(&self) -> Result<Catalog, Fatal> {
         let (mut listing, mut catalog) = (self.objects.list(None), Catalog::default());
         while let Some(found) = listing.next().await {
-            let found = found.map_err(|error| failed("list the archive", &error))?;
+            let found = found.map_err(|error| self.failed("list the archive", &error))?;
             catalog.add(found.location.as_ref(), found.size);
         }
         Ok(catalog)
+    }
+
+    pub(super) async fn has(&self, base: &Object<Base>) -> Result<bool, Fatal> {
+        match self.objects.head(&base.to_string().into()).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(self.failed(&format!("read {base}"), &error)),
+        }
     }
 
     /// Copies an object to `out`. Its content may be used only after this has succeeded.
@@ -94,7 +102,7 @@ impl Store {
         };
         copying
             .await
-            .map_err(|error| failed(&format!("read {name}"), &error))?;
+            .map_err(|error| self.failed(&format!("read {name}"), &error))?;
         match object.has_hash(hash.digest()) {
             true => Ok(()),
             false => Err(damaged(
@@ -123,7 +131,7 @@ impl Store {
             if written.is_err()
                 && let Err(error) = upload.abort().await
             {
-                tracing::warn!("{}", failed("remove an unfinished upload", &error));
+                tracing::warn!("{}", self.failed("remove an unfinished upload", &error));
             }
             written
         };
@@ -153,7 +161,7 @@ impl Store {
         };
         written
             .await
-            .map_err(|error| failed("write to the archive", &error))
+            .map_err(|error| self.failed("write to the archive", &error))
     }
 
     /// Writes and deletes an empty object, and lists the archive.
@@ -175,7 +183,21 @@ impl Store {
         };
         let removed = tokio::task::spawn_blocking(move || remove_partial_files(&directory)).await;
         let removed = removed.map_err(|_| Fatal::panicked())?;
-        removed.map_err(|error| failed("delete from the archive", &error))
+        removed.map_err(|error| self.failed("delete from the archive", &error))
+    }
+
+    fn failed(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> Fatal {
+        let root = std::iter::successors(Some(error), |it| it.source()).last();
+        let why = without_response_body(&root.unwrap_or(error).to_string());
+        let parts = match self.directory {
+            Some(_) => "permissions and free space",
+            None => "endpoint, ca-file, bucket and credentials",
+        };
+        let text = format!(
+            "cannot {what}: {why}; hint: check the {parts} of {}",
+            self.location
+        );
+        Fatal::new(Cause::Failed, text).with_id("archive-unavailable")
     }
 
     async fn delete_names(&self, names: Vec<String>) -> Result<(), Fatal> {
@@ -184,7 +206,7 @@ impl Store {
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(failed("delete from the archive", &error)),
+                Err(error) => return Err(self.failed("delete from the archive", &error)),
             }
         }
         Ok(())
@@ -218,19 +240,13 @@ fn remove_partial_files(directory: &std::path::Path) -> io::Result<()> {
     Ok(())
 }
 
-fn failed(what: &str, error: &(dyn std::error::Error + 'static)) -> Fatal {
-    let root = std::iter::successors(Some(error), |it| it.source()).last();
-    let why = without_response_body(&root.unwrap_or(error).to_string());
-    Fatal::new(Cause::Failed, format!("cannot {what}: {why}")).with_id("archive-unavailable")
-}
-
 /// The body of an S3 error can repeat the request, with its access key and session token.
 pub(super) fn without_response_body(error: &str) -> String {
     let (head, body) = error.split_once('<').unwrap_or((error, ""));
     let code = body
         .split_once("<Code>")
         .and_then(|it| it.1.split('<').next());
-    printable(&format!("{head}{}", code.unwrap_or_default()))
+    printable(format!("{head}{}", code.unwrap_or_default()).trim_end())
 }
 
 pub(super) fn damaged(name: &dyn Display, why: &dyn Display) -> Fatal {

@@ -24,6 +24,7 @@ fn base(line: u64, index: u64) -> Object<Base> {
         index: RaftIndex(index),
         time: Timestamp(line * 100 + index),
         revision: Revision(index.cast_signed()),
+        is_first: true,
     };
     Object::of(timeline(line), content, b"base")
 }
@@ -98,6 +99,18 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
         let old = catalog.bases.iter().filter(|it| it.content.time.0 < since);
         assert!(old.count() <= 1, "seed {seed}");
     }
+}
+
+#[test]
+fn entries_that_arrive_again_keep_their_first_times() {
+    let (first, mut again) = ([log(0, 4, 8, 0), log(0, 8, 12, 0)], log(0, 2, 15, 0));
+    again.content.time = Timestamp(90);
+    let catalog = Catalog {
+        bases: [base(0, 4)].into(),
+        segments: [first[0], first[1], again].into(),
+        unknown: Vec::new(),
+    };
+    assert_eq!(catalog.ranges()[0].segments, [&first[0], &first[1], &again]);
 }
 
 #[test]

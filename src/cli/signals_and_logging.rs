@@ -96,7 +96,7 @@ pub(super) fn note_retired(given: Vec<&'static Retired>) {
 pub(super) fn start_log(format: LogFormat, level: tracing::Level, events: Events) {
     let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
         EnvFilter::new(format!(
-            "{},etcd_syncer={level}",
+            "{},etcd_syncer={level},object_store=error",
             level.min(tracing::Level::INFO)
         ))
     });

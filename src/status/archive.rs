@@ -1,9 +1,10 @@
 //! The archive's section of the status page. Pure.
 
+use indicatif::HumanBytes;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::write::ArchiveStatus;
-use crate::text::{Message, message};
+use crate::text::{Message, message, without_hints};
 
 /// An idle primary's archive advances twice in this time.
 const AGE_MAX_SECONDS: f64 = 75.0;
@@ -50,17 +51,23 @@ impl ArchivePage {
                 Some(why.with_id("archive-starting"))
             }
         };
+        let pending = match status.spool_bytes {
+            0 => String::new(),
+            bytes => format!("; {} not uploaded yet", HumanBytes(bytes)),
+        };
         Self {
             url: setup.url.clone(),
             has_standby: setup.has_standby,
             restorable_until: until.map(|it| it.unix_seconds()),
             summary: match until.zip(age) {
-                Some((until, age)) => format!("restorable until {until} ({age:.0} s ago)"),
+                Some((until, age)) => format!("restorable until {until} ({age:.0} s ago){pending}"),
                 None if is_passive => "written by the active instance".to_owned(),
                 None => "no restorable state is known".to_owned(),
             },
             spool_bytes: status.spool_bytes,
-            problem: status.errors.values().next().cloned().or(delay),
+            problem: (status.errors.values().cloned())
+                .reduce(|all, it| all.with_detail(&format!("; {}", without_hints(&it))))
+                .or(delay),
         }
     }
 }

@@ -235,6 +235,8 @@ impl Page {
                 seconds,
                 ..LossPage::default()
             };
+            // Nothing is installed.
+            self.snapshot.take_if(|it| it.index <= self.raft.durable);
         }
         own
     }

@@ -108,6 +108,7 @@ async fn a_missing_segment_is_not_taken_for_the_end() -> Result<()> {
         listing["gaps"][0]["until"] == listing["ranges"][1]["from"]
             && listing["gaps"][0].is_object()
     );
+    ensure!(archive.run(&["archive", "--verify"]).await?.status.code() == Some(1));
     fs::remove_file(&archive.files("base")?[1])?;
     let refused = archive.run(&["restore", "restored.db"]).await?;
     assert_fails(&refused, 1, "archive-object-missing")?;
@@ -143,11 +144,11 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
         ),
         ("run --archive-retention=0s", "at least"),
         (
-            "archive --archive=s3://id:SECRET@bucket?endpoint=URL",
+            "archive --archive=s3://id:hunter2@bucket?endpoint=URL",
             "credentials",
         ),
         (
-            "archive --archive=s3://bucket?endpoint=URL&key=SECRET",
+            "archive --archive=s3://bucket?endpoint=URL&key=hunter2",
             "unknown parameter",
         ),
         ("archive --archive=file://relative/path", "file:///"),
@@ -163,7 +164,7 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
             output.status.code() == Some(64) && text.contains(fact),
             "{line}: {text}"
         );
-        ensure!(!text.contains("SECRET"), "{text}");
+        ensure!(!text.contains("hunter2"), "{text}");
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Downloads the segments of a range ahead of their use, and yields each entry once. IO.
+//! Downloads and decodes the segments of a range ahead of their use, and yields each entry once.
+//! IO.
 
 use std::time::Duration;
 
@@ -15,20 +16,30 @@ use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::Fatal;
 use crate::pipeline::VersionRange;
+use crate::pipeline::entry::{self, Entry, EntryError};
 
 const DOWNLOADS_MAX: usize = 12;
+const DECODED_MAX: usize = 2;
 /// An instance notices a member's new version within this time.
 const UPGRADE_NOTICED_WITHIN: Duration = Duration::from_secs(15);
 
 /// A segment, and the etcd versions that may have applied its entries.
 type Source = (Object<Segment>, VersionRange);
 
+/// A record, with its entries moved out and decoded.
+pub(super) struct Arrival {
+    pub(super) record: Record,
+    pub(super) entries: Vec<(Fingerprint, Result<Entry, EntryError>)>,
+    pub(super) versions: VersionRange,
+    segment: Object<Segment>,
+}
+
 pub(super) struct Log {
-    downloads: BoxStream<'static, Result<(Source, Vec<u8>), Fatal>>,
-    current: Option<(Source, std::vec::IntoIter<Record>)>,
+    segments: BoxStream<'static, Result<Vec<Arrival>, Fatal>>,
+    current: std::vec::IntoIter<Arrival>,
     /// The last entry that was yielded.
     index: u64,
-    fingerprint: Option<u64>,
+    fingerprint: Option<Fingerprint>,
 }
 
 impl Log {
@@ -58,47 +69,68 @@ impl Log {
                     .map(|()| (source, content))
             }))
         });
-        let downloads = downloads.buffered(DOWNLOADS_MAX);
+        let downloads = downloads
+            .buffered(DOWNLOADS_MAX)
+            .map(|it| it.map_err(|_| Fatal::panicked())?);
+        let decoded = downloads.map_ok(|(source, content)| {
+            let decoding = tokio::task::spawn_blocking(move || decode(source, &content));
+            async { decoding.await.map_err(|_| Fatal::panicked())? }
+        });
         Self {
-            downloads: downloads
-                .map(|it| it.map_err(|_| Fatal::panicked())?)
-                .boxed(),
-            current: None,
+            segments: decoded.try_buffered(DECODED_MAX).boxed(),
+            current: Vec::new().into_iter(),
             index: index.0,
             fingerprint: None,
         }
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<(Record, VersionRange)>, Fatal> {
+    pub(super) async fn next(&mut self) -> Result<Option<Arrival>, Fatal> {
         loop {
-            if let Some((source, records)) = &mut self.current
-                && let Some(mut record) = records.find(|it| it.last() >= self.index)
-            {
-                let (segment, versions) = *source;
-                if !self.continues_with(&record) {
-                    let why = format!("it does not continue the log at entry {}", self.index);
-                    return Err(damaged(&segment, &why));
-                }
-                record.entries.retain(|it| it.index > self.index);
-                if let Some(last) = record.entries.last() {
-                    (self.index, self.fingerprint) =
-                        (last.index, Some(Fingerprint::of(&last.data).0));
-                }
-                return Ok(Some((record, versions)));
+            let is_needed = |it: &Arrival| it.record.after + it.entries.len() as u64 >= self.index;
+            if let Some(arrival) = self.current.find(is_needed) {
+                return self.append(arrival).map(Some);
             }
-            let Some((source, content)) = self.downloads.try_next().await? else {
+            let Some(next) = self.segments.try_next().await? else {
                 return Ok(None);
             };
-            let records = segment::decode(&content).map_err(|error| damaged(&source.0, &error))?;
-            self.current = Some((source, records.into_iter()));
+            self.current = next.into_iter();
         }
     }
 
-    fn continues_with(&self, record: &Record) -> bool {
-        let repeated = record.entries.iter().find(|it| it.index == self.index);
-        let theirs = repeated
-            .map(|it| Fingerprint::of(&it.data).0)
-            .or(record.after_fingerprint);
-        record.after <= self.index && theirs.zip(self.fingerprint).is_none_or(|it| it.0 == it.1)
+    /// Drops the entries that were yielded before.
+    fn append(&mut self, mut arrival: Arrival) -> Result<Arrival, Fatal> {
+        let Arrival {
+            record, entries, ..
+        } = &mut arrival;
+        let known =
+            usize::try_from(self.index.saturating_sub(record.after)).unwrap_or(entries.len());
+        let theirs = entries
+            .drain(..known)
+            .next_back()
+            .map(|it| it.0)
+            .or(record.after_fingerprint.map(Fingerprint));
+        if record.after > self.index || theirs.zip(self.fingerprint).is_some_and(|it| it.0 != it.1)
+        {
+            let why = format!("it does not continue the log at entry {}", self.index);
+            return Err(damaged(&arrival.segment, &why));
+        }
+        self.index += entries.len() as u64;
+        self.fingerprint = entries.last().map(|it| it.0).or(self.fingerprint);
+        Ok(arrival)
     }
+}
+
+fn decode((segment, versions): Source, content: &[u8]) -> Result<Vec<Arrival>, Fatal> {
+    let records = segment::decode(content).map_err(|error| damaged(&segment, &error))?;
+    let arrivals = records.into_iter().map(|mut record| {
+        let entries = std::mem::take(&mut record.entries).into_iter();
+        let entries = entries.map(|it| (Fingerprint::of(&it.data), entry::decode(&it.into())));
+        Arrival {
+            record,
+            entries: entries.collect(),
+            segment,
+            versions,
+        }
+    });
+    Ok(arrivals.collect())
 }

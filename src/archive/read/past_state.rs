@@ -3,7 +3,7 @@
 //! The primary state has a digest of each value. The values are found by that digest in one
 //! temporary file: the base, followed by the values of later entries.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek, Write};
 use std::os::unix::fs::FileExt as _;
@@ -129,8 +129,14 @@ impl PastState {
             }
         }
         if self.values.len() > 2 * self.state.keys().len() + 1000 {
-            let live: HashSet<Digest> = self.state.keys().map(|it| it.1.digest).collect();
-            self.values.retain(|digest, _| live.contains(digest));
+            let live = self
+                .state
+                .keys()
+                .filter_map(|it| self.values.get_key_value(&it.1.digest));
+            let live = live.map(|it| (*it.0, *it.1)).collect_vec();
+            // Unlike `retain`, this leaves no tombstones, which would make the table grow.
+            self.values.clear();
+            self.values.extend(live);
         }
         Ok(())
     }

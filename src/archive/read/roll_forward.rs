@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::log::Log;
+use super::log::{Arrival, Log};
 use super::past_state::PastState;
 use crate::archive::catalog::{Catalog, Range};
 use crate::archive::object::{Base, Object, Timeline};
@@ -10,10 +10,9 @@ use crate::archive::store::Store;
 use crate::archive::target::Target;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::pb::raftpb;
 use crate::etcd::version::Version;
 use crate::exit::{Cause, Fatal};
-use crate::pipeline::entry::{self, Entry};
+use crate::pipeline::entry::{Entry, EntryError};
 use crate::pipeline::resolve::{Change, DigestKey};
 use crate::text::without_hints;
 
@@ -113,10 +112,17 @@ impl Reader {
         };
         let mut log = Log::after(&self.store, range, base.content.index);
         let (mut time, mut complete_at, mut rules) = (base.content.time, base.content.time, None);
+        let mut is_backlog = false;
         while !is_done(past)
-            && let Some((record, versions)) = log.next().await?
+            && let Some(Arrival {
+                record,
+                entries,
+                versions,
+                ..
+            }) = log.next().await?
         {
             complete_at = complete_at.max(Timestamp(record.complete_at));
+            is_backlog = record.is_backlog;
             if let Target::Time(wanted) = target
                 && wanted.0 < record.time
             {
@@ -133,8 +139,8 @@ impl Reader {
             }
             past.state
                 .set_voters(usize::try_from(record.voters).unwrap_or(usize::MAX));
-            let is_late = time.since(complete_at) > CONFIRMED_WITHIN;
-            for entry in record.entries {
+            let is_late = is_backlog || time.since(complete_at) > CONFIRMED_WITHIN;
+            for (_, entry) in &entries {
                 let (entry, change) = &apply(past, entry)?;
                 let (revision, time) = (past.state.position().revision, Timestamp(record.time));
                 visit(Step {
@@ -151,7 +157,7 @@ impl Reader {
         }
         let (at, is_behind) = (
             past.state.position(),
-            time.since(complete_at) > CONFIRMED_WITHIN,
+            is_backlog || time.since(complete_at) > CONFIRMED_WITHIN,
         );
         Ok(Reached {
             timeline: base.timeline,
@@ -163,7 +169,10 @@ impl Reader {
     }
 }
 
-fn apply(past: &mut PastState, entry: raftpb::Entry) -> Result<(Entry, Change), Fatal> {
+fn apply<'a>(
+    past: &mut PastState,
+    entry: &'a Result<Entry, EntryError>,
+) -> Result<(&'a Entry, Change), Fatal> {
     let revision = past.state.position().revision;
     // The errors' own hints are for a standby.
     let undecided = |error: String, remedy: &str| {
@@ -174,9 +183,9 @@ fn apply(past: &mut PastState, entry: raftpb::Entry) -> Result<(Entry, Change), 
         );
         Fatal::new(Cause::Failed, text).with_id("archive-entry-undecided")
     };
-    let entry = entry::decode(&entry.into());
+    let entry = entry.as_ref();
     let entry = entry.map_err(|it| undecided(it.to_string(), "; hint: upgrade etcd-syncer"))?;
-    let change = past.apply(&entry)?.map_err(|error| {
+    let change = past.apply(entry)?.map_err(|error| {
         let remedy = "; hint: if you know that version, pass it as --primary-version";
         undecided(
             error.to_string(),

@@ -15,6 +15,7 @@ use crate::text::{Escape as _, Message};
 pub async fn verify(reader: &Reader) -> Vec<Message> {
     let (ranges, mut problems) = (reader.catalog.ranges(), Vec::new());
     for range in &ranges {
+        problems.extend(find_lost_segments(&ranges, range));
         let mut rolled = None;
         for (place, base) in range.bases.iter().enumerate() {
             let loaded = reader.load(base).await;
@@ -42,6 +43,16 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         .dedup()
         .chain(unknown)
         .collect()
+}
+
+fn find_lost_segments(ranges: &[Range<'_>], range: &Range<'_>) -> Option<Fatal> {
+    let base = Some(range.first).filter(|it| !it.content.is_first)?;
+    let earlier = ranges
+        .iter()
+        .filter(|it| it.first.timeline == base.timeline && it.first < base);
+    let first = earlier.map(|it| it.last.next()).max()?;
+    let text = format!("the segment with entry {first} is missing before {base}");
+    Some(Fatal::new(Cause::Failed, text))
 }
 
 async fn roll_to_next(

@@ -13,9 +13,11 @@ use super::status::{ArchiveStatus, Task};
 use crate::archive::catalog::Catalog;
 use crate::archive::store::Store;
 use crate::exit::{Cause, Fatal};
+use crate::text::Message;
 
 /// Leaves a second for the upload, so that a write is stored within five.
 const UPLOAD_EVERY: Duration = Duration::from_secs(4);
+const SLOW_AFTER: Duration = Duration::from_secs(10);
 const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
@@ -96,9 +98,8 @@ impl Archiver {
             for file in self.spool.run(move |it| it.pending(closing)).await? {
                 match file.seal() {
                     Ok(Some((segment, content))) => {
-                        self.settings
-                            .store
-                            .put(&segment.to_string(), content)
+                        let name = segment.to_string();
+                        self.report_if_slow(self.settings.store.put(&name, content))
                             .await?;
                         self.update(|it| it.segments.extend([segment]));
                     }
@@ -113,6 +114,21 @@ impl Archiver {
             }
         }
         Ok(())
+    }
+
+    /// The request's own timeout allows for a slow link, which is too late for the status.
+    async fn report_if_slow<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = Box::pin(request);
+        if let Ok(result) = timeout(SLOW_AFTER, &mut request).await {
+            return result;
+        }
+        let url = &self.settings.store.location;
+        let text = format!("cannot write to the archive within {SLOW_AFTER:?}; hint: check {url}");
+        Task::Upload.report::<()>(
+            &self.status,
+            Err(Message::from(text).with_id("archive-slow")),
+        );
+        request.await
     }
 
     /// Lists the store, which another instance or an operator may have changed.

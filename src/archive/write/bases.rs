@@ -64,10 +64,25 @@ impl BaseKeeper {
                 next_expiry = Instant::now() + EXPIRE_EVERY.min(archiver.settings.retention / 2);
             }
             failures = 0;
-            Task::Base.report(status, Ok::<_, Fatal>(()));
+            Task::Base.report(status, Box::pin(self.check_base_exists()).await);
             if uploads.changed().await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// An operator or a bucket's lifecycle rule may have deleted the archive.
+    async fn check_base_exists(&self) -> Result<(), Fatal> {
+        let archiver = &self.archiver;
+        let newest = (archiver.catalog.borrow().bases.iter())
+            .rfind(|it| it.timeline == self.timeline)
+            .copied();
+        match newest {
+            Some(base) if !archiver.settings.store.has(&base).await? => {
+                tracing::warn!(event = "base-missing", %base, "a base was deleted from the archive");
+                archiver.refresh().await
+            }
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -97,7 +112,13 @@ impl BaseKeeper {
             choose_member(&(self.primary)(), attempt).await?,
             Instant::now(),
         );
-        let fetched = fetch(&member, (self.timeline, self.learner), &archiver.directory).await;
+        let fetched = fetch(
+            &member,
+            (self.timeline, self.learner),
+            reason == BaseReason::Gap,
+            &archiver.directory,
+        )
+        .await;
         *next = Instant::now() + started.elapsed() * PAUSE_FACTOR;
         let (base, file) = fetched?;
         // Had the primary been restored meanwhile, the learner would accept no leader any more.

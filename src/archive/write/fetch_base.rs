@@ -40,6 +40,7 @@ pub(super) async fn choose_member(primary: &Cluster, attempt: usize) -> Result<C
 pub(super) async fn fetch(
     member: &Cluster,
     (timeline, learner): (Timeline, MemberId),
+    is_first: bool,
     directory: &Path,
 ) -> Result<(Object<Base>, File), Fatal> {
     let failed = |error: io::Error| {
@@ -69,7 +70,7 @@ pub(super) async fn fetch(
         return Err(Fatal::new(Cause::ClusterMismatch, text));
     }
     let preparing = tokio::task::spawn_blocking(move || {
-        let base = describe(&saved, applied, time)?;
+        let base = describe(&saved, applied, time, is_first)?;
         let hash = compress(&saved, &compressed)?;
         Ok((
             Object::new(timeline, base, hash, compressed.metadata()?.len()),
@@ -82,7 +83,12 @@ pub(super) async fn fetch(
         .map_err(failed)
 }
 
-fn describe(saved: &File, applied: (RaftIndex, Revision), time: Timestamp) -> io::Result<Base> {
+fn describe(
+    saved: &File,
+    applied: (RaftIndex, Revision),
+    time: Timestamp,
+    is_first: bool,
+) -> io::Result<Base> {
     let database = DbFile::of(saved.try_clone()?)?;
     if snapshot::check_hash(&database).map_err(io::Error::other)? != FileForm::Saved {
         return Err(io::Error::other("the snapshot is incomplete"));
@@ -98,6 +104,7 @@ fn describe(saved: &File, applied: (RaftIndex, Revision), time: Timestamp) -> io
         index,
         time,
         revision: contents.revision,
+        is_first,
     })
 }
 

@@ -83,6 +83,7 @@ impl Recorder {
             entries: entries.collect(),
             voters: end.voters.len() as u64,
             complete_at: complete_at.0,
+            is_backlog: !self.is_confirmed && !run.is_empty(),
         };
         self.archiver
             .spool

@@ -91,6 +91,7 @@ impl Spool {
             is_full: false,
             status: status.clone(),
         };
+        status.send_modify(|it| it.spool_bytes = files.closed_bytes);
         let (jobs, mut waiting) = mpsc::unbounded_channel::<Job>();
         let thread = std::thread::Builder::new().name("archive-spool".to_owned());
         let started = thread.spawn(move || {

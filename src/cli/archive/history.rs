@@ -75,7 +75,8 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     let until = ranges.last().map(|it| it.until).unwrap_or_default();
     let count = pluralize(count, "revision");
     print_wrapped(&format!(
-        "\n{count} changed these keys since {from}. The archive ends at {until}."
+        "\n{count} changed these keys since {from}. The archive ends at {until}; a write takes \
+         up to 5 s to appear."
     ))?;
     if selection.is_everything() {
         print_wrapped(

@@ -111,10 +111,10 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
         None => Ok(()),
         Some([]) => {
             let compared: usize = listing.ranges.iter().map(|it| it.bases - 1).sum();
-            let compared = pluralize(compared, "later base");
+
             writeln!(
                 out,
-                "\nVerified: every range restores, and matches {compared}."
+                "\nVerified: every range restores. Bases compared with the log: {compared}."
             )
         }
         Some(all) => all

@@ -106,6 +106,6 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
         .try_for_each(|it| writeln!(out, "    {it}"))?;
     writeln!(
         out,
-        "\nThe new cluster is not archived until you attach and restart etcd-syncer."
+        "\nThe new cluster is not archived until you stop, attach and start etcd-syncer."
     )
 }

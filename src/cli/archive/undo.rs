@@ -87,18 +87,12 @@ pub(in crate::cli) fn main(args: Args) -> Result<Exit, Fatal> {
     let mut undo = runtime
         .block_on(log_if_slow("reading the keys", previewing))
         .map_err(complete)?;
-    if undo.items.is_empty() {
-        let text = format!(
-            "no selected key existed at revision {}; hint: check --prefix and --pattern, or go back \
-             further",
-            at.revision
-        );
-        return Err(Fatal::new(Cause::Failed, text).with_id("nothing-selected"));
-    }
+
+    runtime.block_on(Box::pin(undo.check_is_primary(&args.reader.stream.name)))?;
     let name = primary.connection_flags.name(id);
     if id != at.timeline.cluster {
         tracing::warn!(
-            "the keys are from cluster {}, not from {name}",
+            "WARNING: the keys are from cluster {}, not from {name}",
             at.timeline.cluster
         );
     }
@@ -116,6 +110,7 @@ pub(in crate::cli) fn main(args: Args) -> Result<Exit, Fatal> {
     }
     undo.items.retain(|it| as_json || it.state.is_pending());
     let applied = runtime.block_on(log_if_slow("writing the keys", Box::pin(undo.apply())));
+    undo.items.retain(|it| as_json || !it.state.is_pending());
     let report = Report::of(&undo, at);
     output::print(&report, as_json, print_keys)?;
     applied.map_err(complete)?;

@@ -10,10 +10,12 @@ use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpRes
 use itertools::Itertools as _;
 
 use crate::archive::read::{PastState, Selection};
-use crate::client::{Cluster, Failure};
+use crate::client::{Cluster, Failure, parse_alarm};
 use crate::etcd::ids::LeaseId;
-use crate::exit::Fatal;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::KeyMeta;
+use crate::pipeline::{freeze, reserved};
 
 /// Half of etcd's default for `--max-txn-ops`, and a third of that for `--max-request-bytes`.
 const BATCH_KEYS_MAX: usize = 64;
@@ -78,6 +80,13 @@ impl<'a> Undo<'a> {
     ) -> Result<Self, Fatal> {
         let keys = past.state.keys().filter(|it| selection.contains(it.0));
         let keys = keys.sorted_by_key(|it| it.1.created).collect_vec();
+        if keys.is_empty() {
+            let text = format!(
+                "no selected key existed at revision {}; hint: check the selection and the time",
+                past.state.position().revision
+            );
+            return Err(Fatal::new(Cause::Failed, text).with_id("nothing-selected"));
+        }
         let (names, mut live) = (
             keys.iter().map(|it| Bytes::copy_from_slice(it.0)),
             BTreeMap::new(),
@@ -107,6 +116,50 @@ impl<'a> Undo<'a> {
         };
         undo.skip_expired_leases().await?;
         Ok(undo)
+    }
+
+    /// After a move, a configuration file still calls the old primary its primary. A user with
+    /// permissions for a prefix only may be unable to tell.
+    pub async fn check_is_primary(&self, stream: &str) -> Result<(), Fatal> {
+        let cluster = self.cluster;
+        let unless_denied = |failure: Failure| match failure.is_access_denied() {
+            true => Ok(false),
+            false => Err(cluster.fatal("read", &failure)),
+        };
+        let is_frozen = cluster.try_status().await.map(|status| {
+            status
+                .errors()
+                .iter()
+                .filter_map(|it| parse_alarm(it))
+                .any(|it| freeze::is_member(it.0))
+        });
+        let is_standby = cluster
+            .read(&reserved::checkpoint_key(stream))
+            .await
+            .map(|stored| {
+                // The record of a promotion is no checkpoint.
+                let scope =
+                    stored.and_then(|it| Checkpoint::decode(&it.value).ok()?.checked_scope().ok());
+                scope.is_some_and(|scope| {
+                    self.items
+                        .iter()
+                        .any(|it| scope.to_primary(&Bytes::copy_from_slice(it.key)).is_some())
+                })
+            });
+        let what = match (
+            is_frozen.or_else(unless_denied)?,
+            is_standby.or_else(unless_denied)?,
+        ) {
+            (true, _) => "is frozen, because its clients were moved",
+            (_, true) => "is a standby of these keys",
+            (false, false) => return Ok(()),
+        };
+        let text = format!(
+            "the cluster at {} {what}; hint: set --primary-endpoints to the current primary, or \
+             add --reverse to --config",
+            cluster.endpoint()
+        );
+        Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
     }
 
     /// A lock or a registration must not outlive its owner. Returns whether any key was skipped.
@@ -149,7 +202,7 @@ impl<'a> Undo<'a> {
                     keys_max = places.len() / 2;
                 }
                 Err(failure) => {
-                    let hint = "; hint: run the command again, which skips the restored keys";
+                    let hint = "; hint: fix the cause, and run the command again";
                     return Err(self.cluster.fatal("write to", &failure).followed_by(hint));
                 }
             }

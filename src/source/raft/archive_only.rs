@@ -61,7 +61,7 @@ impl ActiveLearner<'_> {
         let reason = match &end {
             LearnerEnd::Raft(LearnerError::NewHistory(evidence)) => evidence.to_string(),
             LearnerEnd::Raft(LearnerError::AckedEntriesLost { .. }) => {
-                "--data-dir is older than the acknowledged entries".to_owned()
+                return Err(Position::outdated(&archiver.directory).into());
             }
             LearnerEnd::Raft(_)
             | LearnerEnd::Stopped

@@ -56,6 +56,16 @@ impl Position {
             .map_err(|error| unusable(directory, &error))
     }
 
+    pub(super) fn outdated(directory: &Path) -> Fatal {
+        let text = format!(
+            "this learner has acknowledged later entries than this instance; hint: without a \
+             standby, run only one instance; hint: if no other runs, delete {} to start a new \
+             timeline",
+            directory.join(FILE).display()
+        );
+        Fatal::new(Cause::DataDir, text).with_id("archive-position-outdated")
+    }
+
     pub(super) fn delete(directory: &Path) -> Result<(), Fatal> {
         fs::remove_file(directory.join(FILE)).map_err(|error| unusable(directory, &error))
     }

@@ -69,7 +69,6 @@ async fn kills_a_new_leader_and_a_slow_store_leave_no_gap() -> Result<()> {
     let mut syncer = Archive::at(s3.url_via(&link.url))?
         .attach(&primary, None, &[])
         .await?;
-    link.pause_after(2_000);
     for seed in 0..3 {
         let index = primary.status(0).await?.raft_index() + 30;
         let killing = async {
@@ -81,9 +80,12 @@ async fn kills_a_new_leader_and_a_slow_store_leave_no_gap() -> Result<()> {
         };
         tokio::try_join!(work(&primary, seed), killing)?;
     }
+    flush_archive(&mut syncer, &primary).await?;
+    link.pause_after(2_000);
     let leader = primary.leader().await?;
     primary.move_leader((leader + 1) % 3).await?;
     work(&primary, 3).await?;
+    syncer.wait_logged("archive-slow").await?;
     link.resume();
     flush_archive(&mut syncer, &primary).await?;
     ensure!(check_listing(&archive, &primary.client().await?).await? == 0);
@@ -177,6 +179,7 @@ async fn a_compacted_log_and_a_lost_data_directory_each_leave_a_listed_gap() -> 
         Workload::new(1).operations(400).run(&primary).await?;
         syncer.respawn()?;
         flush_archive(&mut syncer, &primary).await?;
+        ensure!(syncer.status().await?["snapshot"].is_null());
     }
     ensure!(check_listing(&archive, &primary.client().await?).await? == 2);
     Ok(())
@@ -237,4 +240,36 @@ async fn a_restored_primary_starts_a_timeline() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resync_of_the_standby_starts_a_timeline() -> Result<()> {
     Box::pin(rolled_back_primary(true)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_outage_a_deleted_base_and_an_old_position_are_noticed() -> Result<()> {
+    let (primary, archive) = (
+        Cluster::builder(Version::V3_6).start().await?,
+        Archive::in_directory()?,
+    );
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    syncer.kill()?;
+    let position = syncer.data_dir().join("archive-spool/position.json");
+    let old = std::fs::read(&position)?;
+    work(&primary, 1).await?;
+    let until = format!("--until-time={}", Timestamp::now());
+    syncer.respawn()?;
+    flush_archive(&mut syncer, &primary).await?;
+    let report = archive.json(&["restore", "early.db", &until]).await?;
+    ensure!(report["complete_until"].is_string(), "{report}");
+
+    std::fs::remove_file(&archive.files("base")?[0])?;
+    work(&primary, 2).await?;
+    syncer.wait_logged("base-missing").await?;
+    flush_archive(&mut syncer, &primary).await?;
+    check_listing(&archive, &primary.client().await?).await?;
+
+    syncer.kill()?;
+    std::fs::write(&position, old)?;
+    syncer.respawn()?;
+    syncer.wait_failure(21, "archive-position-outdated").await?;
+    std::fs::remove_file(position)?;
+    syncer.respawn()?;
+    flush_archive(&mut syncer, &primary).await
 }

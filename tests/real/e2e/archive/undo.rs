@@ -10,8 +10,8 @@ use serde_json::json;
 
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, Login, STREAM, Terminal, Version, as_strs, assert_fails, flush_archive,
-    primary_args, read_keys, standby,
+    Archive, Cluster, Login, STREAM, Terminal, Version, as_strs, assert_fails, clusters,
+    flush_archive, primary_args, read_keys, report, standby,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,5 +144,37 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
     );
     let values = read_keys(&client).await?.1.into_values().map(|it| it.value);
     ensure!(values.eq(["old", "newer", "newer", "old"].map(str::as_bytes)));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn undo_writes_only_to_the_current_primary() -> Result<()> {
+    let (primary, other) = clusters(Version::V3_6, Version::V3_6).await?;
+    primary.client().await?.put("a", "1", None).await?;
+    let archive = Archive::in_directory()?;
+    let _syncer = archive.attach(&primary, Some(&other), &[]).await?;
+    let undo = async |cluster: &Cluster| {
+        archive
+            .run(&[
+                "undo",
+                "--prefix=a",
+                "--until-revision=2",
+                "--yes",
+                "--primary-endpoints",
+                &cluster.endpoints(),
+            ])
+            .await
+    };
+    assert_fails(&undo(&other).await?, 1, "not-the-primary")?;
+    report(
+        "switch",
+        &other,
+        &["--yes", "--primary-endpoints", &primary.endpoints()],
+    )
+    .await?;
+    other.client().await?.delete("a", None).await?;
+    assert_fails(&undo(&primary).await?, 1, "not-the-primary")?;
+    ensure!(undo(&other).await?.status.success());
+    ensure!(other.client().await?.get("a", None).await?.count() == 1);
     Ok(())
 }
