@@ -1,10 +1,13 @@
 //! Downloads and decodes the segments of a range ahead of their use, and yields each entry once.
 //! IO.
 
+use std::future::ready;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::archive::catalog::Range;
@@ -19,7 +22,6 @@ use crate::pipeline::VersionRange;
 use crate::pipeline::entry::{self, Entry, EntryError};
 
 const DOWNLOADS_MAX: usize = 12;
-const DECODED_MAX: usize = 2;
 /// An instance notices a member's new version within this time.
 const UPGRADE_NOTICED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -72,12 +74,8 @@ impl Log {
         let downloads = downloads
             .buffered(DOWNLOADS_MAX)
             .map(|it| it.map_err(|_| Fatal::panicked())?);
-        let decoded = downloads.map_ok(|(source, content)| {
-            let decoding = tokio::task::spawn_blocking(move || decode(source, &content));
-            async { decoding.await.map_err(|_| Fatal::panicked())? }
-        });
         Self {
-            segments: decoded.try_buffered(DECODED_MAX).boxed(),
+            segments: decode_ahead(downloads.boxed()),
             current: Vec::new().into_iter(),
             index: index.0,
             fingerprint: None,
@@ -118,6 +116,29 @@ impl Log {
         self.fingerprint = entries.last().map(|it| it.0).or(self.fingerprint);
         Ok(arrival)
     }
+}
+
+/// Uses one thread for all segments, because the allocator retains memory for each thread.
+fn decode_ahead(
+    mut downloads: BoxStream<'static, Result<(Source, Vec<u8>), Fatal>>,
+) -> BoxStream<'static, Result<Vec<Arrival>, Fatal>> {
+    let (sender, mut receiver) = mpsc::channel(1);
+    let decoding = async move {
+        while let Ok(permit) = sender.reserve().await {
+            let next = tokio::select! {
+                next = downloads.next() => next,
+                () = sender.closed() => None,
+            };
+            let Some(next) = next else { return };
+            permit.send(next.and_then(|(source, content)| decode(source, &content)));
+        }
+    };
+    let thread = tokio::task::spawn_blocking(|| Handle::current().block_on(decoding));
+    // A panic must not pass for the end of the log.
+    let panic =
+        stream::once(thread).filter_map(|it| ready(it.err().map(|_| Err(Fatal::panicked()))));
+    let decoded = stream::poll_fn(move |context| receiver.poll_recv(context));
+    decoded.chain(panic).boxed()
 }
 
 fn decode((segment, versions): Source, content: &[u8]) -> Result<Vec<Arrival>, Fatal> {
