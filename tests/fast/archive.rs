@@ -99,6 +99,22 @@ async fn a_damaged_or_foreign_object_is_named_and_never_restored() -> Result<()>
 }
 
 #[tokio::test]
+async fn a_damaged_object_does_not_hide_the_deletions_after_the_next_base() -> Result<()> {
+    for (kind, place) in [("base", 0), ("log", 2)] {
+        let archive = copy_of_fixture()?;
+        let file = &archive.files(kind)?[place];
+        fs::write(file, "damaged")?;
+        let args = ["history", "--since=2026-01-01T00:00:00Z", "--prefix=app/7"];
+        let output = archive.run(&args).await?;
+        ensure!(output.status.code() == Some(1), "{output:?}");
+        assert_contains_all(&String::from_utf8(output.stderr)?, &[name(file)?])?;
+        let undo = "undo --until-revision=28";
+        assert_contains_all(&String::from_utf8(output.stdout)?, &[undo])?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_missing_segment_is_not_taken_for_the_end() -> Result<()> {
     let archive = copy_of_fixture()?;
     let log = archive.files("log")?;

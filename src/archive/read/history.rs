@@ -12,6 +12,7 @@ use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::exit::Fatal;
 use crate::pipeline::entry::Op;
+use crate::text::Message;
 
 /// What one revision did to the selected keys.
 #[derive(Clone, Debug)]
@@ -30,13 +31,15 @@ pub struct KeyChanges {
     pub deleted: Vec<Bytes>,
 }
 
-/// Visits the changes from `since` on, oldest first.
+/// Visits the changes from `since` on, oldest first. Returns the problems, each of which hides the
+/// changes up to the next base.
 pub async fn history(
     reader: &Reader,
     selection: &Selection,
     since: Timestamp,
     visit: &mut dyn FnMut(KeyChanges) -> Result<(), Fatal>,
-) -> Result<(), Fatal> {
+) -> Result<Vec<Message>, Fatal> {
+    let mut problems = Vec::new();
     for range in reader
         .catalog
         .required_ranges()?
@@ -50,25 +53,27 @@ pub async fn history(
             .unwrap_or(0);
         // Starting again at each base bounds the temporary file.
         for (place, base) in range.bases.iter().enumerate().skip(first) {
-            let mut past = reader.load(base).await?;
-            let keys = past.state.keys().filter(|it| selection.contains(it.0));
-            let mut live = keys.map(|it| Bytes::copy_from_slice(it.0)).collect();
-            let mut note = |step: Step<'_>| {
-                let changes = changes_of(&step, base.timeline, selection, &mut live);
-                changes
-                    .filter(|it| it.time >= since)
-                    .map_or(Ok(()), &mut *visit)
+            let reading = async {
+                let mut past = reader.load(base).await?;
+                let keys = past.state.keys().filter(|it| selection.contains(it.0));
+                let mut live = keys.map(|it| Bytes::copy_from_slice(it.0)).collect();
+                let mut note = |step: Step<'_>| {
+                    let changes = changes_of(&step, base.timeline, selection, &mut live);
+                    changes
+                        .filter(|it| it.time >= since)
+                        .map_or(Ok(()), &mut *visit)
+                };
+                let end = (
+                    Target::Latest,
+                    range.bases.get(place + 1).map(|it| it.content.index),
+                );
+                reader.roll(&mut past, (range, base), end, &mut note).await
             };
-            let end = (
-                Target::Latest,
-                range.bases.get(place + 1).map(|it| it.content.index),
-            );
-            reader
-                .roll(&mut past, (range, base), end, &mut note)
-                .await?;
+            problems.extend(reading.await.err().map(|it| it.message));
         }
     }
-    Ok(())
+    problems.dedup();
+    Ok(problems)
 }
 
 /// A change has only the deleted ranges, so `live` tracks the selected keys that exist.

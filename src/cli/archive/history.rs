@@ -15,7 +15,7 @@ use crate::config::{PrimaryArgs, TlsArgs};
 use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
-use crate::text::{Command, Escape as _};
+use crate::text::{Command, Escape as _, Message};
 
 /// Of each revision's keys. JSON has all of them.
 const KEYS_SHOWN: usize = 5;
@@ -47,23 +47,12 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
         count += 1;
         ignore_broken_pipe(print(&changes, args.reader.json, &mut io::stdout().lock()))
     };
-    runtime.block_on(with_progress(Box::pin(history(
+    let problems = runtime.block_on(with_progress(Box::pin(history(
         &reader, &selection, args.since, &mut show,
     ))))?;
-    for gap in reader
-        .catalog
-        .gaps()
-        .iter()
-        .filter(|it| it.until > args.since)
-    {
-        tracing::warn!(
-            "changes from {} to {} are not listed: the archive has a gap",
-            gap.from,
-            gap.until
-        );
-    }
+    let exit = report_unlisted(&reader, args.since, &problems);
     if args.reader.json {
-        return Ok(Exit::Ok);
+        return Ok(exit);
     }
     let ranges = reader.catalog.ranges();
     let from = ranges
@@ -75,14 +64,14 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     let until = ranges.last().map(|it| it.until).unwrap_or_default();
     let count = pluralize(count, "revision");
     print_wrapped(&format!(
-        "\n{count} changed these keys since {from}. The archive ends at {until}; a write takes \
+        "\nListed {count} since {from}. The archive ends at {until}; a write takes \
          up to 5 s to appear."
     ))?;
     if selection.is_everything() {
         print_wrapped(
             "With --prefix or --pattern, this command also prints how to undo a deletion.",
         )?;
-        return Ok(Exit::Ok);
+        return Ok(exit);
     }
     let connections = Connections {
         config: file,
@@ -97,7 +86,21 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
             "\nTo undo the deletion of {keys} at {time}:\n\n    {undo}"
         ))?;
     }
-    Ok(Exit::Ok)
+    Ok(exit)
+}
+
+fn report_unlisted(reader: &Reader, since: Timestamp, problems: &[Message]) -> Exit {
+    for gap in reader.catalog.gaps().iter().filter(|it| it.until > since) {
+        tracing::warn!(
+            "changes from {} to {} are not listed: the archive has a gap",
+            gap.from,
+            gap.until
+        );
+    }
+    for problem in problems {
+        tracing::error!("changes up to the next base are not listed: {problem}");
+    }
+    problems.first().map_or(Exit::Ok, |_| Exit::Negative)
 }
 
 fn undo_command(args: &Args, reader: &Reader, deletion: &Deletion, to: &Connections) -> Command {
