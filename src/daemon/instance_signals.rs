@@ -94,9 +94,12 @@ impl InstanceSignals {
             sleep(EXCHANGE_EVERY).await;
             let found = self.are_raised([CAN_TAKE_OVER, CANNOT_TAKE_OVER]).await;
             let [can_take_over, cannot_take_over] = found.clone().unwrap_or_default();
+            let since = board.checks.borrow().others.alone_since;
+            let is_alone = found == Ok([false; 2]);
             let others = Others {
                 can_take_over,
                 cannot_take_over,
+                alone_since: is_alone.then(|| since.unwrap_or_else(Instant::now)),
                 ..Others::default()
             };
             publish(board, others);

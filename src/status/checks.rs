@@ -41,6 +41,8 @@ pub struct Others {
     /// From passive instances.
     pub can_take_over: bool,
     pub cannot_take_over: bool,
+    /// Since when the standby has shown no signal of a passive instance.
+    pub alone_since: Option<Instant>,
 }
 
 #[derive(Clone, Debug, Default)]

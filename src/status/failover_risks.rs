@@ -16,6 +16,9 @@ use crate::text::{Escape as _, Message, message};
 /// A member needs up to two seconds for each of the learner's URLs that does not respond.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
 
+/// Allows for the restart of a passive instance.
+const ALONE_MAX: Duration = Duration::from_secs(60);
+
 pub(super) const PEER_PORT: &str = "peer_port";
 
 /// The names in JSON and in metrics.
@@ -50,7 +53,7 @@ impl Page {
             .and_then(|it| it.warning.clone());
         let found: [_; CHECKS.len()] = [
             with_primary(self.why_port_blocked(checks, now)),
-            with_primary(self.why_no_takeover(checks)),
+            with_primary(self.why_no_takeover(checks, now)),
             with_primary(login),
             checks.primary.role_error.clone(),
             with_standby(checks.standby.access_error.clone()),
@@ -89,13 +92,20 @@ impl Page {
         ])
     }
 
-    fn why_no_takeover(&self, checks: &Checks) -> Option<Message> {
+    fn why_no_takeover(&self, checks: &Checks, now: Instant) -> Option<Message> {
         if self.phase == PhaseName::Waiting {
             let why = self.not_ready.as_ref()?;
             return Some(message!["this passive instance cannot take over: ", why]);
         }
-        let text = "a passive instance cannot take over; hint: its status has the reason";
-        checks.others.cannot_take_over.then(|| text.into())
+        if checks.others.cannot_take_over {
+            let text = "a passive instance cannot take over; hint: its status has the reason";
+            return Some(text.into());
+        }
+        let alone = now.saturating_duration_since(checks.others.alone_since?);
+        let learner = self.members.iter().find(|it| it.is_us)?;
+        let text = "the learner has several peer URLs, but no passive instance was seen for a \
+                    minute; hint: check that one is running and can log in to the standby";
+        (alone > ALONE_MAX && learner.peer_urls.len() > 1).then(|| text.into())
     }
 }
 
@@ -103,7 +113,26 @@ impl Page {
 mod tests {
     use super::*;
     use crate::etcd::ids::RaftIndex;
+    use crate::status::members::MemberPage;
     use crate::status::{Board, Phase, Reach};
+
+    #[test]
+    fn a_registered_instance_that_stays_absent_is_a_risk() {
+        let now = Instant::now();
+        let mut page = Page::of(&Board::new("test", String::new(), Vec::new()), now);
+        page.phase = PhaseName::Streaming;
+        for case in itertools::iproduct!([1, 2], [false, true], [59, 61]) {
+            let ((urls, is_alone, seconds), mut checks) = (case, Checks::default());
+            page.members = vec![MemberPage {
+                is_us: true,
+                peer_urls: vec![String::new(); urls],
+                ..MemberPage::default()
+            }];
+            checks.others.alone_since = is_alone.then_some(now);
+            let risks = page.find_risks(State::InSync, &checks, now + Duration::from_secs(seconds));
+            assert_eq!(risks.len(), usize::from(case == (2, true, 61)), "{case:?}");
+        }
+    }
 
     #[test]
     fn a_risk_changes_the_headline_and_yields_to_the_outage_that_causes_it() {

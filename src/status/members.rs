@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::etcd::ids::MemberId;
 use crate::peer::Transport;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct MemberPage {
     /// In hexadecimal.
     pub id: String,
