@@ -20,13 +20,25 @@ async fn kubectl(api: &ApiServer, line: &str) -> Result<String> {
     api.kubectl(&line.split(' ').collect::<Vec<_>>()).await
 }
 
+/// Identifies owned objects by their owner. The garbage collector remembers deleted owners, and may
+/// delete their restored dependents, which the controllers then replace.
 async fn content(api: &ApiServer) -> Result<String> {
-    let columns = "-o=custom-columns=KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,DATA:.data";
-    kubectl(
-        api,
-        &format!("-n shop get deploy,rs,pods,configmaps,secrets {columns}"),
-    )
-    .await
+    let mut content = String::new();
+    for (kinds, columns) in [
+        (
+            "deploy,configmaps,secrets",
+            "NAME:.metadata.name,UID:.metadata.uid,DATA:.data",
+        ),
+        (
+            "rs",
+            "NAME:.metadata.name,OWNER:.metadata.ownerReferences[0].uid",
+        ),
+        ("pods", "OWNER:.metadata.ownerReferences[0].name"),
+    ] {
+        let line = format!("-n shop get {kinds} -o=custom-columns=KIND:.kind,{columns}");
+        content += &kubectl(api, &line).await?;
+    }
+    Ok(content)
 }
 
 async fn create_namespaces(api: &ApiServer) -> Result<String> {
@@ -92,7 +104,12 @@ async fn one_undo_brings_a_namespace_back() -> Result<()> {
     let accident = async {
         kubectl(&api, "delete namespace shop").await?;
         kubectl(&api, "-n other delete configmap unwanted").await?;
-        ensure!(content(&api).await?.lines().count() <= 1);
+        ensure!(
+            content(&api)
+                .await?
+                .lines()
+                .all(|it| it.starts_with("KIND"))
+        );
         let mut client = primary.client().await?;
         client.compact(read_keys(&client).await?.0, None).await?;
         flush_archive(&mut syncer, &primary).await?;
