@@ -43,7 +43,9 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     let reader = runtime.block_on(args.reader.open())?;
     let (mut deletions, mut count) = (Deletions::default(), 0_u64);
     let mut show = |changes: KeyChanges| {
-        deletions.note(&changes);
+        if !selection.is_everything() {
+            deletions.note(&changes);
+        }
         count += 1;
         ignore_broken_pipe(print(&changes, args.reader.json, &mut io::stdout().lock()))
     };
@@ -82,9 +84,14 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     for deletion in deletions.most_likely() {
         let undo = undo_command(args, &reader, &deletion, &connections);
         let (keys, time) = (pluralize(deletion.keys, "key"), deletion.from);
-        print_wrapped(&format!(
-            "\nTo undo the deletion of {keys} at {time}:\n\n    {undo}"
-        ))?;
+        let purpose = match deletion.missing {
+            0 => format!(
+                "Every key that was deleted at {time} was created again. To overwrite {keys} with \
+                 the values from before that deletion"
+            ),
+            _ => format!("To undo the deletion of {keys} at {time}"),
+        };
+        print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
     }
     Ok(exit)
 }

@@ -25,6 +25,8 @@ pub struct Deletion {
     pub from: Timestamp,
     until: Timestamp,
     pub keys: usize,
+    /// How many of the keys have not been created again.
+    pub missing: usize,
 }
 
 #[derive(Debug, Default)]
@@ -32,6 +34,8 @@ pub struct Deletions {
     groups: Vec<Deletion>,
     /// The last update of each namespace since the last deletion.
     marks: BTreeMap<Bytes, (Timeline, Timestamp, Revision)>,
+    /// The group of each key that has not been created again.
+    missing: BTreeMap<Bytes, usize>,
 }
 
 impl Deletions {
@@ -48,6 +52,11 @@ impl Deletions {
             .filter(|it| it.starts_with(NAMESPACES));
         self.marks
             .extend(marked.map(|it| (it.clone(), (timeline, time, revision))));
+        for key in &changes.created {
+            if let Some(group) = self.missing.remove(key) {
+                self.groups[group].missing -= 1;
+            }
+        }
         let keys = changes.deleted.len();
         if keys == 0 || changes.is_lease_end {
             return;
@@ -56,7 +65,9 @@ impl Deletions {
         let marks = marks.filter(|it| it.0 == timeline && time.since(it.1) < MARKED_WITHIN);
         match self.groups.last_mut() {
             Some(last) if last.timeline == timeline && time.since(last.until) < PAUSE_MAX => {
-                (last.until, last.keys) = (time, last.keys + keys);
+                last.until = time;
+                last.keys += keys;
+                last.missing += keys;
             }
             _ => {
                 let before = Revision(marks.map(|it| it.2).min().unwrap_or(revision).0 - 1);
@@ -66,17 +77,24 @@ impl Deletions {
                     from: time,
                     until: time,
                     keys,
+                    missing: keys,
                 });
             }
         }
+        let group = self.groups.len() - 1;
+        self.missing
+            .extend(changes.deleted.iter().map(|it| (it.clone(), group)));
     }
 
-    /// The largest earlier deletions and the last one, oldest first.
+    /// The last deletion and the largest earlier ones whose keys are still missing, oldest first.
+    /// The last one is included in any case: an application may have created its keys again with
+    /// other values.
     #[must_use]
     pub fn most_likely(mut self) -> Vec<Deletion> {
         let last = self.groups.pop();
+        self.groups.retain(|it| it.missing > 0);
         self.groups
-            .sort_by_key(|it| std::cmp::Reverse((it.keys, it.from)));
+            .sort_by_key(|it| std::cmp::Reverse((it.missing, it.from)));
         self.groups.truncate(SUGGESTIONS_MAX - 1);
         self.groups.sort_by_key(|it| it.from);
         self.groups.into_iter().chain(last).collect()
@@ -87,7 +105,8 @@ impl Deletions {
 mod tests {
     use super::*;
 
-    /// The revision before each suggested deletion, and its size. Revisions are a second apart.
+    /// The revision before each suggested deletion, and its missing keys. Revisions are a second
+    /// apart.
     fn suggested(history: &[(u64, &str, &'static str)]) -> Vec<(i64, usize)> {
         let mut deletions = Deletions::default();
         for (second, action, key) in history {
@@ -99,15 +118,15 @@ mod tests {
                 is_late: false,
                 user: String::new(),
                 is_lease_end: *action == "expire",
-                created: Vec::new(),
+                created: keys(*action == "create"),
                 updated: keys(*action == "put"),
-                deleted: keys(*action != "put"),
+                deleted: keys(matches!(*action, "del" | "expire")),
             });
         }
         deletions
             .most_likely()
             .iter()
-            .map(|it| (it.before.0, it.keys))
+            .map(|it| (it.before.0, it.missing))
             .collect()
     }
 
@@ -121,6 +140,20 @@ mod tests {
             (20, "del", "d"),
         ];
         assert_eq!(suggested(&history), [(5, 2), (19, 1)]);
+    }
+
+    #[test]
+    fn an_earlier_deletion_is_suggested_only_while_a_key_is_missing() {
+        let history = [
+            (5, "del", "a"),
+            (6, "del", "b"),
+            (20, "del", "c"),
+            (21, "create", "a"),
+            (22, "create", "c"),
+            (40, "del", "c"),
+            (41, "create", "c"),
+        ];
+        assert_eq!(suggested(&history), [(4, 1), (39, 0)]);
     }
 
     #[test]

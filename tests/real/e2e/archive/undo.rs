@@ -79,6 +79,10 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
         read_keys(&client).await? == after,
         "a repeated undo has written"
     );
+    flush_archive(&mut syncer, &primary).await?;
+    let shown = archive.text(&["history", "--pattern=/a*"]).await?;
+    assert_contains_all(&shown, &["was created again"])?;
+    ensure!(!shown.contains("To undo"), "{shown}");
     let mistyped = [&["undo", &until, "--prefix=/ap/"], &as_strs(&login)[..]].concat();
     assert_fails(&archive.run(&mistyped).await?, 1, "nothing-selected")
 }
