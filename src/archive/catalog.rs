@@ -69,9 +69,12 @@ impl Catalog {
         }
     }
 
-    pub fn keep_only(&mut self, timeline: Timeline) {
-        self.bases.retain(|it| it.timeline == timeline);
-        self.segments.retain(|it| it.timeline == timeline);
+    #[must_use]
+    pub fn timelines(&self) -> BTreeSet<Timeline> {
+        let segments = self.segments.iter().map(|it| it.timeline);
+        segments
+            .chain(self.bases.iter().map(|it| it.timeline))
+            .collect()
     }
 
     /// Ordered by their end.

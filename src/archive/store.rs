@@ -21,7 +21,7 @@ use super::credentials;
 use super::location::{Kind, Location};
 use super::object::{Base, Content, Object};
 use crate::exit::{Cause, Fatal};
-use crate::text::printable;
+use crate::text::{Escape as _, printable};
 
 /// S3 allows 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
@@ -34,6 +34,7 @@ pub struct Store {
     /// `None` for a bucket.
     directory: Option<PathBuf>,
     pub location: Location,
+    stream: String,
 }
 
 impl std::fmt::Debug for Store {
@@ -60,11 +61,11 @@ impl Store {
                 (Arc::new(PrefixStore::new(client, prefix)), None)
             }
         };
-        let location = location.clone();
         Ok(Self {
             objects,
             directory,
-            location,
+            location: location.clone(),
+            stream: stream.to_owned(),
         })
     }
 
@@ -75,6 +76,17 @@ impl Store {
             catalog.add(found.location.as_ref(), found.size);
         }
         Ok(catalog)
+    }
+
+    /// The error for a listing without any base or segment.
+    pub(super) fn not_found(&self) -> Fatal {
+        let text = format!(
+            "{} contains no archive of stream {}; hint: check --archive and --stream, and the \
+             status of the instance that writes the archive",
+            self.location,
+            self.stream.in_quotes()
+        );
+        Fatal::new(Cause::Failed, text).with_id("archive-not-found")
     }
 
     pub(super) async fn has(&self, base: &Object<Base>) -> Result<bool, Fatal> {

@@ -3,7 +3,7 @@
 use itertools::Itertools as _;
 
 use super::catalog::{Catalog, Range};
-use super::object::{Base, Object};
+use super::object::{Base, Object, Timeline};
 use super::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
@@ -32,10 +32,23 @@ impl Target {
 }
 
 impl Catalog {
+    /// Drops the objects of all other timelines.
+    pub fn keep_only(&mut self, timeline: Timeline) -> Result<(), Fatal> {
+        let known = self.timelines();
+        if !known.contains(&timeline) {
+            let known = known.iter().join(", ");
+            let text = format!("the archive has no timeline {timeline}; hint: it has {known}");
+            return Err(refusal("timeline-unknown", text));
+        }
+        self.bases.retain(|it| it.timeline == timeline);
+        self.segments.retain(|it| it.timeline == timeline);
+        Ok(())
+    }
+
     /// The ranges, of which there is at least one.
     pub fn required_ranges(&self) -> Result<Vec<Range<'_>>, Fatal> {
-        let text = "the archive has no base, so nothing can be restored; hint: check --archive, \
-                    --stream and any --timeline, and the status of the instance that writes it";
+        let text = "the archive has segments but no base, so nothing can be restored; hint: check \
+                    the status of the instance that writes it";
         let ranges = Some(self.ranges()).filter(|it| !it.is_empty());
         ranges.ok_or_else(|| refusal("archive-empty", text.to_owned()))
     }

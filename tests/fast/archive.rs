@@ -69,6 +69,21 @@ async fn the_stored_archive_restores_from_each_base() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_mistyped_directory_or_timeline_is_named() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    let listing = archive.json(&["archive"]).await?;
+    let timeline = listing["ranges"][0]["timeline"].as_str();
+    let refused = archive.run(&["archive", "--timeline=a-b"]).await?;
+    assert_fails(&refused, 1, "timeline-unknown")?;
+    let text = String::from_utf8(refused.stderr)?;
+    assert_contains_all(&text, &[timeline.context("no timeline")?])?;
+    fs::rename(archive.path("store"), archive.path("moved"))?;
+    let refused = archive.run(&["archive"]).await?;
+    assert_fails(&refused, 1, "archive-not-found")?;
+    assert_contains_all(&String::from_utf8(refused.stderr)?, &["/store", STREAM])
+}
+
+#[tokio::test]
 async fn a_damaged_or_foreign_object_is_named_and_never_restored() -> Result<()> {
     let archive = copy_of_fixture()?;
     let files = [archive.files("base")?, archive.files("log")?].concat();

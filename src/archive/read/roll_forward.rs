@@ -60,6 +60,9 @@ impl Reader {
         version: Option<Version>,
     ) -> Result<Self, Fatal> {
         let mut catalog = store.list().await?;
+        if catalog.timelines().is_empty() {
+            return Err(store.not_found());
+        }
         let revision_bound = catalog
             .ranges()
             .iter()
@@ -67,7 +70,7 @@ impl Reader {
             .max()
             .unwrap_or_default();
         if let Some(timeline) = timeline {
-            catalog.keep_only(timeline);
+            catalog.keep_only(timeline)?;
         }
         let digest_key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
         Ok(Self {
