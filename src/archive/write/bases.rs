@@ -13,6 +13,7 @@ use crate::archive::object::Timeline;
 use crate::archive::schedule::BaseReason;
 use crate::archive::time::Timestamp;
 use crate::client::Cluster;
+use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::text::message;
@@ -28,6 +29,8 @@ pub struct BaseKeeper {
     pub learner: MemberId,
     /// Creates a client with the primary's current endpoints.
     pub primary: Box<dyn Fn() -> Cluster + Send + Sync>,
+    /// Completes the commands that an error suggests.
+    pub connections: Connections,
 }
 
 impl BaseKeeper {
@@ -52,7 +55,9 @@ impl BaseKeeper {
             if has_uploaded && self.why_due().is_some() {
                 tokio::time::sleep_until(next_base).await;
                 let stored = Box::pin(self.store_base(failures, &mut next_base)).await;
-                let stored = stored.map_err(|it| message!["cannot store a base: ", it]);
+                let stored = stored.map_err(|it| {
+                    message!["cannot store a base: ", it.completed(&self.connections)]
+                });
                 if Task::Base.report(status, stored).is_none() {
                     failures += 1;
                     sleep(RETRY_AFTER * u32::try_from(failures.min(8)).unwrap_or(1)).await;

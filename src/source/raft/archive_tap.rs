@@ -79,6 +79,7 @@ impl ActiveLearner<'_> {
             timeline,
             learner,
             primary,
+            connections: board.connections.clone(),
         }
         .spawn();
         let confirming = keep_confirming(Arc::clone(&recorder), board, self.transport.clone());

@@ -7,9 +7,9 @@ use etcd_syncer::archive::Timestamp;
 use serde_json::Value;
 
 use crate::harness::{
-    Archive, Cluster, Link, PATIENCE, S3, S3_SECRET, Version, Workload, assert_fails,
-    assert_identical, attach_both, clusters, eventually, flush_archive, read_keys, read_keys_at,
-    wait_in_sync, wait_phase,
+    Archive, Cluster, Link, Login, PASSWORD, PATIENCE, S3, S3_SECRET, SYNCER, Terminal, Version,
+    Workload, assert_fails, assert_identical, attach_both, clusters, eventually, flush_archive,
+    read_keys, read_keys_at, wait_in_sync, wait_phase,
 };
 
 fn time(listed: &Value) -> Result<Timestamp> {
@@ -272,4 +272,22 @@ async fn a_short_outage_a_deleted_base_and_an_old_position_are_noticed() -> Resu
     std::fs::remove_file(position)?;
     syncer.respawn()?;
     flush_archive(&mut syncer, &primary).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_logged_command_grants_the_role_that_a_base_needs() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).secured(Login::Both);
+    let (primary, archive) = (primary.start().await?, Archive::in_directory()?);
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    syncer.kill()?;
+    std::fs::remove_dir_all(archive.path("store"))?;
+    primary
+        .etcdctl(&["user", "revoke-role", SYNCER, "root"])
+        .await?;
+    syncer.respawn()?;
+    let logged = syncer.wait_logged("root-role-missing").await?;
+    let grant = logged.split('`').nth(1).context("no command")?;
+    let terminal = Terminal::new(primary.binaries()?)?;
+    terminal.run(grant, &format!("{PASSWORD}\n")).await?;
+    syncer.wait_logged("archive-recovered").await.map(drop)
 }
