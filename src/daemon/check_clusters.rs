@@ -70,7 +70,7 @@ fn of(checks: &mut Checks, side: Side) -> &mut ClusterChecks {
 /// Publishes an outage only if the previous check has seen one too, which an election does not
 /// cause.
 fn publish_reach(board: &Board, side: Side, reach: Reach, was_down: &mut bool) {
-    let is_down = matches!(reach, Reach::NoLeader | Reach::Silent(_));
+    let is_down = reach.is_down();
     if std::mem::replace(was_down, is_down) || !is_down {
         board.checks.send_modify(|it| of(it, side).reach = reach);
     }
@@ -178,8 +178,11 @@ impl<'a> Access<'a> {
             cluster.check_password().await
         }
         .await;
+        let is_down = self.board.checks.borrow().is_down(self.side);
         let error: Option<Message> = match (cluster.rejected_password_warning(), found) {
             (Some(warning), _) => Some(warning.into()),
+            // The verdict reports the outage, and this error would outlast it until the next check.
+            (None, Err(failure)) if failure.is_retryable() && is_down => None,
             (None, Err(failure)) if failure.is_login_rejected() || failure.is_retryable() => {
                 let name = cluster.role().name();
                 Some(message![
@@ -200,7 +203,7 @@ impl<'a> Access<'a> {
             let checks = &self.board.checks;
             checks.send_modify(|it| of(it, self.side).access_error = error);
         }
-        !self.has_failed && self.role_due <= Instant::now()
+        !self.has_failed && !is_down && self.role_due <= Instant::now()
     }
 
     fn publish_role(&mut self, error: Option<Message>) {

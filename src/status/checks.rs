@@ -4,7 +4,7 @@
 use tokio::time::Instant;
 
 use super::state::State;
-use crate::text::Message;
+use crate::text::{Message, Side};
 
 /// How a cluster responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +18,13 @@ pub enum Reach {
     Full,
     /// No member responds; with the errors.
     Silent(String),
+}
+
+impl Reach {
+    #[must_use]
+    pub fn is_down(&self) -> bool {
+        matches!(self, Self::NoLeader | Self::Silent(_))
+    }
 }
 
 /// The checks at a cluster's client URLs.
@@ -63,6 +70,14 @@ pub struct Checks {
 }
 
 impl Checks {
+    #[must_use]
+    pub fn is_down(&self, side: Side) -> bool {
+        match side {
+            Side::Primary => self.primary_reach().is_down(),
+            Side::Standby => self.standby.reach.is_down(),
+        }
+    }
+
     /// Combines both ports of the primary. Only its client URLs tell whether it has a leader, and
     /// the primary is not silent while either port responds.
     pub(super) fn primary_reach(&self) -> Reach {

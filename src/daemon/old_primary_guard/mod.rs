@@ -89,7 +89,15 @@ struct Context<'a> {
 }
 
 impl NewPrimary {
+    /// A promotion or its abort replaces the user, so only a second rejection is an error.
     async fn read(&mut self) -> Result<Records, Failure> {
+        match Box::pin(self.read_once()).await {
+            Err(Failure::Refused(_)) => Box::pin(self.read_once()).await,
+            read => read,
+        }
+    }
+
+    async fn read_once(&mut self) -> Result<Records, Failure> {
         let session = match self.session.take() {
             Some(session) => session,
             None => Box::pin(self.clusters.connect_standby()).await?,
@@ -227,7 +235,6 @@ impl Instance {
             });
             match read {
                 Ok(records) => return Some(records),
-                // A promotion replaces the stream's user, so one rejection is expected.
                 Err(Failure::Refused(why)) => {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
@@ -345,15 +352,13 @@ impl Instance {
 /// respond in time.
 async fn read_first_records(new: &mut NewPrimary, cause: Cause) -> Option<Records> {
     let mut wait = RetryTimer::new(FIRST_RESPONSE_WITHIN);
-    // A promotion may replace the user between a login and a read.
-    let mut refusals_left = 1;
     loop {
         let failure = match new.read().await {
             Ok(records) => return Some(records),
             Err(failure) => failure,
         };
-        refusals_left -= i32::from(matches!(failure, Failure::Refused(_)));
-        if refusals_left >= 0 && wait.wait_for_retry("the standby", &failure).await {
+        let is_refused = matches!(failure, Failure::Refused(_));
+        if !is_refused && wait.wait_for_retry("the standby", &failure).await {
             continue;
         }
         if !failure.is_retryable() || cause.is_refusal() {

@@ -1,6 +1,7 @@
 //! Tests that both instances of a stream report the same state and next step in each emergency, with
 //! TLS and auth.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
@@ -10,7 +11,7 @@ use serde_json::Value;
 use crate::harness::{
     CertificateSpec, Cluster, LEARNER, Login, PASSWORD, PATIENCE, SYNCER, Syncer, SyncerBuilder,
     Version, as_strs, assert_fails, attach_both, binary, bound, clusters, command, eventually,
-    free_port, primary_args, report, run_quoted_commands, step_ids,
+    free_port, primary_args, report, run_quoted_commands, run_until_step, step_ids, wait_phase,
 };
 
 struct Stream {
@@ -90,6 +91,13 @@ impl Stream {
             Ok(statuses)
         });
         Box::pin(agreeing).await
+    }
+
+    fn cluster_of(&mut self, outage: &str) -> &mut Cluster {
+        match outage.starts_with("primary") {
+            true => &mut self.primary,
+            false => &mut self.standby,
+        }
     }
 
     fn lock_acquisitions(&self) -> Result<usize> {
@@ -186,6 +194,61 @@ async fn both_instances_report_a_standby_that_is_dead_or_full() -> Result<()> {
     ensure!(dead["commands"][0].is_null(), "{dead}");
     stream.standby.restart(0).await?;
     stream.wait_healthy().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_is_not_taken_for_a_wrong_password() -> Result<()> {
+    for login in [Login::Passwords, Login::Both] {
+        let mut stream = Box::pin(start_with((Version::V3_6, 1), [login; 2], Ok)).await?;
+        stream.wait_healthy().await?;
+        stream.primary.kill(0)?;
+        stream.wait("primary_unreachable", &[], PATIENCE).await?;
+        let mut args = primary_args(&stream.primary)?;
+        args.extend(["--yes", "--fence-primary"].map(str::to_owned));
+        let args = as_strs(&args);
+        // The instances log in before the promotion replaces their user.
+        drop(run_until_step("promote", &stream.standby, &args, "standby-fenced").await?);
+        for instance in &mut stream.instances {
+            wait_phase(instance, "promoting").await?;
+        }
+        report("promote", &stream.standby, &args).await?;
+        stream.wait("promoted", &[], PATIENCE).await?;
+        for instance in &stream.instances {
+            let log = instance.log()?;
+            ensure!(!log.contains("password is wrong"), "{log}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outage_leaves_no_warning_about_access() -> Result<()> {
+    let mut stream = Box::pin(start((Version::V3_6, 1), Login::Passwords, Ok)).await?;
+    for outage in ["standby_unavailable", "primary_unreachable"] {
+        stream.wait_healthy().await?;
+        stream.cluster_of(outage).kill(0)?;
+        stream.wait(outage, &[], PATIENCE).await?;
+        // Long enough for two checks of the access to fail.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        stream.cluster_of(outage).restart(0).await?;
+        let mut warned = BTreeSet::new();
+        eventually("in sync again", PATIENCE, async || {
+            let statuses = stream.statuses().await?;
+            warned.extend(statuses.iter().flat_map(risks).map(str::to_owned));
+            ensure!(
+                statuses
+                    .iter()
+                    .all(|it| it["verdict"]["state"] == "in_sync")
+            );
+            Ok(())
+        })
+        .await?;
+        ensure!(
+            !warned.iter().any(|it| it.ends_with("_access")),
+            "{warned:?}"
+        );
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
