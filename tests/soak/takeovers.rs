@@ -1,9 +1,10 @@
 //! Measures how long replication stalls when two instances repeatedly take over from each other
-//! under load.
+//! under load, and tests the warning that no instance could take over.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use crate::harness::{
     Cluster, Login, PATIENCE, Syncer, Version, attach_pair, clusters, wait_phase,
@@ -111,4 +112,26 @@ async fn takeovers_after_stops() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn takeovers_after_pauses() -> Result<()> {
     Box::pin(takeovers(Version::V3_6, Version::V3_7, Fault::Paused, 10)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_active_instance_warns_while_the_passive_one_stays_absent() -> Result<()> {
+    const WARNED_AFTER: Duration = Duration::from_secs(60);
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let [mut active, mut passive] = attach_pair(&primary, &standby, &[]).await?;
+    passive.kill()?;
+    let killed = Instant::now();
+    let is_warned = |status: &Value| status["failover_risks"][0]["check"] == "takeover";
+    active
+        .wait_status("the warning", WARNED_AFTER + PATIENCE, is_warned)
+        .await?;
+    ensure!(
+        killed.elapsed() > WARNED_AFTER / 2,
+        "a restart would be reported"
+    );
+    passive.respawn()?;
+    active
+        .wait_status("no warning", PATIENCE, |it| !is_warned(it))
+        .await
+        .map(drop)
 }
