@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, WatchOptions};
@@ -16,7 +16,7 @@ const PREFIX: &str = "marker/";
 const PERIOD: Duration = Duration::from_millis(20);
 
 /// The lag of the markers that were put during a load.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Lag {
     pub(crate) p50_seconds: f64,
     pub(crate) p99_seconds: f64,
@@ -25,6 +25,15 @@ pub(crate) struct Lag {
     /// Markers that had not arrived when the measurement ended. They count as arriving at that
     /// moment, so if there are any, the lag is underestimated.
     pub(crate) missing: usize,
+    /// The markers from the 99th percentile on, to compare with the members' logs.
+    pub(crate) slowest: Vec<Marker>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub(crate) struct Marker {
+    /// The primary's response, in seconds since the Unix epoch.
+    unix_time: f64,
+    lag_seconds: f64,
 }
 
 /// A running measurement.
@@ -87,16 +96,20 @@ impl Markers {
         let seen = (&mut self.watching.0)
             .await
             .context("the watch panicked")??;
-        let now = Instant::now();
-        let mut lags: Vec<Duration> = put
-            .iter()
-            .map(|(key, at)| seen.get(key).unwrap_or(&now).saturating_duration_since(*at))
-            .collect();
-        lags.sort_unstable();
-        let at = |percent: usize| {
-            let index = (lags.len() * percent / 100).min(lags.len().saturating_sub(1));
-            lags.get(index).map_or(0.0, Duration::as_secs_f64)
+        let (now, unix_now) = (Instant::now(), UNIX_EPOCH.elapsed()?);
+        let markers = put.iter().map(|(key, at)| {
+            let lag = seen.get(key).unwrap_or(&now).saturating_duration_since(*at);
+            Marker {
+                unix_time: unix_now.saturating_sub(now - *at).as_secs_f64(),
+                lag_seconds: lag.as_secs_f64(),
+            }
+        });
+        let mut markers: Vec<Marker> = markers.collect();
+        markers.sort_unstable_by(|a, b| a.lag_seconds.total_cmp(&b.lag_seconds));
+        let from = |percent: usize| {
+            &markers[(markers.len() * percent / 100).min(markers.len().saturating_sub(1))..]
         };
+        let at = |percent| from(percent).first().map_or(0.0, |it| it.lag_seconds);
         Ok(Lag {
             p50_seconds: at(50),
             p99_seconds: at(99),
@@ -106,6 +119,7 @@ impl Markers {
                 .iter()
                 .filter(|(key, _)| !seen.contains_key(key))
                 .count(),
+            slowest: from(99).to_vec(),
         })
     }
 }
