@@ -222,7 +222,10 @@ fn reads_span_few_keys() {
     let exceptions = [
         ("command/check/members", "hashing walks all keys anyway"),
         ("command/check/reader", "until the ledger is read"),
-        ("command/switchover/clusters", "the stream is promoted"),
+        (
+            "command/switchover/context/clusters",
+            "the stream is promoted",
+        ),
         ("replica/audit/auditor", "each page ends at a known key"),
         ("replica/bulk_delete", "the deletion walks these keys too"),
         ("replica/inspect/overlap", "the streams are unknown"),

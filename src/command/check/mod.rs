@@ -29,7 +29,7 @@ pub use self::difference::{Differences, Kind};
 use self::reader::{PAGE_SIZE, PageError, Reader, bytes_of};
 use crate::client::{RetryTimer, Role};
 use crate::command::primary_status::require_one_cluster;
-use crate::command::switchover::assessment::diverged_history_message;
+use crate::command::switchover::diverged_history_message;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::{Landmarks, Pager};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::assessment::out_of_space;
-use super::clusters::Clusters;
+use super::context::assessment::out_of_space;
+use super::context::clusters::Clusters;
 use super::step::{Rollback, Step};
 use crate::client::{Failure, log_if_slow};
 use crate::exit::{Cause, Fatal};

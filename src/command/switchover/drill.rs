@@ -15,13 +15,13 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use super::clusters::{Clusters, Surroundings};
-use super::preflight::assess;
-use super::prepare_switch::CatchUpMode;
-use super::report::PromotionReport;
+use super::context::clusters::{Clusters, Surroundings};
+use super::preflight::assess::assess;
+use super::report::promotion::PromotionReport;
+use super::report::step_timings::{FinishedStep, StepKind, Steps};
 use super::run_move::run_move;
 use super::step::MoveKind;
-use super::step_timings::{FinishedStep, StepKind, Steps};
+use super::steps::prepare_switch::CatchUpMode;
 use crate::client::Role;
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};

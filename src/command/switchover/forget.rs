@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 use itertools::Itertools as _;
 
-use super::clusters::Clusters;
-use super::step_timings::{FinishedStep, Steps};
-use super::streams::{Streams, Wanted, list_of_streams, naming};
+use super::context::clusters::Clusters;
+use super::context::streams::{Streams, Wanted, list_of_streams, naming};
+use super::report::step_timings::{FinishedStep, Steps};
 use crate::client::{Cluster, Role};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};

@@ -6,26 +6,28 @@ use std::collections::BTreeSet;
 use futures_util::future::{OptionFuture, try_join_all};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::abort::abort_promotion;
-use super::assessment::Assessment;
-use super::beyond_primary::failover_impact;
-use super::caveat::Caveat;
-use super::caveats::caveats;
-use super::client_impact::lost_locks;
-use super::clusters::Clusters;
-use super::elevated_user::elevated_user;
-use super::leased_size::{LeasedSize, SAMPLE_KEYS};
-use super::preflight::assess;
-use super::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
-use super::promotion_signal::PromotionSignal;
-use super::report::{Forecast, PromotionReport};
-use super::roll_back::roll_back;
+use super::context::assessment::Assessment;
+use super::context::clusters::Clusters;
+use super::context::promotion_signal::PromotionSignal;
+use super::context::streams::{Streams, Wanted, naming};
+use super::preflight::assess::assess;
+use super::preflight::differences::caveats;
+use super::preflight::elevated_user::elevated_user;
+use super::preflight::left_behind;
+use super::preflight::other_tenants;
+use super::preflight::pause_and_space::{LeasedSize, SAMPLE_KEYS};
+use super::report::caveat::Caveat;
+use super::report::client_impact::lost_locks;
+use super::report::promotion::{Forecast, PromotionReport};
+use super::report::step_timings::{FinishedStep, Steps};
+use super::rollback::abort::abort_promotion;
+use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step::MoveKind;
-use super::step_timings::{FinishedStep, Steps};
-use super::streams::{Streams, Wanted, naming};
-use super::take_over::preload_ledger;
-use super::{beyond_scope, hook, left_behind};
+use super::steps::hook;
+use super::steps::margins::failover_impact;
+use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
+use super::steps::take_over::preload_ledger;
 use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
 use crate::exit::Fatal;
@@ -121,7 +123,7 @@ impl Move {
             let losses = losses.map(|it| &it.text).chain(left.iter().flatten());
             report.lost_keys = losses.cloned().collect();
             let caveats = check.forecast.caveats.iter();
-            let users = caveats.filter(|it| it.subject == beyond_scope::OWNERSHIP);
+            let users = caveats.filter(|it| it.subject == other_tenants::OWNERSHIP);
             report.ownership_warnings = users.map(|it| it.text.clone()).collect();
         }
         Ok(reports)
@@ -219,7 +221,7 @@ async fn check_together(
     let mut caveats = Vec::from_iter(check_hook(clusters, is_new, kind).await?);
     let mut pairs = streams.selected.iter().zip(checks.iter());
     if let Some((clusters, check)) = pairs.find(|it| it.1.assessment.promotion.is_none()) {
-        let finding = Box::pin(beyond_scope::history(clusters, &check.assessment));
+        let finding = Box::pin(other_tenants::history(clusters, &check.assessment));
         let found = log_if_slow("looking for other clients of the standby", finding).await;
         let unknown = |why| format!("the promotion may compact the history of others: {why}");
         caveats.extend(found.unwrap_or_else(|why| Some(Caveat::new("history", unknown(why)))));

@@ -12,7 +12,7 @@ pub enum MoveKind {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Step {
+pub(crate) enum Step {
     #[default]
     Prepare,
     Freeze,
@@ -34,7 +34,7 @@ pub(super) enum Step {
 /// What a switchover does when a step fails. A failover has no primary to return to, and a repeated
 /// command leaves that decision to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rollback {
+pub(crate) enum Rollback {
     Nothing,
     /// Unfreeze the primary at once, then restore the checkpoint if the standby is fenced.
     Unfreeze,
@@ -45,20 +45,20 @@ pub(super) enum Rollback {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rule {
+pub(crate) struct Rule {
     /// Completes "still ..".
-    pub(super) doing: &'static str,
-    pub(super) deadline: Duration,
-    pub(super) rollback: Rollback,
+    pub(crate) doing: &'static str,
+    pub(crate) deadline: Duration,
+    pub(crate) rollback: Rollback,
     /// True if no cluster accepts the clients of a switchover.
-    pub(super) clients_wait: bool,
+    pub(crate) clients_wait: bool,
 }
 
 impl Step {
     /// Steps whose work grows with the database have minutes. All of them end much sooner if the
     /// standby is lost: see `deadline`.
     #[rustfmt::skip]
-    pub(super) fn rule(self) -> Rule {
+    pub(crate) fn rule(self) -> Rule {
         use Rollback::{Impossible, Nothing, RestoreFirst, Unfreeze};
         let (seconds, rollback, clients_wait, doing) = match self {
             Self::Prepare =>     (3_600, Nothing,      false, "preparing the standby"),

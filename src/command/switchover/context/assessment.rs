@@ -1,0 +1,117 @@
+//! `Assessment`, the state of both clusters that `promote` and `switch` start from, and the errors
+//! for a standby that cannot be promoted. Only `require_free_space` does I/O.
+
+use etcd_client::AlarmType;
+
+use super::clusters::{Clusters, replay_unfinished};
+use crate::command::primary_status::PrimaryStatus;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
+use crate::standby::{Guard, Leases};
+use crate::text::{Command, Escape as _, Message, Side, message};
+
+/// The facts gathered before anything is changed.
+#[derive(Debug)]
+pub struct Assessment {
+    pub cluster: ClusterId,
+    /// Its `frozen` field is cleared if the primary is no longer frozen, unless the standby is
+    /// open.
+    pub checkpoint: Checkpoint,
+    /// A promotion that has already started, and the guard for writing its record.
+    pub promotion: Option<(Promotion, Guard)>,
+    pub primary: PrimaryStatus,
+    /// A failover is meant to fence the primary, and no instance holds the lock.
+    pub is_unguarded: bool,
+}
+
+impl Assessment {
+    /// The number of entries that a surviving member has and the standby is missing.
+    #[must_use]
+    pub fn missing(&self) -> Option<u64> {
+        self.missing_after(&self.checkpoint)
+    }
+
+    /// The number of entries by which the primary was ahead when the checkpoint was written.
+    #[must_use]
+    pub fn backlog(&self) -> Option<u64> {
+        backlog(&self.checkpoint)
+    }
+
+    /// True if a leader's snapshot was being installed when the checkpoint was written.
+    #[must_use]
+    pub fn has_unfinished_snapshot(&self) -> bool {
+        self.checkpoint.phase != Phase::Streaming
+            && self.checkpoint.source.traits().waits_for_snapshots
+    }
+
+    pub(crate) fn missing_after(&self, checkpoint: &Checkpoint) -> Option<u64> {
+        if self.promotion.is_some() || self.checkpoint.frozen.is_some() {
+            return None;
+        }
+        let ahead = self
+            .primary
+            .statuses()
+            .map(|status| status.ahead_of(checkpoint).unwrap_or_default());
+        ahead.max()
+    }
+}
+
+/// `None` if the checkpoint records no backlog, or if the primary is frozen: entries after the
+/// freeze have no effect.
+pub(crate) fn backlog(checkpoint: &Checkpoint) -> Option<u64> {
+    (checkpoint.frozen.is_none() && checkpoint.backlog > 0).then_some(checkpoint.backlog)
+}
+
+/// The error for a checkpoint that [is disowned](Checkpoint::is_marked_diverged) or ahead of the
+/// primary.
+pub(crate) fn diverged_history_message() -> Message {
+    message![
+        "the primary has a different history than the standby, as after a restore from a backup, \
+         so the standby may have the only copy of later writes; hint: promote the standby, or \
+         discard those writes with ",
+        Command::syncer("resync")
+    ]
+    .with_id("history-diverged")
+}
+
+pub const UNGUARDED_WARNING: &str = "no instance of this stream is active, so NOTHING WILL FREEZE \
+    a primary that returns; hint: start etcd-syncer with a working login";
+
+/// The warning for a standby that is promoted with a half-installed snapshot.
+pub(crate) const HALF_INSTALLED_WARNING: &str =
+    "A SNAPSHOT IS HALF INSTALLED: some keys are older than others, and leases may be missing";
+
+/// Fails if the standby is out of space. Nothing can be written then, and a running instance may
+/// still have buffered entries that did not fit.
+pub(crate) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
+    let wait = "; hint: if etcd-syncer is running, wait until it has written its buffered entries \
+                (`etcd-syncer status`), then run this command again";
+    let error = out_of_space(&standby.alarms().await?);
+    error.map_or(Ok(()), |error| Err(error.followed_by(wait.to_owned())))
+}
+
+pub(crate) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
+    let (member, _) = alarms.iter().find(|it| it.1 == AlarmType::Nospace)?;
+    let message = message![
+        "member {member} of the standby is out of space; hint: compact and defragment it or raise \
+         --quota-backend-bytes, then clear the alarm with ",
+        Command::etcdctl(Side::Standby, "alarm disarm")
+    ];
+    Some(Fatal::new(Cause::StandbyRefuses, message))
+}
+
+pub(crate) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
+    let (index, stream) = (checkpoint.index, clusters.stream.in_quotes());
+    let message = message![
+        "the standby is between two states of the primary: a snapshot is half installed (stream \
+         {stream}, index {index}); hint: let a running etcd-syncer finish it, or pass reachable \
+         members of the primary with --primary-endpoints, or data directories of stopped members \
+         with --data-dir; hint: if the --data-dir of etcd-syncer contains unfinished.db, change to \
+         that directory and run ",
+        replay_unfinished(checkpoint.primary),
+        " (etcd 3.5 or later); hint: if nothing is left of the primary, pass --accept-loss to \
+         promote the standby as it is"
+    ];
+    Fatal::new(Cause::CannotResume, message)
+}

@@ -1,0 +1,8 @@
+//! What the steps of a move work with: both clusters and the options, the selected streams, and
+//! the facts that the preflight checks have gathered.
+
+pub(super) mod assessment;
+pub(super) mod clusters;
+pub(super) mod group;
+pub(super) mod promotion_signal;
+pub(super) mod streams;

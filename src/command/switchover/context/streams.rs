@@ -1,0 +1,257 @@
+//! Selects the streams that `promote` and `switch` act on, and runs a step for each of them.
+
+use std::sync::Arc;
+
+use futures_util::future::{join_all, try_join_all};
+use itertools::Itertools as _;
+
+use super::assessment::Assessment;
+use super::clusters::{Clusters, Surroundings};
+use super::group::Group;
+use crate::command::primary_status::PrimaryStatus;
+use crate::etcd::ids::ClusterId;
+use crate::etcd::plural::pluralize;
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::plan::CompactionPolicy;
+use crate::replica::StoredOptions;
+use crate::status::{StoredState, StoredStream, stored_streams};
+use crate::text::{Escape as _, message};
+
+/// More names than this are counted instead of listed.
+const NAMES_MAX: usize = 50;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// The stream of `--stream`.
+    One,
+    /// Every stream from etcd.
+    All,
+    /// Every stream from the cluster at `--primary-endpoints`.
+    AllOfPrimary,
+}
+
+#[derive(Debug)]
+pub struct Streams {
+    /// Never empty.
+    pub selected: Vec<Clusters>,
+    /// The streams that are not selected and still replicate into the standby.
+    pub others: Vec<String>,
+}
+
+impl Streams {
+    pub(crate) async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
+        let (standby, cluster) = base.standby().await?;
+        let stored = Box::pin(stored_streams(standby.cluster())).await;
+        let (mut selected, stored) = match stored {
+            Ok(stored) if wanted == Wanted::One => (vec![base.clone()], stored),
+            // The list is only for a warning, which must not block a failover.
+            Err(failure) if wanted == Wanted::One => {
+                tracing::warn!(%failure, "cannot list the standby's other streams");
+                (vec![base.clone()], Vec::new())
+            }
+            Ok(stored) => (Box::pin(group(base, &stored, wanted)).await?, stored),
+            Err(failure) => return Err(failure.into()),
+        };
+        if selected.is_empty() {
+            let message = format!(
+                "cluster {cluster} has no stream from etcd; hint: pass the standby's client URLs \
+                 with --standby-endpoints"
+            );
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        let others = stored.into_iter();
+        let others = others.filter(|it| it.state != StoredState::Promoted);
+        let others = others.filter(|it| selected.iter().all(|own| own.stream != it.name));
+        let others: Vec<_> = others.map(|it| it.name).collect();
+        let options = selected
+            .iter()
+            .map(|it| StoredOptions::read(standby.cluster(), &it.stream));
+        let options = try_join_all(options).await?;
+        let surroundings = Surroundings {
+            has_other_streams: !others.is_empty(),
+            keeps_history: options
+                .iter()
+                .any(|it| it.compaction == CompactionPolicy::None),
+        };
+        for clusters in &mut selected {
+            clusters.surroundings = surroundings;
+        }
+        Ok(Self { selected, others })
+    }
+
+    /// A stream of the cluster at `--primary-endpoints` if there is one, with its item of `items`.
+    pub(crate) fn with_primary<'a, T>(&'a self, items: &'a [T]) -> (&'a Clusters, &'a T) {
+        let found = self.selected.iter().position(|it| it.primary.is_some());
+        let at = found.unwrap_or_default();
+        (&self.selected[at], &items[at])
+    }
+
+    fn is_all_streams(&self) -> bool {
+        self.selected.iter().any(|it| it.group.is_all_streams())
+    }
+
+    /// Fails if a switchover of the selected streams would lose the writes of another stream.
+    pub async fn require_none_left_behind(&self, assessment: &Assessment) -> Result<(), Fatal> {
+        match self.is_all_streams() {
+            true => self.require_all_failed_back(assessment.cluster).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Runs a check for all streams at once, and fails with the first stream's error.
+    pub async fn check<'a, T>(
+        &'a self,
+        check: impl AsyncFn(&'a Clusters) -> Result<T, Fatal>,
+    ) -> Result<Vec<T>, Fatal> {
+        let checks = self
+            .selected
+            .iter()
+            .map(|clusters| Box::pin(check(clusters)));
+        let results = self.selected.iter().zip(join_all(checks).await);
+        results
+            .map(|(clusters, result)| result.map_err(|error| naming(clusters, error)))
+            .collect()
+    }
+
+    /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
+    /// switchover would leave its keys behind on the frozen primary.
+    async fn require_all_failed_back(&self, standby: ClusterId) -> Result<(), Fatal> {
+        let Some(first) = self.selected.first() else {
+            return Ok(());
+        };
+        let primary = first.connect_primary().await?;
+        let stored = Box::pin(stored_streams(&primary)).await;
+        let mut left = stored.map_err(|failure| primary.fatal("read the streams of", &failure))?;
+        left.retain(|stream| {
+            let source = stream.checkpoint.as_ref().map(|it| &it.primary_cluster_id);
+            stream.state == StoredState::Promoted
+                && source == Some(&standby.to_string())
+                && !first.group.names().contains(&stream.name)
+        });
+        if left.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<_> = left.iter().map(|stream| &stream.name).collect();
+        let message = format!(
+            "the standby would open without the later writes of {}, which moved to the primary and \
+             do not replicate back: {}; hint: run `etcd-syncer switch --back` for each, and start \
+             its instance",
+            pluralize(names.len(), "stream"),
+            list_of_streams(&names)
+        );
+        Err(Fatal::new(Cause::Failed, message))
+    }
+
+    /// The warning about the streams that still write to the standby, if there are any.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let alternative = match self.is_all_streams() {
+            true => "",
+            false => ", or move all streams with --all-streams",
+        };
+        (!self.others.is_empty()).then(|| {
+            format!(
+                "the standby has {} that will keep writing keys: {}; hint: keep clients away from those keys{alternative}",
+                pluralize(self.others.len(), "other stream"),
+                list_of_streams(&self.others)
+            )
+        })
+    }
+}
+
+#[must_use]
+pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
+    let mut shown = names.iter().take(NAMES_MAX).map(|it| it.as_ref().escaped());
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+/// Names the stream in an error, and in the commands for one stream that the error suggests.
+pub(crate) fn naming(clusters: &Clusters, error: Fatal) -> Fatal {
+    if !clusters.group.is_all_streams() {
+        return error;
+    }
+    let stream = clusters.stream.in_quotes();
+    let connections = clusters.connections();
+    let message = error.message.map_commands(|it| match it.is_promotion() {
+        true => it,
+        false => connections.connect(it),
+    });
+    Fatal::new(error.cause, message!["stream {stream}: ", message])
+}
+
+/// The options for each stream of `--all-streams`.
+async fn group(
+    base: &Clusters,
+    stored: &[StoredStream],
+    wanted: Wanted,
+) -> Result<Vec<Clusters>, Fatal> {
+    let primary_of = |it: &StoredStream| Some(it.checkpoint.as_ref()?.primary_cluster_id.clone());
+    let is_foreign = |it: &StoredStream| {
+        let checkpoint = it.checkpoint.as_ref();
+        checkpoint.is_some_and(|it| it.foreign_primary.is_some())
+    };
+    let mut streams: Vec<_> = stored.iter().filter(|it| !is_foreign(it)).collect();
+    let primaries: Vec<_> = streams
+        .iter()
+        .filter_map(|it| primary_of(it))
+        .unique()
+        .collect();
+    let mut given = None;
+    if primaries.len() > 1 {
+        let status = PrimaryStatus::query(base.primary.as_ref()).await;
+        let mut ids = status.statuses().map(|it| it.cluster.to_string());
+        given = ids.find(|id| primaries.contains(id));
+    }
+    let is_of_another = |it: &StoredStream| given.is_some() && primary_of(it) != given;
+    if wanted == Wanted::AllOfPrimary {
+        streams.retain(|it| !is_of_another(it));
+    } else if primaries.len() > 1 && !base.recovery.data_dirs.is_empty() {
+        let message = "--data-dir cannot be combined with --all-streams, because the streams have \
+                       different primaries; hint: run `etcd-syncer replay` for the streams of that \
+                       primary first";
+        return Err(Fatal::new(Cause::Usage, message));
+    }
+    let is_promoted = |it: &&&StoredStream| it.state == StoredState::Promoted;
+    let promoted = streams.iter().filter(is_promoted).map(|it| it.name.clone());
+    let names = streams.iter().map(|it| it.name.clone());
+    let group = Group::of(names.collect(), promoted.collect());
+    let members = streams.into_iter().map(|stream| Clusters {
+        stream: stream.name.clone(),
+        group: Arc::clone(&group),
+        primary: base.primary.clone().filter(|_| !is_of_another(stream)),
+        ..base.clone()
+    });
+    Ok(members.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+    use crate::config::StandbyArgs;
+    use crate::text::Command;
+
+    #[test]
+    fn a_hint_for_one_of_all_streams_names_that_stream() {
+        let words = ["switch", "--standby-endpoints=http://s:2379"];
+        let matches = StandbyArgs::augment_args(clap::Command::new("")).get_matches_from(words);
+        let standby = StandbyArgs::from_arg_matches(&matches).unwrap();
+        let given = Clusters::of_standby(standby.check().unwrap(), "green".to_owned());
+        let blue = Clusters {
+            stream: "blue".to_owned(),
+            group: Group::of(vec!["blue".to_owned(), "green".to_owned()], Vec::new()),
+            ..given.clone()
+        };
+        let hints = message![Command::syncer("resync"), Command::syncer("switch --abort")];
+        let mut connections = given.connections();
+        connections.is_for_all_streams = true;
+        let error = naming(&blue, Fatal::new(Cause::Failed, hints)).completed(&connections);
+        let commands: Vec<_> = error.message.commands().map(ToString::to_string).collect();
+        assert!(commands[0].ends_with("--stream=blue"), "{commands:?}");
+        assert!(commands[1].ends_with("--all-streams"), "{commands:?}");
+    }
+}

@@ -1,0 +1,157 @@
+//! Lists the ways in which the promoted standby would differ from the primary. `promote` and
+//! `switch` print them before they prompt for confirmation. Changes nothing.
+
+use itertools::Itertools as _;
+
+use super::other_tenants;
+use crate::client::Failure;
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::caveat::Caveat;
+use crate::command::switchover::steps::refuse_stray_writes;
+use crate::exit::Fatal;
+use crate::pipeline::scope::Scope;
+use crate::replica::promoted_user;
+use crate::standby::shared::{Copies, KeySample};
+use crate::standby::{Auth as _, EtcdStandby};
+use crate::text::Escape as _;
+
+const RESTORED: &str = "the primary has a different history, as after a restore: nothing is \
+                        recovered from its members";
+
+/// `is_planned` is true for a switchover, which reads the users of a watched primary itself.
+pub(crate) async fn caveats(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    is_planned: bool,
+) -> Result<Vec<Caveat>, Fatal> {
+    let scope = assessment.checkpoint.checked_scope()?;
+    let mut lost = Vec::new();
+    let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
+    if scope.is_shared() && !is_open {
+        let (mut standby, _) = clusters.standby().await?;
+        let keys = Box::pin(shadowed(&mut standby, clusters, &scope)).await?;
+        lost.extend(keys.map(|text| Caveat::loss("keys", text)));
+    }
+    if assessment.promotion.is_some() {
+        return Ok(lost);
+    }
+    let mut statuses = assessment.primary.statuses();
+    let is_restored = statuses.any(|status| status.is_of_other_history(&assessment.checkpoint));
+    let mut caveats = vec![("primary", is_restored.then(|| RESTORED.to_owned()))];
+    // A switchover has already waited for the repair of stray writes, unless the primary was
+    // frozen.
+    if !is_planned || assessment.checkpoint.frozen.is_some() {
+        caveats.push((
+            "keys",
+            Box::pin(refuse_stray_writes::caveat(clusters)).await?,
+        ));
+    }
+    let mut as_guest = None;
+    if !scope.is_shared() && !scope.is_whole() {
+        let found = Box::pin(other_tenants::users(clusters, assessment)).await;
+        as_guest = unless_failover(found, is_planned)?;
+    }
+    if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
+        let (mut standby, _) = clusters.standby().await?;
+        let users = if scope.is_shared() {
+            Some(shared_users_caveat(standby.is_auth_enabled().await?))
+        } else if is_planned && as_guest.is_some() {
+            None
+        } else if is_planned {
+            Box::pin(removed_users_caveat(clusters, &mut standby)).await?
+        } else {
+            Some(polled_users_caveat(standby.is_auth_enabled().await?))
+        };
+        caveats.push(("users", users));
+    }
+    let caveats = caveats.into_iter();
+    let caveats = caveats.filter_map(|(subject, text)| Some(Caveat::new(subject, text?)));
+    let as_guest = as_guest.into_iter().flatten();
+    Ok(lost.into_iter().chain(caveats).chain(as_guest).collect())
+}
+
+/// A failover does not stop because a caveat cannot be determined.
+fn unless_failover(
+    found: Result<Option<Vec<Caveat>>, Fatal>,
+    is_planned: bool,
+) -> Result<Option<Vec<Caveat>>, Fatal> {
+    found.or_else(|error| match is_planned {
+        true => Err(error),
+        false => {
+            let text = format!("could not check the standby's users: {error}");
+            Ok(Some(vec![Caveat::new("users", text)]))
+        }
+    })
+}
+
+/// Warns about keys of a shared scope that another client wrote in the standby. A promotion keeps
+/// those, but takes over the keys of other streams.
+async fn shadowed(
+    standby: &mut EtcdStandby,
+    clusters: &Clusters,
+    scope: &Scope,
+) -> Result<Option<String>, Failure> {
+    let landmarks = clusters.landmarks(standby).await;
+    let landmarks = landmarks.renamed(|key| scope.to_standby(key));
+    let (copies, cluster) = (Copies::of(&clusters.stream), standby.cluster());
+    let survey = copies
+        .survey(cluster, scope.standby_ranges(), &landmarks)
+        .await?;
+    let mut owned = copies.owned(cluster, &survey.shadowed).await?;
+    owned.retain(|_, (_, owner)| !owner.is_stream());
+    let keys = KeySample::of(owned.keys());
+    Ok((keys.count > 0).then(|| {
+        format!(
+            "THE PRIMARY'S VALUE AND LEASE ARE LOST for {keys}, because another client owns the \
+             same key in the standby; hint: to keep the primary's value, first delete that key in \
+             the standby"
+        )
+    }))
+}
+
+fn shared_users_caveat(has_auth: bool) -> String {
+    let effect = match has_auth {
+        true => "clients must log in as users of the standby",
+        false => "THE STANDBY OPENS WITHOUT AUTH",
+    };
+    format!("a shared stream does not replicate users: {effect}")
+}
+
+/// Warns that a watch source has the users only as of its last poll. With role root, the watch
+/// would have enabled auth in the standby when the primary did.
+fn polled_users_caveat(has_auth: bool) -> String {
+    let effect = match has_auth {
+        true => "Without role root, a watch source replicates no users",
+        false => {
+            "THE STANDBY OPENS WITHOUT AUTH: the primary had none, or the source lacked role root"
+        }
+    };
+    format!(
+        "users are as of the watch source's last poll, unless a member provides a snapshot. \
+         {effect}"
+    )
+}
+
+/// Lists the standby's users that a switchover would remove. A watch without role root leaves the
+/// standby's users unchanged, but a switchover replaces them with the primary's.
+async fn removed_users_caveat(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<Option<String>, Fatal> {
+    let primary_users = EtcdStandby::new(clusters.connect_primary().await?)
+        .users()
+        .await?;
+    if primary_users.is_empty() {
+        return Ok(None);
+    }
+    let own_user = &clusters.standby.user;
+    let mut removed = standby.users().await?;
+    removed.retain(|user| {
+        !primary_users.contains(user) && user != own_user && *user != promoted_user(own_user)
+    });
+    Ok((!removed.is_empty()).then(|| {
+        let names = removed.iter().map(|user| user.in_quotes()).join(", ");
+        format!("the primary's users and passwords replace the standby's. THIS REMOVES {names}")
+    }))
+}

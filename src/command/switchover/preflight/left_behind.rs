@@ -1,0 +1,93 @@
+//! Finds the keys of the primary that no stream replicates. A move leaves them in the old primary,
+//! which clients can then no longer write to.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::GetOptions;
+
+use crate::client::{Failure, Role, log_if_slow, over};
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::etcd::range::KeyRange;
+use crate::etcd::range_set::RangeSet;
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::reserved;
+use crate::replica::read_record;
+use crate::standby::shared::{KeySample, stream_names};
+
+/// The warning about such keys, if there are any.
+pub(crate) async fn warning(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<Option<String>, Fatal> {
+    let finding = Box::pin(find(clusters, assessment));
+    let keys = log_if_slow("looking for keys outside the streams", finding).await?;
+    Ok((keys.count > 0).then(|| {
+        format!(
+            "NO STREAM REPLICATES {keys}, which only the old primary has; hint: copy any that \
+             clients need, for example with another stream"
+        )
+    }))
+}
+
+async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample, Fatal> {
+    let mut outside = RangeSet::from_iter([KeyRange::from(Bytes::from_static(b"\0"))]);
+    outside.remove(&reserved::range());
+    let scope = assessment.checkpoint.checked_scope()?;
+    scope.parts().for_each(|(part, _)| outside.remove(part));
+    let member = clusters.primary.as_ref().zip(assessment.primary.furthest());
+    // The loss is unknown anyway if a failover reaches no member.
+    let is_lost = !assessment.primary.has_response() && assessment.checkpoint.frozen.is_none();
+    if outside.is_empty() || is_lost {
+        return Ok(KeySample::default());
+    }
+    let (mut standby, _) = clusters.standby().await?;
+    for stream in stream_names(standby.cluster()).await? {
+        // The keys of a stream with an unreadable record count as left behind.
+        let Some((Ok(record), _)) = read_record(&mut standby, &stream).await? else {
+            continue;
+        };
+        let checkpoint = record.checkpoint();
+        if checkpoint.primary == assessment.checkpoint.primary {
+            let scope = checkpoint.checked_scope()?;
+            scope.parts().for_each(|(part, _)| outside.remove(part));
+        }
+    }
+    if outside.is_empty() {
+        return Ok(KeySample::default());
+    }
+    let lost = || {
+        Fatal::new(
+            Cause::Failed,
+            "no member of the old primary reports its status",
+        )
+    };
+    let (primary, (endpoint, status)) = member.ok_or_else(lost)?;
+    // A member without a quorum serves serializable reads.
+    let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
+    let member = member.member(endpoint);
+    let (mut count, mut first) = (0, Vec::new());
+    let landmarks = clusters.landmarks(&mut standby).await;
+    for range in outside.iter().flat_map(|it| landmarks.split(it)) {
+        let options = over(&range, GetOptions::new());
+        let options = options.with_serializable().with_keys_only().with_limit(3);
+        let failed = |failure: Failure| member.fatal("read", &failure);
+        let found = member.get(range.start(), options).await.map_err(failed)?;
+        // `--on-open` may have pointed the URL at the new primary.
+        let header = found.header();
+        header
+            .filter(|it| it.cluster_id() == status.cluster.0)
+            .ok_or_else(lost)?;
+        count += found.count().unsigned_abs();
+        first.extend(
+            found
+                .kvs()
+                .iter()
+                .map(|it| Bytes::copy_from_slice(it.key())),
+        );
+    }
+    let mut keys = KeySample::of(first.iter());
+    keys.count = count;
+    Ok(keys)
+}

@@ -1,0 +1,9 @@
+//! The checks before a failover or a switchover, and the forecast of its effects. They change
+//! nothing.
+
+pub(super) mod assess;
+pub(super) mod differences;
+pub(super) mod elevated_user;
+pub(super) mod left_behind;
+pub(super) mod other_tenants;
+pub(super) mod pause_and_space;

@@ -1,0 +1,105 @@
+//! What a promotion does outside its streams' keys, in a standby that others use: the caveats about
+//! users, auth and history. Changes nothing.
+
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::caveat::Caveat;
+use crate::exit::Fatal;
+use crate::pipeline::plan::auth::UserSelection;
+use crate::replica::{Tenancy, is_replaceable, promoted_user};
+use crate::standby::{Auth as _, EtcdStandby, read_users};
+use crate::text::Escape as _;
+
+/// The subject of the caveats that the final report repeats.
+pub(crate) const OWNERSHIP: &str = "ownership";
+
+const NO_USERS: &str = "this stream has --users=none: clients must log in as users of the standby";
+const NO_AUTH: &str = "THE STANDBY OPENS WITHOUT AUTH, because enabling auth could lock out its \
+                       other clients";
+const RAISES: &str = "the promotion raises the revision of the whole standby, also for its other \
+                      clients";
+const COMPACTS: &str = " and compacts their history: their reads and watches at older revisions \
+                        fail; hint: to keep that history, restart the stream with --compaction=none";
+
+async fn tenancy(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    standby: &EtcdStandby,
+) -> Result<Option<Tenancy>, Fatal> {
+    let (cluster, checkpoint) = (standby.cluster(), &assessment.checkpoint);
+    Tenancy::of_stream(cluster, &clusters.stream, checkpoint).await
+}
+
+/// The caveats about the users of one stream, or `None` if it has the standby to itself.
+pub(crate) async fn users(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<Option<Vec<Caveat>>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
+        return Ok(None);
+    };
+    let ledger = clusters.ledger();
+    let auth = ledger
+        .read(&mut standby, &clusters.stream)
+        .await?
+        .state
+        .auth()
+        .clone();
+    let lacks_auth = auth.is_enabled() && !standby.is_auth_enabled().await?;
+    let (mut texts, may_enable) = if tenancy.selection() == UserSelection::None {
+        (vec![NO_USERS.to_owned()], false)
+    } else if !auth.is_used() {
+        let is_guest = !tenancy.neighbours().await?.is_empty();
+        return Ok(is_guest.then(Vec::new));
+    } else {
+        tenancy.inherit(&auth);
+        let store = read_users(&mut standby).await?;
+        let (share, _) = tenancy.share(&auth, &store, &clusters.standby.user).await?;
+        if share.managed.is_none() {
+            return Ok(None);
+        }
+        (share.warnings(), share.wanted.is_enabled())
+    };
+    texts.extend((lacks_auth && !may_enable).then(|| NO_AUTH.to_owned()));
+    let caveats = texts.into_iter().map(|text| Caveat::new(OWNERSHIP, text));
+    let login = replaced_login(clusters, &mut standby).await?;
+    Ok(Some(caveats.chain(login).collect()))
+}
+
+/// The administrator of a shared cluster has created the stream's user, and may use it again.
+async fn replaced_login(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<Option<Caveat>, Fatal> {
+    let Some(user) = clusters
+        .user()
+        .filter(|_| !clusters.surroundings.has_other_streams)
+    else {
+        return Ok(None);
+    };
+    let (old, new) = (user.in_quotes(), promoted_user(user).in_quotes());
+    let text = format!("the promotion replaces user {old} by {new}, with the same password");
+    let is_replaced = is_replaceable(standby, user).await?;
+    Ok(is_replaced.then(|| Caveat::new("login", text)))
+}
+
+/// The caveat about the history of clients and streams that do not take part in the move.
+pub(crate) async fn history(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<Option<Caveat>, Fatal> {
+    let (standby, _) = clusters.standby().await?;
+    let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
+        return Ok(None);
+    };
+    let around = clusters.surroundings;
+    if !around.has_other_streams && !tenancy.neighbours().await?.has_residents {
+        return Ok(None);
+    }
+    let text = match around.keeps_history {
+        true => format!("{RAISES}; their history is kept"),
+        false => format!("{RAISES},{COMPACTS}"),
+    };
+    Ok(Some(Caveat::new("history", text)))
+}

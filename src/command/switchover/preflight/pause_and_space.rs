@@ -1,0 +1,106 @@
+//! Estimates what attaching the leased keys costs. etcd stores a key's value again when the key
+//! gets a lease, which takes space in the standby, and time while clients wait.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::KeyValue;
+use indicatif::HumanBytes;
+
+use crate::command::switchover::context::clusters::Clusters;
+use crate::etcd::plural::pluralize;
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
+use crate::standby::Space;
+
+/// The ledger has no sizes, so values are read. This many are enough for a rough estimate.
+pub(crate) const SAMPLE_KEYS: usize = 256;
+/// What etcd stores with a key and its value.
+const RECORD_BYTES: u64 = 64;
+
+/// The pause without leased keys, and what each key and each KiB add: see docs/performance.md.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const MICROS_PER_KEY: u64 = 20;
+const MICROS_PER_KIB: u64 = 7;
+
+/// The leased keys of one or more streams.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LeasedSize {
+    keys: u64,
+    /// An estimate, with the values.
+    bytes: u64,
+}
+
+impl LeasedSize {
+    /// Adds the leased keys of a stream that still replicates, and reads `reads_max` at most.
+    pub(crate) async fn add(&mut self, clusters: &Clusters, reads_max: usize) -> Result<(), Fatal> {
+        let (mut standby, _) = clusters.standby().await?;
+        let (count, sample) = {
+            let ledger = clusters.ledger();
+            let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+            let scope = recorded.checkpoint.checked_scope()?;
+            sample(&recorded.state, &scope, reads_max)
+        };
+        let (mut bytes, sampled) = (0, sample.len().max(1) as u64);
+        let add = |kv: KeyValue| bytes += (kv.key().len() + kv.value().len()) as u64 + RECORD_BYTES;
+        standby.cluster().read_each(sample, add).await?;
+        self.keys += count;
+        self.bytes += bytes.saturating_mul(count) / sampled;
+        Ok(())
+    }
+
+    /// For how long a switchover will probably pause writes, if it also rewrites `more_keys`.
+    pub(crate) fn pause(self, more_keys: u64) -> Duration {
+        let micros = (self.keys + more_keys) * MICROS_PER_KEY + (self.bytes >> 10) * MICROS_PER_KIB;
+        PAUSE_MIN + Duration::from_micros(micros)
+    }
+
+    /// Fails if attaching may exceed the standby's quota.
+    pub(crate) fn require_fit(self, space: Space) -> Result<(), Fatal> {
+        // A sample can exaggerate.
+        let bytes = self.bytes.min(space.used);
+        if space.has_room_for(bytes) {
+            return Ok(());
+        }
+        let needed = Space::taken_by(bytes);
+        let message = format!(
+            "the standby may exceed its quota: attaching {} to leases may take {}, but only {} \
+             of {} is free; hint: restart the standby's members with \
+             --quota-backend-bytes={}",
+            pluralize(self.keys, "key"),
+            HumanBytes(needed),
+            HumanBytes(space.free()),
+            HumanBytes(space.quota),
+            // Leaves room for growth, and for an abort, which stores the keys once more.
+            (space.used + 2 * needed).next_multiple_of(1 << 20)
+        );
+        Err(Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small"))
+    }
+}
+
+/// The number of leased keys in scope, and the standby's names of an even sample of them.
+fn sample(state: &PrimaryState, scope: &Scope, size: usize) -> (u64, Vec<Bytes>) {
+    let keys = state.leases().flat_map(|(_, lease)| lease.keys());
+    let keys: Vec<_> = keys.filter(|key| scope.contains(key)).collect();
+    let chosen = keys.iter().step_by(keys.len().div_ceil(size).max(1));
+    let names = chosen.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)));
+    (keys.len() as u64, names.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advised_quota_is_enough() {
+        let (keys, bytes, used) = (20_000, 31_000_000, 42_000_000);
+        let size = LeasedSize { keys, bytes };
+        let quota = |quota| Space { used, quota };
+        let error = size.require_fit(quota(66_000_000)).unwrap_err().to_string();
+        let advised = error.rsplit('=').next().unwrap().parse().unwrap();
+        assert!(size.require_fit(quota(advised)).is_ok());
+        assert!(size.require_fit(quota(used + 2 * bytes - 1)).is_err());
+        assert!(LeasedSize::default().require_fit(quota(1)).is_ok());
+    }
+}

@@ -1,0 +1,126 @@
+//! The report of a promotion and the result of `--dry-run`, which the command line prints as text
+//! or JSON. Pure.
+
+use super::caveat::Caveat;
+use super::client_impact::ClientImpact;
+use super::elevated_user::ElevatedUser;
+use super::step_timings::FinishedStep;
+use crate::etcd::ids::ClusterId;
+use crate::replica::Attached;
+
+/// The findings and steps of a promotion, suitable as an audit record.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct PromotionReport {
+    pub stream: String,
+    pub standby: ClusterId,
+    pub primary: ClusterId,
+    /// The last entry of the primary that the standby contains, and the revision after that entry.
+    pub index: u64,
+    pub revision: i64,
+    /// When the checkpoint was written, in seconds since the Unix epoch.
+    pub written_at: u64,
+    /// The number of entries recovered from surviving members and data directories.
+    pub brought_over: u64,
+    /// Committed entries that the standby is missing, according to a surviving member or to the
+    /// checkpoint; None if neither knows. The real loss may be larger.
+    pub missing_at_least: Option<u64>,
+    /// The missing entries according to the checkpoint alone; None if it records no backlog.
+    pub missing_about: Option<u64>,
+    pub leases: Attached,
+    /// The warnings about keys of the primary that were not replicated.
+    pub lost_keys: Vec<String>,
+    /// The warning that names the locks and elections that the move has lost.
+    pub lost_locks: Option<String>,
+    /// False if an earlier command opened the standby, and only it could tell whether keys expired
+    /// or were shadowed.
+    pub are_keys_checked: bool,
+    /// The warnings about users and roles that were not replicated into a standby that others use.
+    pub ownership_warnings: Vec<String>,
+    /// Users that need a new password.
+    pub users_without_password: Vec<String>,
+    pub alarms: Vec<String>,
+    /// etcd-syncer's user in the promoted cluster, if auth is enabled.
+    pub user: Option<String>,
+    /// True if auth was enabled on the primary and is disabled in this cluster.
+    pub is_open_to_anybody: bool,
+    /// These two select the advice for clients in the text report.
+    #[serde(skip)]
+    pub has_auth: bool,
+    #[serde(skip)]
+    pub has_leases: bool,
+    /// True if only a part of the keys has moved, and the primary still serves the rest.
+    #[serde(skip)]
+    pub is_primary_needed: bool,
+    /// False for a shared stream, and for one that renames keys.
+    #[serde(skip)]
+    pub can_fail_back: bool,
+    pub elevated_user: Option<ElevatedUser>,
+    /// False if no member of the primary responded, so that it may still accept writes.
+    pub is_primary_checked: bool,
+    /// True if a running instance will freeze the old primary whenever it accepts writes.
+    pub is_primary_fenced: bool,
+    /// None without `--on-open`.
+    pub on_open: Option<HookReport>,
+    pub standby_revision: i64,
+    pub clients: ClientImpact,
+    /// A watch that has seen no revision after this one is cancelled with a "compacted" error.
+    pub told_up_to: Option<i64>,
+    /// True if the primary was frozen, so that its last revision is known.
+    pub is_planned: bool,
+    /// From the freeze of the primary until clients can write again; None if it was not frozen.
+    pub seconds_without_writes: Option<f64>,
+    pub steps: Vec<FinishedStep>,
+}
+
+/// The result of the `--on-open` command.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct HookReport {
+    /// None if the command was killed or never started.
+    pub exit_code: Option<i32>,
+    /// None if the command succeeded.
+    pub error: Option<String>,
+    /// Standard output and standard error.
+    pub output: String,
+    pub seconds: f64,
+}
+
+/// What the new primary lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataLoss {
+    None,
+    /// Every write was replicated, except for the keys in the report's warnings.
+    OnlyAsWarned,
+    /// Every write was replicated, but this command did not check the keys.
+    KeysNotChecked,
+    NoneThatASurvivorKnows,
+    AtLeast(u64),
+    Unknown,
+}
+
+impl PromotionReport {
+    #[must_use]
+    pub fn data_loss(&self) -> DataLoss {
+        let is_warned = self.leases.missing > 0 || !self.lost_keys.is_empty();
+        match self.missing_at_least {
+            _ if self.is_planned && !self.are_keys_checked => DataLoss::KeysNotChecked,
+            _ if self.is_planned && is_warned => DataLoss::OnlyAsWarned,
+            _ if self.is_planned => DataLoss::None,
+            Some(0) => DataLoss::NoneThatASurvivorKnows,
+            Some(missing) => DataLoss::AtLeast(missing),
+            None => DataLoss::Unknown,
+        }
+    }
+}
+
+/// The result of `--dry-run`.
+#[derive(Debug, serde::Serialize)]
+pub struct Forecast {
+    /// For a failover, the worst case. None if the promotion has already started.
+    pub clients: Option<ClientImpact>,
+    pub missing_at_least: Option<u64>,
+    pub missing_about: Option<u64>,
+    pub caveats: Vec<Caveat>,
+    pub is_primary_checked: bool,
+    /// An estimate of `seconds_without_writes`. None unless a switchover will freeze the primary.
+    pub pause_seconds: Option<f64>,
+}

@@ -1,0 +1,206 @@
+//! Implements `promote --abort` and `switch --abort`: restores the standby's checkpoint and
+//! unfreezes the primary. This is possible only until the standby accepts writes.
+
+use std::time::Duration;
+
+use crate::command::switchover::context::clusters::{Clusters, disarm_hint};
+use crate::command::switchover::deadline::limit;
+use crate::command::switchover::report::step_timings::{FinishedStep, Steps};
+use crate::command::switchover::steps::take_over;
+use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::pipeline::freeze;
+use crate::standby::Guard;
+use crate::text::{Command, ToMessage as _, message};
+
+/// Detaching the keys takes as long as attaching them.
+const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
+
+/// Aborts a switchover or a failover, unless the standby is already open for clients.
+///
+/// # Errors
+/// [`Fatal`]; running the same command again resumes the abort.
+pub(crate) async fn abort_promotion(
+    clusters: &Clusters,
+    mut show: impl FnMut(&FinishedStep),
+) -> Result<(), Fatal> {
+    let mut steps = Steps::new(&mut show);
+    // After any failure in the standby, the operator still needs a way to unfreeze the primary.
+    let in_standby = |error: Fatal| with_unfreeze_hint(clusters, &error);
+    loop {
+        let undone = Box::pin(undo_all(clusters, &mut steps)).await;
+        let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
+            let message = "cannot abort: the standby already accepts writes, and clients may have \
+                           written to it";
+            return Err(Fatal::new(Cause::Failed, message));
+        };
+        if clusters.primary.is_none() {
+            if was_frozen {
+                let message = "THE PRIMARY MAY STILL BE FROZEN; hint: run this command again with \
+                               --primary-endpoints";
+                return Err(Fatal::new(Cause::Failed, message));
+            }
+            return Ok(());
+        }
+        let thaw = acquire_thaw_lock(clusters).await;
+        let thaw = thaw.map_err(|failure| in_standby(failure.into()))?;
+        let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
+        if Box::pin(thawing).await? {
+            return Ok(());
+        }
+    }
+}
+
+/// Extends an error from the primary.
+fn still_frozen(error: Fatal) -> Fatal {
+    let message = message![
+        "the standby is not promoted, but THE PRIMARY MAY STILL BE FROZEN: ",
+        error,
+        "; hint: run this command again; hint: if the primary is lost, fail over with ",
+        Command::syncer("promote")
+    ];
+    Fatal::new(error.cause, message)
+}
+
+/// Like `undo_in_standby`, for all streams of the command. Changes none if one is already open.
+async fn undo_all(
+    clusters: &Clusters,
+    steps: &mut Steps<'_>,
+) -> Result<Option<(ClusterId, bool)>, Fatal> {
+    if clusters.promotions().await?.iter().any(Promotion::is_open) {
+        return Ok(None);
+    }
+    let mut undone = None;
+    for member in clusters.members() {
+        let Some((cluster, was_frozen)) = Box::pin(undo_in_standby(&member, steps)).await? else {
+            return Ok(None);
+        };
+        undone = Some((cluster, was_frozen || undone.is_some_and(|(_, was)| was)));
+    }
+    Ok(undone)
+}
+
+/// Restores the checkpoint from before the promotion. Returns the standby's cluster id and whether
+/// the primary was frozen for this standby, or `None` if the standby is already open.
+async fn undo_in_standby(
+    clusters: &Clusters,
+    steps: &mut Steps<'_>,
+) -> Result<Option<(ClusterId, bool)>, Fatal> {
+    let (mut standby, cluster) = clusters.standby().await?;
+    let record = clusters.record(&mut standby).await?;
+    let was_frozen = match record.ok_or_else(|| clusters.no_stream_error(cluster))? {
+        (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
+        (StreamRecord::Promoted(record), guard) => {
+            let was_frozen = record.checkpoint.frozen.is_some();
+            Box::pin(restore_checkpoint(clusters, (record, guard), steps)).await?;
+            was_frozen
+        }
+        (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
+    };
+    Ok(Some((cluster, was_frozen)))
+}
+
+/// Unfreezes the primary. Returns false instead if another command has fenced the standby since the
+/// caller read its record.
+async fn thaw_unless_fenced(
+    clusters: &Clusters,
+    cluster: ClusterId,
+    steps: &mut Steps<'_>,
+) -> Result<bool, Fatal> {
+    let promotions = clusters.promotions().await;
+    if !promotions
+        .map_err(|error| with_unfreeze_hint(clusters, &error))?
+        .is_empty()
+    {
+        return Ok(false);
+    }
+    Box::pin(require_own_primary(clusters)).await?;
+    thaw(clusters, cluster, steps).await?;
+    Ok(true)
+}
+
+/// Another primary may be frozen for the same standby, by a switchover that has finished.
+async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let expected = clusters.checkpoint(&mut standby).await?.0.primary;
+    let status = async { clusters.connect_primary().await?.status().await };
+    let status = status.await.map_err(still_frozen)?;
+    let found = ClusterId(status.header().map_or(0, |header| header.cluster_id()));
+    if found == expected {
+        return Ok(());
+    }
+    let message = format!(
+        "--primary-endpoints belong to cluster {found}, but the stream's primary is {expected}, so \
+         no cluster was unfrozen"
+    );
+    Err(Fatal::new(Cause::ClusterMismatch, message))
+}
+
+/// Undoes a promotion that has not opened the standby, so that replication can resume.
+pub(crate) async fn restore_checkpoint(
+    clusters: &Clusters,
+    record: (Promotion, Guard),
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let restoring = Box::pin(async {
+        let promoting = take_over::resume(clusters, record).await?;
+        promoting.abort(clusters.user()).await
+    });
+    let doing = "restoring the checkpoint";
+    let needs_snapshot = limit(restoring, doing, RESTORE_DEADLINE, Some(clusters)).await?;
+    steps.progress(
+        "checkpoint-restored",
+        "restored the checkpoint: replication resumes if etcd-syncer is running",
+    );
+    if needs_snapshot {
+        steps.warning(
+            "keys-expired",
+            "some keys expired with their leases; hint: remove the learner from the primary and \
+             add it again, so that a snapshot restores them",
+        );
+    }
+    Ok(())
+}
+
+/// Clears the alarms of all switchovers to this standby, including freezes of which only one of the
+/// two alarms remains.
+async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+    let is_ours = |member: &MemberId| freeze::is_for(*member, standby, clusters.freeze_owner());
+    let thawing = async {
+        let primary = clusters.connect_primary().await?;
+        let members = primary.half_frozen_by().await?.into_iter();
+        let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
+        primary.thaw(&ours).await.map(|()| (ours, others))
+    };
+    let (ours, others) = thawing.await.map_err(still_frozen)?;
+    if !others.is_empty() {
+        return Err(Clusters::frozen_for_another());
+    }
+    if ours.is_empty() {
+        steps.progress("primary-was-not-frozen", "the primary was not frozen");
+    } else {
+        steps.progress(
+            "primary-unfrozen",
+            "the primary accepts writes again; hint: check that etcd-syncer is still running",
+        );
+    }
+    Ok(())
+}
+
+/// Extends an error from the standby with instructions for unfreezing the primary manually. Only
+/// the standby records whether it is open for clients, so etcd-syncer cannot decide this safely.
+fn with_unfreeze_hint(clusters: &Clusters, error: &Fatal) -> Fatal {
+    let message = match &clusters.primary {
+        // Another command is running this promotion and may open the standby.
+        Some(_) if error.cause.is_fenced() => error.to_message(),
+        Some(_) => message![
+            error,
+            "; hint: if the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for writes, ",
+            disarm_hint()
+        ],
+        None => error.to_message(),
+    };
+    Fatal::new(error.cause, message)
+}

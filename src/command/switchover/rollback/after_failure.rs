@@ -1,0 +1,218 @@
+//! Handles a failed move: rolls a switchover back as far as the failed step allows, and adds the
+//! resulting state of both clusters to the error, with the next command.
+//!
+//! Every command that relies on a freeze has raised alarms under its own member id. A failed
+//! command can therefore clear its own alarms even if it cannot reach the standby: a primary that
+//! another command needs frozen stays frozen.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::abort::restore_checkpoint;
+use crate::client::log_if_slow;
+use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::step::{MoveKind, Rollback};
+use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Promotion;
+use crate::text::{Command, Message, message, without_hints};
+
+/// How long a standby that may be lost can keep the primary frozen.
+const STANDBY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// `assessments` has an item for each stream of `clusters.group`.
+pub(crate) async fn roll_back(
+    clusters: &Clusters,
+    assessments: &[&Assessment],
+    kind: MoveKind,
+    error: Fatal,
+    mut steps: Steps<'_>,
+) -> Fatal {
+    let rollback = clusters.group.furthest().rule().rollback;
+    let is_fresh = assessments.iter().all(|it| it.promotion.is_none());
+    let failure = FailedMove {
+        clusters,
+        assessments,
+        error,
+    };
+    match (rollback, kind) {
+        (Rollback::Impossible, _) => failure.explain(
+            "the standby is open for clients, but the command did not finish".into(),
+            "; hint: run this command again".into(),
+        ),
+        (Rollback::Unfreeze | Rollback::RestoreFirst, MoveKind::Switchover) if is_fresh => {
+            let undoing = Box::pin(failure.undo(rollback, &mut steps));
+            log_if_slow("rolling back", undoing).await
+        }
+        (Rollback::Nothing | Rollback::Unfreeze | Rollback::RestoreFirst, _) => {
+            log_if_slow("checking both clusters", Box::pin(failure.leave())).await
+        }
+    }
+}
+
+struct FailedMove<'a> {
+    clusters: &'a Clusters,
+    assessments: &'a [&'a Assessment],
+    error: Fatal,
+}
+
+impl FailedMove<'_> {
+    fn explain(&self, state: Message, hints: Message) -> Fatal {
+        let error = self.error.message.clone();
+        Fatal::new(self.error.cause, message![state, ": ", error, hints])
+    }
+
+    /// The error to report instead, if another command has begun or resumed the promotion.
+    async fn other_command(&self) -> Option<Fatal> {
+        let reading = async {
+            match Box::pin(self.clusters.promotions()).await {
+                // The other command may have replaced the user since the login.
+                Err(error) if error.cause == Cause::StandbyRefuses => {
+                    Box::pin(self.clusters.promotions()).await
+                }
+                read => read,
+            }
+        };
+        let is_new = |record: &&Promotion| {
+            let writer = record.checkpoint.writer;
+            let mut known = self.assessments.iter().flat_map(|it| &it.promotion);
+            !self.clusters.group.is_own_writer(writer)
+                && known.all(|(known, _)| known.checkpoint.writer != writer)
+        };
+        let records = timeout(STANDBY_TIMEOUT, reading).await.ok()?.ok()?;
+        let what = match records.iter().find(is_new)?.is_open() {
+            true => "has just promoted this standby, which now accepts writes",
+            false => "is promoting this standby, and any frozen primary remains so",
+        };
+        let message =
+            format!("another command {what}; hint: run this command again to see the result");
+        Some(Fatal::new(Cause::ConcurrentMove, message).with_id("concurrent-promotion"))
+    }
+
+    /// Changes nothing.
+    async fn leave(self) -> Fatal {
+        if let Some(error) = self.other_command().await {
+            return error;
+        }
+        let was_frozen = |it: &&Assessment| it.primary.has_quorum() && !it.primary.accepts_writes();
+        if !self.clusters.group.freeze.initialized() && !self.assessments.iter().any(was_frozen) {
+            return self.error;
+        }
+        match self.is_frozen().await {
+            Ok(false) => self.error,
+            Ok(true) => self.explain("THE PRIMARY STAYS FROZEN".into(), self.again_or_abort()),
+            Err(why) => self.may_be_frozen(&why),
+        }
+    }
+
+    async fn undo(self, rollback: Rollback, steps: &mut Steps<'_>) -> Fatal {
+        let restores_first = rollback == Rollback::RestoreFirst;
+        if restores_first && !self.restore(steps).await {
+            return self.leave().await;
+        }
+        let unfreezing = async {
+            if let Some(error) = self.other_command().await {
+                return Ok(Some(error));
+            }
+            let own = self.clusters.own_freeze(self.assessments[0].cluster);
+            let primary = self.clusters.connect_primary().await?;
+            primary.thaw(&[own]).await.map(|()| None)
+        };
+        // The lock protects a command that may not raise alarms, or is of an earlier version.
+        let lock = timeout(STANDBY_TIMEOUT, Box::pin(acquire_thaw_lock(self.clusters))).await;
+        let unfrozen = match lock {
+            Ok(Ok(lock)) => lock.finish(Box::pin(unfreezing)).await,
+            Ok(Err(_)) | Err(_) => Box::pin(unfreezing).await,
+        };
+        match unfrozen {
+            Ok(None) => {}
+            Ok(Some(error)) => return error,
+            Err(why) => return self.may_be_frozen(&why),
+        }
+        let is_restored = restores_first || self.restore(steps).await;
+        let abort = Command::syncer("switch --abort");
+        let (state, hints) = match self.is_frozen().await {
+            Err(why) => return self.may_be_frozen(&why),
+            Ok(true) => (
+                "aborted the switchover, but the primary stays frozen because another command also \
+                 froze it",
+                self.again_or_abort(),
+            ),
+            Ok(false) if is_restored => (
+                "aborted the switchover, and the primary accepts writes again",
+                "; hint: check that etcd-syncer is still running".into(),
+            ),
+            Ok(false) => (
+                "the primary accepts writes again, but REPLICATION MAY BE STOPPED",
+                message!["; hint: once the standby is healthy, run ", abort],
+            ),
+        };
+        self.explain(state.into(), hints)
+    }
+
+    /// Restores the checkpoints that this command has replaced. True if no stream can have a
+    /// promotion record of this command afterwards.
+    async fn restore(&self, steps: &mut Steps<'_>) -> bool {
+        if !self.clusters.group.has_own_writer() {
+            return true;
+        }
+        let restoring = async {
+            let (mut standby, _) = self.clusters.standby().await?;
+            let mut records = Vec::new();
+            for member in self.clusters.members() {
+                let record = member.promotion(&mut standby).await?;
+                records.extend(record.map(|record| (member, record)));
+            }
+            let group = &self.clusters.group;
+            let is_own =
+                |it: &Promotion| !it.is_open() && group.is_own_writer(it.checkpoint.writer);
+            if !records.iter().all(|(_, (record, _))| is_own(record)) {
+                return Ok(false);
+            }
+            for (member, record) in records {
+                restore_checkpoint(&member, record, steps).await?;
+            }
+            Ok::<_, Fatal>(true)
+        };
+        let restored = Box::pin(restoring).await;
+        let warn = |why: &Fatal| {
+            let why = without_hints(&why.message);
+            let what = format!("could not restore the checkpoint: {why}");
+            steps.warning("checkpoint-not-restored", what);
+        };
+        restored.inspect_err(warn).unwrap_or(false)
+    }
+
+    async fn is_frozen(&self) -> Result<bool, Fatal> {
+        let alarms = self.clusters.connect_primary().await?.alarms().await?;
+        if half_frozen_by(&alarms).is_empty() {
+            return Ok(false);
+        }
+        // Whether one alarm rejects writes depends on the version.
+        let half = || Fatal::new(Cause::Failed, "it has one of the two alarms of a freeze");
+        let is_whole = !frozen_by(&alarms).is_empty();
+        is_whole.then_some(true).ok_or_else(half)
+    }
+
+    fn may_be_frozen(&self, why: &Fatal) -> Fatal {
+        let why = without_hints(&why.message);
+        let state = message!["THE PRIMARY MAY STILL BE FROZEN (", why, ")"];
+        self.explain(state, self.again_or_abort())
+    }
+
+    /// Empty if the error has its own choices, because repeating the command would not help then.
+    fn again_or_abort(&self) -> Message {
+        if self.error.message.commands().any(Command::is_promotion) {
+            return Message::default();
+        }
+        let again = "; hint: run the same command again";
+        match self.clusters.group.can_abort() {
+            true => message![again, ", or abort with ", Command::syncer("switch --abort")],
+            false => again.into(),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Renews leases in the standby for clients that have not moved yet: during a promotion, until an
+//! instance guards them, and for `switch --hold`.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::open_standby::NAMED_KEYS;
+use crate::client::Failure;
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::step_timings::Outcome;
+use crate::exit::{Cause, Fatal};
+use crate::replica::{LeaseKeeper, LedgerParts, Promoting, Signal, state_at};
+use crate::standby::EtcdStandby;
+use crate::standby::shared::KeySample;
+
+/// The delay between two attempts to reach the standby.
+const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// An instance notices a promotion within half a second, and may then have to log in.
+const GUARDED_WITHIN: Duration = Duration::from_secs(3);
+const POLL_EVERY: Duration = Duration::from_millis(25);
+
+/// Renews leases in the background until the handle is dropped.
+pub(crate) fn renew_in_background(
+    clusters: &Clusters,
+    keeper: &LeaseKeeper,
+) -> AbortOnDropHandle<()> {
+    let (options, keeper) = (clusters.clone(), keeper.clone());
+    AbortOnDropHandle::new(tokio::spawn(async move { renew(&options, &keeper).await }))
+}
+
+async fn renew(clusters: &Clusters, keeper: &LeaseKeeper) {
+    loop {
+        // Log in again on each attempt, because a promotion replaces etcd-syncer's user.
+        let failure = match clusters.connect_standby().await {
+            Ok((_, mut standby, _)) => keeper.keep_alive(&mut standby).await,
+            Err(failure) => failure,
+        };
+        tracing::debug!(%failure, "cannot renew the leases, retrying");
+        tokio::time::sleep(RETRY_EVERY).await;
+    }
+}
+
+/// Waits until an instance renews the leases of clients that stay on the old primary. The caller
+/// renews all leases meanwhile. Returns a warning that names the locks if no instance does.
+pub(crate) async fn hand_over_leases(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    promoting: &mut Promoting<EtcdStandby>,
+) -> Option<Outcome> {
+    // No client can renew a lease on a primary without a quorum.
+    let is_running =
+        assessment.primary.has_quorum() || promoting.record().checkpoint.frozen.is_some();
+    let keys = promoting.renewed_keys();
+    if !is_running || keys.is_empty() {
+        return None;
+    }
+    let (standby, stream) = (promoting.standby(), &clusters.stream);
+    let waiting = async {
+        Signal::Guard.raise(standby, stream).await?;
+        while Signal::Guard.is_raised(standby, stream).await? {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        Ok::<_, Failure>(())
+    };
+    if tokio::time::timeout(GUARDED_WITHIN, waiting).await == Ok(Ok(())) {
+        return None;
+    }
+    let what = format!(
+        "no etcd-syncer instance has confirmed that it guards the old primary, so a client that \
+         stays there can keep a lock that has expired in the new primary: {}; hint: move the \
+         clients at once, and see `etcd-syncer status`: the guard needs a running instance with \
+         --primary-endpoints",
+        KeySample::naming(NAMED_KEYS, keys.iter())
+    );
+    Some(("leases-not-guarded", what))
+}
+
+/// Renews the primary's leases in the promoted cluster for `time`, which also delays the expiry of
+/// leases whose clients are gone. Returns the number of leases that still exist.
+pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, Fatal> {
+    let until = Instant::now() + time;
+    let (mut standby, _) = clusters.standby().await?;
+    let Some((record, _)) = clusters.promotion(&mut standby).await? else {
+        return Err(Fatal::new(
+            Cause::Failed,
+            "the promotion record no longer exists",
+        ));
+    };
+    let (stream, checkpoint) = (&clusters.stream, &record.checkpoint);
+    let state = state_at(&mut standby, stream, checkpoint, LedgerParts::Leases).await?;
+    let keeper = LeaseKeeper::default();
+    keeper.adopt(state.leases().map(|(id, lease)| (id, lease.ttl())));
+    let _renewing = renew_in_background(clusters, &keeper);
+    while keeper.count() > 0 && Instant::now() < until {
+        tokio::time::sleep(RETRY_EVERY).await;
+    }
+    Ok(keeper.count())
+}

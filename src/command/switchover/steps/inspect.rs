@@ -1,0 +1,93 @@
+//! Builds the report of a promotion from the state of the standby that it has just opened.
+
+use etcd_client::AlarmType;
+
+use super::open_standby::Opened;
+use crate::command::switchover::context::assessment::{Assessment, backlog};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::client_impact::lost_locks;
+use crate::command::switchover::report::elevated_user::ElevatedUser;
+use crate::command::switchover::report::promotion::PromotionReport;
+use crate::command::switchover::report::step_timings::Steps;
+use crate::etcd::ids::MemberId;
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::replica::Promoting;
+use crate::standby::{Auth as _, EtcdStandby, Leases as _, Standby as _};
+
+const AUTH_KEPT: &str =
+    "left auth enabled, although the primary had it disabled at the last replicated entry";
+
+/// The caller fills in the results of the later steps.
+pub(crate) async fn report(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    promoting: &mut Promoting<EtcdStandby>,
+    opened: Opened,
+    steps: &mut Steps<'_>,
+) -> Result<PromotionReport, Fatal> {
+    let record = promoting.record().clone();
+    let checkpoint = &record.checkpoint;
+    let alarms = promoting.standby().alarms().await?;
+    let about = promoting.standby().about().await?;
+    let has_auth = promoting.standby().is_auth_enabled().await?;
+    let is_primary_fenced = promoting.is_primary_fenced().await?;
+    let wants_auth = promoting.state().auth().is_enabled();
+    let (auth, config) = (promoting.state().auth(), &clusters.standby);
+    let has_users = !checkpoint.scope.mode.is_shared();
+    if has_users && has_auth && !wants_auth && auth.is_used() {
+        steps.warning("auth-kept", AUTH_KEPT);
+    }
+    Ok(PromotionReport {
+        stream: clusters.stream.clone(),
+        standby: about.cluster,
+        primary: checkpoint.primary,
+        index: checkpoint.index.0,
+        revision: checkpoint.revision.0,
+        written_at: checkpoint.time,
+        brought_over: 0,
+        missing_at_least: missing_at_least(clusters, assessment, checkpoint),
+        missing_about: backlog(checkpoint),
+        leases: opened.leases,
+        users_without_password: promoting.not_carried().iter().cloned().collect(),
+        alarms: alarms.iter().map(describe_alarm).collect(),
+        user: clusters.group.user.get().cloned().flatten(),
+        is_open_to_anybody: false,
+        has_auth: has_auth || wants_auth,
+        has_leases: promoting.state().leases().len() > 0,
+        is_primary_needed: assessment.primary.accepts_writes()
+            && !checkpoint.checked_scope()?.is_whole(),
+        can_fail_back: has_users && checkpoint.scope.rewrite.is_empty(),
+        elevated_user: ElevatedUser::find(auth, &config.user, config.access).filter(|_| has_users),
+        is_primary_checked: assessment.primary.has_response(),
+        is_primary_fenced,
+        on_open: None,
+        standby_revision: about.revision,
+        clients: opened.clients,
+        told_up_to: record
+            .watches_cancelled_up_to()
+            .filter(|_| !promoting.keeps_history()),
+        is_planned: checkpoint.frozen.is_some(),
+        lost_keys: Vec::new(),
+        lost_locks: lost_locks(promoting.lost_locks()),
+        ownership_warnings: Vec::new(),
+        are_keys_checked: opened.are_keys_checked,
+        seconds_without_writes: None,
+        steps: Vec::new(),
+    })
+}
+
+/// With `--force`, the primary may have accepted more writes since it was queried.
+fn missing_at_least(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    checkpoint: &Checkpoint,
+) -> Option<u64> {
+    let missing = assessment.missing_after(checkpoint);
+    let missing = missing.filter(|missing| *missing > 0 || !clusters.force);
+    missing.max(backlog(checkpoint))
+}
+
+fn describe_alarm((member, alarm): &(MemberId, AlarmType)) -> String {
+    format!("{alarm:?} on member {member}")
+}

@@ -1,0 +1,16 @@
+//! The work of the steps of a failover and a switchover. `run_move` calls them in order.
+
+pub(super) mod hold_leases;
+pub(super) mod hook;
+pub(super) mod inspect;
+pub(super) mod margins;
+pub mod open_standby;
+pub(super) mod prepare_switch;
+pub(super) mod promote;
+pub(super) mod recover_entries;
+pub(super) mod refuse_live_primary;
+pub(super) mod refuse_stray_writes;
+pub(super) mod switch;
+pub(super) mod take_over;
+pub(super) mod thaw_lock;
+pub(super) mod wait_for_instance;

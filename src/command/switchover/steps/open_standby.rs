@@ -1,0 +1,206 @@
+//! Opens a fenced standby for writes: raises the revision, grants the leases and attaches their
+//! keys. `promote` and `switch` both end with these steps. Each step is
+//! idempotent, so a repeated command resumes an interrupted one.
+
+use super::refuse_stray_writes;
+use crate::client::log_if_slow;
+use crate::command::switchover::report::client_impact::ClientImpact;
+use crate::command::switchover::report::step_timings::Steps;
+use crate::etcd::plural::pluralize;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Promotion;
+use crate::replica::{Attached, Promoting, WatermarkReading};
+use crate::standby::shared::KeySample;
+use crate::standby::{Leases, Standby};
+use crate::text::Message;
+
+/// How many keys a warning about locks names.
+pub(crate) const NAMED_KEYS: usize = 10;
+
+#[derive(Debug)]
+pub struct Opened {
+    pub leases: Attached,
+    pub clients: ClientImpact,
+    /// False if keys may be missing that only the command that opened the standby could report.
+    pub are_keys_checked: bool,
+}
+
+/// The primary that clients are leaving.
+#[derive(Clone, Copy, Debug)]
+pub struct OutgoingPrimary {
+    /// The highest revision that clients may have seen on the primary.
+    pub seen_revision: i64,
+    /// True if the primary is frozen with all its data, so that clients can return to it. In that
+    /// case no key may be missing in the standby.
+    pub can_resume: bool,
+}
+
+/// An opened standby that is yet to be inspected.
+#[derive(Debug)]
+pub struct Opening {
+    /// False if an earlier command opened the standby.
+    is_own: bool,
+    /// Stray writes up to this point happened before the opening.
+    until: Option<WatermarkReading>,
+}
+
+/// Raises the revision, grants the leases and attaches their keys.
+pub async fn attach<S: Standby + Leases>(
+    promoting: &mut Promoting<S>,
+    primary: OutgoingPrimary,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let (seen, checkpoint) = (primary.seen_revision, &promoting.record().checkpoint);
+    let (is_aligned, is_whole) = (checkpoint.is_aligned(), checkpoint.revision.0 == seen);
+    // The slow steps come before the grants, because a lease's TTL runs from its grant.
+    if is_aligned {
+        pad_and_rewrite_merged(promoting, seen, steps).await?;
+    }
+    if !(is_aligned && is_whole) {
+        raise_revision(promoting, seen, steps).await?;
+    }
+    let count = log_if_slow("granting leases", promoting.grant_leases()).await?;
+    let count = pluralize(count, "lease");
+    steps.detail("leases-granted", format!("granted {count}"));
+    log_if_slow("attaching keys to their leases", promoting.attach_keys()).await?;
+    let Attached { keys, missing, .. } = promoting.attached();
+    let keys = pluralize(keys, "key");
+    let what = format!("attached {keys} to leases, {missing} missing");
+    steps.detail("keys-attached", what);
+    // Compact only now: etcd compacts in the background, which would slow down attaching.
+    if let Some(revision) = log_if_slow("compacting", promoting.compact_merged()).await? {
+        let what = format!("compacted at revision {revision}, past the merged revisions");
+        steps.detail("merged-revisions-compacted", what);
+    }
+    Ok(())
+}
+
+/// Renews the leases. Fails, with `choices` as the hints, if keys have expired that the primary
+/// still has: a frozen primary deletes no keys.
+pub async fn check_leases<S: Standby + Leases>(
+    promoting: &mut Promoting<S>,
+    primary: OutgoingPrimary,
+    choices: &Message,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    promoting.renew_leases().await?;
+    steps.detail("leases-renewed", "renewed the leases");
+    let expired = promoting.expired_keys();
+    if expired.is_empty() || !primary.can_resume {
+        return Ok(());
+    }
+    let message = format!(
+        "the leases of {} expired in the standby, but the frozen primary still has those keys",
+        KeySample::naming(NAMED_KEYS, expired.iter())
+    );
+    let error = Fatal::new(Cause::Failed, message).with_id("leases-expired");
+    Err(error.followed_by(choices.clone()))
+}
+
+/// Opens the standby for clients, unless it is already open.
+pub async fn open<S: Standby>(
+    promoting: &mut Promoting<S>,
+    steps: &mut Steps<'_>,
+) -> Result<Opening, Fatal> {
+    let (is_own, mut until) = (!promoting.record().is_open(), None);
+    if is_own {
+        until = promoting.stray_reading().await?;
+        promoting.open().await?;
+    }
+    steps.progress("standby-opened", "opened the standby for writes");
+    Ok(Opening { is_own, until })
+}
+
+impl Opening {
+    /// Reports what happened to the keys while the opening was on its way.
+    pub async fn inspect<S: Standby + Leases>(
+        self,
+        promoting: &mut Promoting<S>,
+        primary: OutgoingPrimary,
+        steps: &mut Steps<'_>,
+    ) -> Result<Opened, Fatal> {
+        let mut leases = Attached::default();
+        if self.is_own {
+            promoting.renew_leases().await?;
+            leases = promoting.attached();
+        }
+        if leases.missing > 0 {
+            let keys = KeySample::naming(NAMED_KEYS, promoting.expired_keys().iter());
+            let what = format!("LOCKS CAN HAVE TWO HOLDERS: the leases of {keys} have expired");
+            steps.warning("leases-expired", what);
+        }
+        if let Some(until) = self.until
+            && let Some((id, late)) = refuse_stray_writes::late_step(promoting, &until).await
+        {
+            steps.warning(id, late);
+        }
+        let record = promoting.record();
+        let is_whole = record.checkpoint.revision.0 == primary.seen_revision;
+        let may_lose_keys =
+            promoting.state().leases().len() > 0 || record.checkpoint.scope.mode.is_shared();
+        Ok(Opened {
+            leases,
+            clients: client_impact(record, is_whole).unless_compacted(promoting.keeps_history()),
+            are_keys_checked: self.is_own || !may_lose_keys,
+        })
+    }
+}
+
+/// Raises the standby's revision beyond `seen` and compacts there, which cancels clients' watches.
+async fn raise_revision<S: Standby>(
+    promoting: &mut Promoting<S>,
+    seen: i64,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let raising = promoting.raise_revision(seen);
+    let raised = log_if_slow("raising the revision", raising).await?;
+    match raised {
+        Some(revision) if promoting.keeps_history() => {
+            steps.detail(
+                "revision-raised",
+                format!("raised the revision to {revision}"),
+            );
+        }
+        Some(revision) => steps.detail(
+            "revision-raised",
+            format!("raised the revision to {revision} and compacted there"),
+        ),
+        None => steps.detail(
+            "revision-not-raised",
+            format!("did not raise the revision, which is too far below the primary's {seen}"),
+        ),
+    }
+    Ok(())
+}
+
+/// Pads an aligned standby to the primary's revision, and rewrites the keys that were last written
+/// in merged revisions.
+async fn pad_and_rewrite_merged<S: Standby>(
+    promoting: &mut Promoting<S>,
+    seen: i64,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let rewriting = promoting.rewrite_merged_keys(seen);
+    let count = log_if_slow("padding the revision", rewriting).await?;
+    let what = format!(
+        "padded the revision and rewrote {} from merged revisions; leased keys with a different \
+         create revision: {}",
+        pluralize(count, "key"),
+        promoting.record().strayed_keys
+    );
+    steps.detail("revision-padded", what);
+    Ok(())
+}
+
+/// How the promotion affects clients. `is_whole` is true if the standby has every revision that
+/// clients have seen.
+fn client_impact(record: &Promotion, is_whole: bool) -> ClientImpact {
+    let is_aligned = record.checkpoint.is_aligned();
+    let is_merged = record.checkpoint.has_uncompacted_merges() || record.rewritten_keys > 0;
+    match (record.raised_to, record.strayed_keys) {
+        (0, strayed) if is_aligned && is_whole => ClientImpact::for_lossless(is_merged, strayed),
+        (0, _) => ClientImpact::Below,
+        (_, 0) if is_aligned => ClientImpact::Beyond,
+        _ => ClientImpact::Ahead,
+    }
+}

@@ -1,0 +1,404 @@
+//! The steps of `switch` before the freeze: checks that the primary can be frozen, waits until the
+//! standby follows closely, and does all the slow work while clients can still write.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_client::AlarmType;
+use tokio::time::Instant;
+
+use super::margins::{SWITCHOVER_ENTRIES_MAX, raise_index, report_raise};
+use super::refuse_stray_writes;
+use super::wait_for_instance;
+use crate::client::{Cluster, log_if_slow};
+use crate::command::switchover::context::assessment::{Assessment, diverged_history_message};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::client_impact::ClientImpact;
+use crate::command::switchover::report::step_timings::{Outcome, Steps};
+use crate::command::wait_for_stream;
+use crate::command::wait_for_stream::Goal;
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::etcd::plural::pluralize;
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::{freeze, liveness_probe, reserved};
+use crate::replica::{self, LeaseKeeper, Watermark, client_impact, scan_revisions};
+use crate::standby::{EtcdStandby, Standby as _};
+use crate::text::{Command, Side, message};
+
+/// The maximum lag of the standby at the freeze. `CATCH_UP_TIMEOUT` is the time allowed to get
+/// there.
+const LAG_MAX: Duration = Duration::from_secs(2);
+/// While the lag is above this and still falling fast, the freeze is delayed to shorten the
+/// downtime.
+const LAG_GOAL: Duration = Duration::from_millis(100);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// The most padding revisions that may be left to write during the freeze: one or two seconds.
+const PADDING_MAX: i64 = 5_000;
+/// The looser limits for a standby that stops catching up. Clients then wait about ten seconds.
+const LAG_HARD_MAX: Duration = Duration::from_secs(5);
+const PADDING_HARD_MAX: i64 = 50_000;
+/// An aligned standby starts merging if it is more than this many revisions behind, and the gap has
+/// not shrunk since the previous comparison or persists after `EXACT_WITHIN`.
+const GAP_MIN: i64 = 500;
+const COMPARE_EVERY: Duration = Duration::from_secs(3);
+const EXACT_WITHIN: Duration = Duration::from_secs(45);
+/// The preparation is repeated if the primary wrote more entries than this (half of
+/// `Margins::later_revisions`) in the meantime. A busy primary may always do so, hence the
+/// limit `PREPARED_MAX`.
+const FRESH_ENTRIES: u64 = 10_000;
+const PREPARED_MAX: usize = 3;
+/// Raising the revision by more than this would take longer than ten minutes.
+const RAISED_MAX: i64 = 2_000_000;
+
+/// How the standby catches up with the primary before a switchover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CatchUpMode {
+    /// By normal replication, without forcing revisions to be merged.
+    Exact,
+    /// By merging revisions, because the primary creates them faster than the standby can replay
+    /// them one by one.
+    Merging,
+}
+
+/// Verifies that the primary can be frozen and that the standby follows it.
+pub(crate) async fn ready_to_switch(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<CatchUpMode, Fatal> {
+    // The later checks and the report rely on what the members have reported.
+    let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
+    if !is_open && !assessment.primary.has_quorum() {
+        // A lasting failure has a more precise message.
+        require_root(clusters).await?;
+        let message = "the primary did not report its status in time; hint: run this command again";
+        return Err(Fatal::new(Cause::Failed, message));
+    }
+    if let Some((promotion, _)) = &assessment.promotion {
+        let is_stale = promotion.is_open() && assessment.primary.accepts_writes();
+        if is_stale && clusters.group.is_all_streams() {
+            let message = "this stream was promoted earlier and no longer replicates, so the \
+                           standby would open without the primary's later writes; hint: make it \
+                           replicate again with `etcd-syncer switch --back`";
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        return Ok(CatchUpMode::Exact);
+    }
+    if assessment.checkpoint.is_marked_diverged() {
+        return Err(Fatal::new(Cause::Failed, diverged_history_message()));
+    }
+    let primary = require_root(clusters).await?;
+    // The checkpoint was read first, so the primary can be behind it only after a restore.
+    if primary.revision().await? < assessment.checkpoint.revision.0 {
+        return Err(Fatal::new(Cause::Failed, diverged_history_message()));
+    }
+    let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
+    if earlier.has_any {
+        return Ok(CatchUpMode::Exact);
+    }
+    let (mut standby, _) = clusters.standby().await?;
+    let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
+    if source.polls_users_and_leases
+        && let Some(why) = wait_for_stream::request_poll(&mut standby, &clusters.stream).await?
+    {
+        return Err(Fatal::new(Cause::Failed, why));
+    }
+    let mode = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
+    Box::pin(refuse_stray_writes::wait_for_repair(clusters)).await?;
+    Ok(mode)
+}
+
+async fn require_root(clusters: &Clusters) -> Result<Cluster, Fatal> {
+    let primary = clusters.connect_primary().await?;
+    primary.require_root().await.map_err(|error| {
+        let message = message![
+            error,
+            "; hint: --primary-user must have role root to freeze the primary"
+        ];
+        Fatal::new(error.cause, message)
+    })?;
+    Ok(primary)
+}
+
+/// Waits until the standby's lag is short, because the primary stays frozen for that long. If
+/// `mode` is `Exact` and only merging can close the gap, returns `Merging` early.
+async fn wait_for_standby(
+    clusters: &Clusters,
+    primary: &Cluster,
+    mode: CatchUpMode,
+) -> Result<CatchUpMode, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let is_aligned = clusters.checkpoint(&mut standby).await?.0.is_aligned();
+    let steering = async {
+        match mode {
+            CatchUpMode::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
+            CatchUpMode::Exact => std::future::pending().await,
+            CatchUpMode::Merging => loop {
+                wait_for_instance::request_merging(&mut standby, &clusters.stream).await;
+                tokio::time::sleep(PROBE_EVERY).await;
+            },
+        }
+    };
+    tokio::select! {
+        close = Box::pin(wait_for_low_lag(clusters, primary)) => close.map(|()| mode),
+        behind = Box::pin(steering) => behind.map(|()| CatchUpMode::Merging),
+    }
+}
+
+/// Returns once the standby is making progress, but too slowly to catch up in time.
+async fn falls_behind(
+    clusters: &Clusters,
+    primary: &Cluster,
+    standby: &mut EtcdStandby,
+) -> Result<(), Fatal> {
+    let (began, mut before) = (Instant::now(), None);
+    loop {
+        let replicated = clusters.checkpoint(standby).await?.0.revision.0;
+        let gap = primary.revision().await? - replicated;
+        let is_late = began.elapsed() > EXACT_WITHIN;
+        if before.is_some_and(|(then, was)| {
+            replicated > then && gap > GAP_MIN && (gap >= was || is_late)
+        }) {
+            return Ok(());
+        }
+        before = Some((replicated, gap));
+        tokio::time::sleep(COMPARE_EVERY).await;
+    }
+}
+
+async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (began, mut owed_before) = (Instant::now(), i64::MAX);
+    let mut behind_before = 2 * LAG_MAX;
+    loop {
+        let probed_at = Instant::now();
+        // The alarm query is itself a log entry, so it marks the point that the standby must reach.
+        let probe = liveness_probe::member(fastrand::u32(..));
+        check_alarms(&primary.alarms_tagged_with(probe).await?)?;
+        let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
+        let goal = match source.sees_probes {
+            true => Goal::Entry(probe, primary.index().await?),
+            false => Goal::Revision(Revision(primary.revision().await?)),
+        };
+        let late = wait_for_stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
+        if let Some(why) = late {
+            return Err(Fatal::new(Cause::Failed, why));
+        }
+        let behind = probed_at.elapsed();
+        let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+        let behind_by = checkpoint.revision.0 - standby.about().await?.revision;
+        // Clients would have to wait until an aligned standby has written these padding revisions.
+        let owed = if checkpoint.is_aligned() {
+            behind_by
+        } else {
+            0
+        };
+        let is_late = began.elapsed() > CATCH_UP_TIMEOUT;
+        // Waiting longer does not help. The standby catches up once the primary is frozen.
+        let is_closest = is_late || owed > PADDING_MAX && owed >= owed_before;
+        let (behind_max, owed_max) = match is_closest {
+            true => (LAG_HARD_MAX, PADDING_HARD_MAX),
+            false => (LAG_MAX, PADDING_MAX),
+        };
+        if behind <= behind_max && owed <= owed_max {
+            if behind > LAG_GOAL && behind < behind_before * 9 / 10 {
+                behind_before = behind;
+                continue;
+            }
+            return Ok(());
+        }
+        if is_late {
+            let padding =
+                (owed > 0).then(|| format!(" and is missing {}", pluralize(owed, "revision")));
+            let message = format!(
+                "the standby is {behind:.0?} behind{}, and is not catching up; hint: switch over \
+                 when the primary is less busy",
+                padding.unwrap_or_default()
+            );
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        owed_before = owed;
+        tokio::time::sleep(PROBE_EVERY).await;
+    }
+}
+
+/// Like `wait_for_standby`, but switches `mode` to merging if necessary, and waits again.
+async fn catch_up(
+    clusters: &Clusters,
+    primary: &Cluster,
+    mode: &mut CatchUpMode,
+) -> Result<(), Fatal> {
+    loop {
+        let waiting = Box::pin(wait_for_standby(clusters, primary, *mode));
+        let needed = log_if_slow("waiting for the standby to catch up", waiting).await?;
+        if std::mem::replace(mode, needed) == needed {
+            return Ok(());
+        }
+    }
+}
+
+/// How a switchover would affect clients now, and the findings behind that.
+pub(crate) async fn switchover_impact(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    mode: CatchUpMode,
+) -> Result<(ClientImpact, replica::ClientImpact), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (ledger, stream) = (clusters.ledger(), &clusters.stream);
+    let recorded = ledger.read(&mut standby, stream).await?;
+    let found = client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
+    let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
+    let impact = match &found.misaligned_leased_keys {
+        Some(keys) => {
+            let strayed = keys.len() as u64;
+            ClientImpact::for_lossless(found.is_merged || mode == CatchUpMode::Merging, strayed)
+        }
+        None if gap > RAISED_MAX => ClientImpact::Below,
+        None => ClientImpact::Ahead,
+    };
+    Ok((impact, found))
+}
+
+/// Does the slow work that does not disturb clients, and returns with the standby following
+/// closely. The result is the point up to which the standby is verified to have no stray writes.
+pub(crate) async fn prepare(
+    clusters: &Clusters,
+    primary: &Cluster,
+    mut mode: CatchUpMode,
+    keeper: &LeaseKeeper,
+    steps: &mut Steps<'_>,
+) -> Result<Option<Watermark>, Fatal> {
+    catch_up(clusters, primary, &mut mode).await?;
+    let mut verified = None;
+    for _ in 0..PREPARED_MAX {
+        let began_at = primary.index().await?;
+        Box::pin(prepare_at(clusters, began_at, primary, keeper, steps)).await?;
+        // A merging instance does not repair stray writes; this command does so after the fence.
+        if mode == CatchUpMode::Exact {
+            let waiting = Box::pin(refuse_stray_writes::wait_for_repair(clusters));
+            verified = log_if_slow("checking for stray writes", waiting).await?;
+        }
+        log_if_slow("reading the latest changes", Box::pin(refresh(clusters))).await?;
+        catch_up(clusters, primary, &mut mode).await?;
+        let now = primary.index().await?;
+        if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
+            break;
+        }
+    }
+    Ok(verified)
+}
+
+/// Reads now what the promotion would otherwise read while clients wait.
+async fn refresh(clusters: &Clusters) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (ledger, stream) = (clusters.ledger(), &clusters.stream);
+    let recorded = ledger.read(&mut standby, stream).await?;
+    scan_revisions(&mut standby, stream, &recorded, &clusters.revision_scan()).await
+}
+
+async fn prepare_at(
+    clusters: &Clusters,
+    index: RaftIndex,
+    primary: &Cluster,
+    keeper: &LeaseKeeper,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
+    let (mut standby, _) = clusters.standby().await?;
+    let leases: BTreeMap<_, _> = {
+        let ledger = clusters.ledger();
+        let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+        let leases = recorded.state.leases();
+        leases.map(|(id, lease)| (id, lease.ttl())).collect()
+    };
+    let granting = keeper.grant(&mut standby, &leases);
+    log_if_slow("granting leases", granting).await?;
+    steps.detail(
+        "leases-granted-early",
+        format!("granted {}, without keys", pluralize(leases.len(), "lease")),
+    );
+    steps.detail(
+        "raising-started",
+        "started raising the revision and raft index; clients can still write",
+    );
+    let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX);
+    let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
+    let (raised, revision) = log_if_slow(
+        "raising the revision and raft index",
+        futures_util::future::join(raising, revision),
+    )
+    .await;
+    report_raise(steps, raised);
+    if let Some((id, revision)) = revision? {
+        steps.detail(id, revision);
+    }
+    Ok(())
+}
+
+/// Raises the revision of an unaligned standby beyond the primary's.
+async fn raise_revision(
+    clusters: &Clusters,
+    primary: &Cluster,
+    standby: &mut EtcdStandby,
+) -> Result<Option<Outcome>, Fatal> {
+    if clusters.checkpoint(standby).await?.0.is_aligned() {
+        return Ok(None);
+    }
+    let revision = primary.revision().await?;
+    let padding = reserved::padding_key(&clusters.stream);
+    let now = standby.about().await?.revision;
+    if revision - now > RAISED_MAX {
+        let what = format!("left the standby's revision at {now}, far below {revision}");
+        return Ok(Some(("revision-not-raised-early", what)));
+    }
+    let to = revision + i64::from(clusters.margins.later_revisions);
+    // The checkpoint keeps changing, so the guard is that the standby has not been opened.
+    let unopened = (reserved::open_key(&clusters.stream), 0);
+    let raised = standby
+        .raise_revision(&padding, Some(&unopened), to)
+        .await?;
+    let what = format!("raised the standby's revision to {raised}");
+    Ok(Some(("revision-raised-early", what)))
+}
+
+/// Fails if the primary has an alarm, because it cannot be frozen then.
+fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
+    let Some((member, alarm)) = alarms.first() else {
+        return Ok(());
+    };
+    if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
+        let message = message![
+            "another command is freezing the primary, or was interrupted while doing so: DO NOT \
+             CLEAR ITS ALARMS; hint: run this command again to see the result, or abort with ",
+            Command::syncer("switch --abort")
+        ];
+        return Err(Fatal::new(Cause::ConcurrentMove, message));
+    }
+    let message = message![
+        "the primary has an alarm ({alarm:?} on member {member}); hint: clear it first with ",
+        Command::etcdctl(Side::Primary, "alarm disarm")
+    ];
+    Err(Fatal::new(Cause::Failed, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::ids::ClusterId;
+
+    #[test]
+    fn error_never_suggests_clearing_the_alarms_of_a_switchover() {
+        let freezing = (freeze::member(ClusterId(1), "s", 1), AlarmType::Nospace);
+        let full = (MemberId(7), AlarmType::Nospace);
+        assert!(check_alarms(&[]).is_ok());
+        for (alarms, exit, clears) in [
+            (vec![full], Cause::Failed, true),
+            (vec![freezing], Cause::ConcurrentMove, false),
+            (vec![full, freezing], Cause::ConcurrentMove, false),
+        ] {
+            let error = check_alarms(&alarms).unwrap_err();
+            let suggests_disarm = error.message.contains("=PRIMARY alarm disarm");
+            assert_eq!((error.cause, suggests_disarm), (exit, clears), "{error}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The steps that only a failover has: recovers what is left of a lost primary, and keeps a primary
+//! that is not lost from accepting writes.
+
+use super::recover_entries::recover_entries;
+use super::refuse_live_primary::check_primary_is_lost;
+use super::take_over;
+use super::thaw_lock::PrimaryQuery;
+use super::wait_for_instance;
+use crate::client::log_if_slow;
+use crate::command::switchover::context::assessment::{
+    Assessment, UNGUARDED_WARNING, require_free_space,
+};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::step_timings::Steps;
+use crate::etcd::ids::Revision;
+use crate::exit::{Cause, Fatal};
+use crate::replica::{Promoting, Replica};
+use crate::source::watch;
+use crate::standby::EtcdStandby;
+
+const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
+                           earlier version promoted this cluster";
+
+/// Writes what is left of the primary to the standby. Returns the number of recovered entries.
+pub(crate) async fn recover(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    steps: &mut Steps<'_>,
+) -> Result<u64, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    require_free_space(&mut standby).await?;
+    if assessment.is_unguarded {
+        steps.warning("no-active-instance", UNGUARDED_WARNING);
+    }
+    // The primary may have returned while the operator read the findings.
+    let checking = check_primary_is_lost(clusters, &assessment.primary, &mut standby);
+    log_if_slow("checking that the primary is lost", checking).await?;
+    let waiting = wait_for_instance::wait_until_idle(
+        &mut standby,
+        &clusters.stream,
+        &assessment.primary,
+        clusters.force,
+    );
+    let index = log_if_slow("waiting for replication to stop", waiting).await?;
+    steps.progress(
+        "replication-stopped",
+        format!("replication has stopped at index {index}"),
+    );
+    Box::pin(recover_entries(clusters, assessment, steps)).await
+}
+
+pub(crate) async fn take_stream(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    steps: &mut Steps<'_>,
+) -> Result<Replica<EtcdStandby>, Fatal> {
+    let mut replica = Box::pin(take_over::take_stream(clusters, steps)).await?;
+    // Record how far the primary was: its members may be gone at a second attempt.
+    replica.record_backlog_to(Revision(assessment.primary.revision().unwrap_or_default()));
+    if let Some(step) = watch::unknown_ttls(&replica) {
+        steps.warning("lease-ttls-unknown", step);
+    }
+    Ok(replica)
+}
+
+/// Freezes the primary where the operator has asked for that or the promotion relies on it. Returns
+/// the query that must confirm, right before the opening, that the primary accepts no writes.
+pub(crate) async fn secure_primary(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    promoting: &mut Promoting<EtcdStandby>,
+    steps: &mut Steps<'_>,
+) -> Result<Option<PrimaryQuery>, Fatal> {
+    promoting.confirm_frozen(assessment.checkpoint.frozen);
+    if clusters.handover.fences_primary {
+        if !promoting.fence_primary().await? {
+            steps.warning("fence-primary-ignored", NOT_GUARDED);
+        } else if assessment.primary.accepts_writes() {
+            match Box::pin(freeze_primary(clusters, assessment)).await {
+                Ok(()) => steps.progress(
+                    "primary-frozen",
+                    "froze the primary: it no longer accepts writes",
+                ),
+                Err(error) => steps.warning(
+                    "primary-not-frozen",
+                    format!("COULD NOT FREEZE THE PRIMARY: {error}; hint: stop its members"),
+                ),
+            }
+        }
+    }
+    if promoting.record().is_open() {
+        return Ok(None);
+    }
+    // The switchover that froze the primary may still be running, and may clear its own alarms.
+    if assessment.primary.has_quorum()
+        && !assessment.primary.accepts_writes()
+        && let Err(error) = Box::pin(freeze_primary(clusters, assessment)).await
+    {
+        let what = format!("did not add this command's alarms to the primary: {error}");
+        steps.detail("freeze-not-shared", what);
+    }
+    let is_relied_on = promoting.record().checkpoint.frozen.is_some();
+    let query = || PrimaryQuery::start(clusters, &assessment.primary);
+    Ok((is_relied_on || !clusters.force).then(query))
+}
+
+/// Raises this command's alarms. A failover never waits for the primary, so the caller only reports
+/// a failure.
+async fn freeze_primary(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
+    let member = clusters.own_freeze(assessment.cluster);
+    let freezing = clusters.group.freeze.get_or_try_init(async || {
+        // Other endpoints may lead to any cluster by now; preflight has verified this one.
+        let endpoint = assessment.primary.furthest().map(|(endpoint, _)| endpoint);
+        let denied = || Fatal::new(Cause::Failed, "no member accepts --primary-user");
+        let endpoint = endpoint.ok_or_else(denied)?;
+        let primary = clusters.connect_primary().await?.member(endpoint);
+        if assessment.primary.accepts_writes() {
+            return primary.freeze_again(member).await;
+        }
+        match primary.frozen_by().await?.is_empty() {
+            true => Err(Fatal::new(Cause::Failed, "no switchover freezes it")),
+            false => primary.freeze(member).await,
+        }
+    });
+    freezing.await.copied()
+}

@@ -1,0 +1,236 @@
+//! Recovers the entries that a lost primary still has and the standby is missing. `promote` calls
+//! this before it fences the stream.
+//!
+//! ```text
+//! data directories of stopped members --+
+//!                                       +--replay--> standby
+//! snapshot of a reachable member -------+
+//! ```
+//!
+//! A member without a quorum still serves a snapshot, which can be replayed from etcd 3.5 on: a
+//! database of 3.4 does not record the term. Such a member accepts no password login, but it does
+//! accept a client certificate.
+
+use std::time::Duration;
+
+use tempfile::NamedTempFile;
+use tokio_util::sync::CancellationToken;
+
+use crate::client::Role;
+use crate::command::primary_status::Status;
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::step_timings::Steps;
+use crate::command::wait_for_stream;
+use crate::config::ClusterConfig;
+use crate::etcd::plural::pluralize;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::replica::{self, ReplicaStatus};
+use crate::source::{files, watch};
+use crate::text::without_hints;
+
+/// The remedy for entries that cannot be fetched.
+const REMEDY: &str = "stop that member and pass its data directory with --data-dir, or pass \
+                      --accept-loss to promote without these entries";
+
+/// Writes all recoverable entries to the standby, and returns their number.
+pub(crate) async fn recover_entries(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    steps: &mut Steps<'_>,
+) -> Result<u64, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (mut checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+    let mut recovered = 0;
+    if !clusters.recovery.data_dirs.is_empty() {
+        let from = files::ReplayFrom::DataDirs(clusters.recovery.data_dirs.clone());
+        let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
+        steps.progress(
+            "recovered-from-data-dirs",
+            describe("the data directories", &checkpoint, &report),
+        );
+        recovered = entries(&checkpoint, &report);
+        checkpoint = clusters.checkpoint(&mut standby).await?.0;
+    }
+    let Some((endpoint, status)) = survivor(clusters, assessment, &checkpoint) else {
+        return Ok(recovered);
+    };
+    let (primary, missing) = (
+        clusters.primary.as_ref(),
+        status.ahead_of(&checkpoint).unwrap_or_default(),
+    );
+    let Some(primary) = primary else {
+        return Ok(recovered);
+    };
+    let fetched = Box::pin(fetch(clusters, primary, endpoint, &checkpoint)).await;
+    if let Err(error) = &fetched
+        && missing == 0
+        && checkpoint.is_consistent()
+    {
+        steps.warning(
+            "last-poll-failed",
+            format!("users and leases without keys are as of the last poll: {error}"),
+        );
+        return Ok(recovered);
+    }
+    let fetched = fetched.map_err(|error| {
+        let (missing, cause) = (pluralize(missing, "entry"), without_hints(&error.message));
+        let message = format!("cannot recover {missing} from {endpoint} ({cause}); hint: {REMEDY}");
+        Fatal::new(error.cause, message)
+    })?;
+    // Without a raft index, there is no position from which to replay.
+    if !checkpoint.source.traits().has_raft_index {
+        let (standby, _) = clusters.standby().await?;
+        let replica = Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default()));
+        Box::pin(watch::install_saved(replica.await?, fetched.path())).await?;
+        steps.progress(
+            "recovered-by-watch",
+            format!(
+                "recovered users, leases and {} from {endpoint}",
+                pluralize(missing, "revision")
+            ),
+        );
+        return Ok(missing);
+    }
+    let from = files::ReplayFrom::Snapshot {
+        file: fetched.path().to_owned(),
+        wal: None,
+    };
+    let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
+    steps.progress(
+        "recovered-from-member",
+        describe(endpoint, &checkpoint, &report),
+    );
+    Ok(recovered + entries(&checkpoint, &report))
+}
+
+/// The member from which to recover missing entries, if there is one.
+fn survivor<'a>(
+    clusters: &Clusters,
+    assessment: &'a Assessment,
+    checkpoint: &Checkpoint,
+) -> Option<(&'a str, &'a Status)> {
+    let (endpoint, status) = assessment.primary.furthest()?;
+    // Users and leases change without a revision, and a watch has them only as of its last poll.
+    let may_lack_polls =
+        checkpoint.source.traits().polls_users_and_leases && status.ahead_of(checkpoint) == Some(0);
+    // A primary that accepts writes is always ahead, and the operator has accepted that by --force.
+    if clusters.recovery.accepts_loss || (assessment.primary.accepts_writes() && !may_lack_polls) {
+        return None;
+    }
+    let (ahead, completes) = (status.ahead_of(checkpoint)?, !checkpoint.is_consistent());
+    // After the freeze, the log contains only rejected writes.
+    let has_more = assessment.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
+    (completes || has_more).then_some((endpoint, status))
+}
+
+/// True if there is a source from which a half-installed snapshot can be completed.
+pub(crate) fn can_complete(clusters: &Clusters, assessment: &Assessment) -> bool {
+    !clusters.recovery.data_dirs.is_empty()
+        || survivor(clusters, assessment, &assessment.checkpoint).is_some()
+}
+
+/// Fails before the confirmation prompt if the recovery would fail after it.
+pub(crate) fn check_survivor(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
+    match survivor(clusters, assessment, &assessment.checkpoint) {
+        Some((endpoint, status))
+            if clusters.recovery.data_dirs.is_empty()
+                && assessment.checkpoint.source.traits().has_raft_index
+                && status.version.starts_with("3.4.") =>
+        {
+            let missing = status.index.0.saturating_sub(assessment.checkpoint.index.0);
+            let missing = pluralize(missing, "entry");
+            let message = format!(
+                "cannot recover {missing} from {endpoint}, because a snapshot of etcd 3.4 cannot \
+                 be replayed; hint: {REMEDY}"
+            );
+            Err(Fatal::new(Cause::Failed, message))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+async fn replay(
+    clusters: &Clusters,
+    from: files::ReplayFrom,
+    checkpoint: &Checkpoint,
+) -> Result<files::ReplayReport, Fatal> {
+    let versions = checkpoint
+        .etcd_versions
+        .filter(|span| span.lowest == span.highest);
+    let options = files::ReplayOptions {
+        from,
+        primary_version: versions.map(|span| span.lowest),
+        primary_cluster: Some(checkpoint.primary),
+        include_undetermined: false,
+        until_index: None,
+        until_revision: None,
+        replica: replica::ReplicaOptions {
+            // Merge revisions early, because clients are waiting.
+            exact_replay_max: replica::ReplayLimit::Fixed(replica::HURRIED_REPLAY_MAX),
+            ..wait_for_stream::options(&clusters.standby, &clusters.stream, checkpoint)?
+        },
+        dump_state: None,
+    };
+    Box::pin(files::run(
+        clusters.standby.open(),
+        options,
+        CancellationToken::new(),
+    ))
+    .await
+}
+
+/// Saves a snapshot from a member that may have no quorum, once for all streams.
+async fn fetch<'a>(
+    clusters: &'a Clusters,
+    primary: &ClusterConfig,
+    endpoint: &str,
+    checkpoint: &Checkpoint,
+) -> Result<&'a NamedTempFile, Fatal> {
+    let failed = |error: std::io::Error| {
+        let directory = tempfile::env::temp_dir();
+        let message = format!(
+            "cannot write to {} (set TMPDIR to another directory): {error}",
+            directory.display()
+        );
+        Fatal::new(Cause::Failed, message)
+    };
+    let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
+    let member = member.member(endpoint);
+    let saving = clusters.group.snapshot.get_or_try_init(async || {
+        let file = NamedTempFile::with_prefix("etcd-syncer-").map_err(failed)?;
+        member
+            .save(file.as_file().try_clone().map_err(failed)?)
+            .await?;
+        Ok::<_, Fatal>(file)
+    });
+    let file = Box::pin(saving).await?;
+    if checkpoint.source.traits().may_have_namespace {
+        Box::pin(watch::verify_saved(&member, file.as_file())).await?;
+    }
+    Ok(file)
+}
+
+/// The number of recovered entries. Without a raft index, only entries with a revision can be
+/// counted.
+fn entries(checkpoint: &Checkpoint, report: &files::ReplayReport) -> u64 {
+    match checkpoint.source.traits().has_raft_index {
+        true => checkpoint.index.distance_to(report.to),
+        false => report.revision.0.abs_diff(checkpoint.revision.0),
+    }
+}
+
+fn describe(source: &str, checkpoint: &Checkpoint, report: &files::ReplayReport) -> String {
+    let (entries, revision) = (entries(checkpoint, report), report.revision);
+    let doubtful: u64 = report.undetermined.iter().map(|tail| tail.count).sum();
+    let skipped = match doubtful {
+        0 => String::new(),
+        _ => format!(
+            "; skipped {doubtful} that may never have been committed; hint: inspect them with \
+             `etcd-syncer dump wal`"
+        ),
+    };
+    let entries = pluralize(entries, "entry");
+    format!("recovered {entries} from {source}, up to revision {revision}{skipped}")
+}

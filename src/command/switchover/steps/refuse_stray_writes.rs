@@ -1,0 +1,147 @@
+//! Keeps `switch` and `promote` from silently opening a standby that has stray writes: changes that
+//! other clients made to replicated keys.
+//!
+//! ```text
+//! before the freeze   switch waits until the running instance has repaired them
+//! after the fence     the command repairs later ones, and any that no instance has seen
+//! after the opening   the command lists those made during the promotion
+//! ```
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::client::MemberClients;
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::step_timings::{Outcome, Steps};
+use crate::exit::{Cause, Fatal};
+use crate::replica::{
+    Promoting, Watermark, WatermarkReading, temporary_stray_file, unverified_keys,
+};
+use crate::standby::shared::KeySample;
+use crate::standby::{EtcdStandby, Standby};
+use crate::text::Message;
+
+const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// The timeout for listing late stray writes. It is short because the standby is already open and
+/// the command has steps left.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
+
+async fn unverified(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<(KeySample, Option<Watermark>), Fatal> {
+    let (checkpoint, _) = clusters.checkpoint(standby).await?;
+    let scope = checkpoint.checked_scope()?;
+    let (keys, until) = Box::pin(unverified_keys(standby, &clusters.stream, &scope)).await?;
+    Ok((KeySample::of(keys.iter()), until))
+}
+
+/// Waits until the running instance has repaired all stray writes, and returns the point up to
+/// which the standby is verified.
+pub(crate) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Watermark>, Fatal> {
+    let ((mut standby, _), began) = (clusters.standby().await?, Instant::now());
+    loop {
+        let (keys, until) = unverified(clusters, &mut standby).await?;
+        if keys.count == 0 {
+            return Ok(until);
+        }
+        if began.elapsed() > REPAIRED_WITHIN {
+            let message = format!(
+                "another client wrote to {keys} in the standby, and the repair did not finish \
+                 within {REPAIRED_WITHIN:?}, so the primary was not frozen; hint: stop that \
+                 client, check `etcd-syncer status` for what blocks the repair, and run this \
+                 command again"
+            );
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+/// The caveat about stray writes that are not repaired yet. A failure does not block a failover.
+pub(crate) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    Ok(match unverified(clusters, &mut standby).await {
+        Ok((keys, _)) => (keys.count > 0).then(|| {
+            format!(
+                "ANOTHER CLIENT WROTE TO THE STANDBY: {keys}. Its writes will be saved to a file \
+                 and reverted where the primary's value is still available"
+            )
+        }),
+        Err(error) => Some(format!("could not check for stray writes: {error}")),
+    })
+}
+
+/// Saves and repairs the stray writes in a fenced standby, and lists the keys in `steps`.
+///
+/// # Errors
+/// If some remain unrepaired while clients can still return to the frozen primary. That error ends
+/// with `choices`.
+pub(crate) async fn repair(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    promoting: &mut Promoting<EtcdStandby>,
+    since: Option<Watermark>,
+    choices: &Message,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    // Skip a lost primary, where each request would wait for its timeout.
+    let primary = clusters.primary.as_ref();
+    let primary = primary.filter(|_| assessment.primary.has_quorum());
+    let primary = primary.map(|it| MemberClients::new(it.endpoints.clone(), &it.session));
+    let path = temporary_stray_file();
+    let report = Box::pin(promoting.repair_strays(since, primary.as_ref(), &path)).await?;
+    let (repaired, left) = (report.repaired.iter(), report.left.iter());
+    let (repaired, left, file) = (KeySample::of(repaired), KeySample::of(left), path.display());
+    if repaired.count > 0 {
+        steps.warning(
+            "stray-writes-repaired",
+            format!("repaired stray writes to {repaired}; they are saved in {file}"),
+        );
+    }
+    if left.count == 0 {
+        return Ok(());
+    }
+    let why = match report.save_error {
+        Some(error) => format!("they cannot be saved ({error}; set TMPDIR)"),
+        None => format!("the primary's values are not available; they are saved in {file}"),
+    };
+    let message = format!("STRAY WRITES ARE NOT REPAIRED in {left}: {why}");
+    let is_frozen = promoting.record().checkpoint.frozen.is_some();
+    if is_frozen && primary.is_some() && !clusters.recovery.accepts_loss {
+        let error = Fatal::new(Cause::Failed, message).with_id("stray-writes-not-repaired");
+        return Err(error.followed_by(choices.clone()));
+    }
+    steps.warning("stray-writes-not-repaired", message);
+    Ok(())
+}
+
+/// The step that reports stray writes made between the repair and `until`, which was read right
+/// before the opening.
+pub(crate) async fn late_step<S: Standby>(
+    promoting: &mut Promoting<S>,
+    until: &WatermarkReading,
+) -> Option<Outcome> {
+    let naming = tokio::time::timeout(LISTING_TIMEOUT, Box::pin(promoting.late_strays(until)));
+    let why = match naming.await {
+        Ok(Ok(Some(keys))) => {
+            let keys = KeySample::of(keys.iter());
+            return (keys.count > 0).then(|| {
+                let what =
+                    format!("STRAY WRITES WERE KEPT: {keys} changed before the standby was open");
+                ("stray-writes-kept", what)
+            });
+        }
+        Ok(Ok(None)) => "its history is compacted".to_owned(),
+        Ok(Err(failure)) => failure.reason().to_owned(),
+        Err(_) => format!("no result within {LISTING_TIMEOUT:?}"),
+    };
+    let what = format!(
+        "other clients or streams wrote to the standby during the promotion, and it is unknown \
+         whether they changed replicated keys: {why}"
+    );
+    Some(("stray-writes-unknown", what))
+}

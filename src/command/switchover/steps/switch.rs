@@ -1,0 +1,240 @@
+//! The steps that only a switchover has: freezes a healthy primary, and waits until the standby has
+//! its last write.
+//!
+//! ```text
+//! grant leases, raise the revision                       clients still write
+//! freeze --> standby catches up --> fence --> open       clients wait
+//! ```
+
+use std::time::Duration;
+
+use futures_util::future;
+use tokio::time::Instant;
+
+use super::prepare_switch::{CatchUpMode, prepare};
+use super::take_over::take_stream;
+use super::thaw_lock::wait_for_thaw;
+use crate::client::Cluster;
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::{Clusters, EarlierFreezes};
+use crate::command::switchover::report::step_timings::Steps;
+use crate::command::wait_for_stream::{self, CheckpointRequest};
+use crate::etcd::ids::{MemberId, Revision};
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::replica::{LeaseKeeper, Replica, Watermark};
+use crate::source::watch::LastPoll;
+use crate::standby::{EtcdStandby, Leases as _};
+use crate::text::{Command, Message, Side, message};
+
+/// How long the primary stays frozen while the standby is missing its last entries.
+const FROZEN_MAX: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+pub(crate) struct Switchover {
+    primary: Cluster,
+    /// The member id of this command's freeze.
+    own: MemberId,
+    earlier: EarlierFreezes,
+    /// `None` if the source does not poll, and once the poll is recorded.
+    last_poll: Option<LastPoll>,
+    verified: Option<Watermark>,
+    /// When clients began to wait. `None` if the primary was already frozen.
+    pub(crate) frozen_at: Option<Instant>,
+}
+
+impl Switchover {
+    /// Does the work that needs no freeze. Returns `None` if the standby is already open.
+    pub(crate) async fn prepare(
+        clusters: &Clusters,
+        assessment: &Assessment,
+        mode: CatchUpMode,
+        keeper: &LeaseKeeper,
+        steps: &mut Steps<'_>,
+    ) -> Result<Option<Self>, Fatal> {
+        let (mut standby, _) = clusters.standby().await?;
+        let promotion = clusters.promotion(&mut standby).await?;
+        if promotion.is_some() != assessment.promotion.is_some() {
+            let message = "another command has just begun or aborted a promotion of this standby; \
+                           hint: run this command again";
+            return Err(Fatal::new(Cause::ConcurrentMove, message));
+        }
+        if matches!(&promotion, Some((record, _)) if record.is_open()) {
+            return Ok(None);
+        }
+        let primary = clusters.connect_primary().await?;
+        if promotion.is_some() {
+            wait_for_thaw(clusters).await?;
+        }
+        let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
+        let (mut last_poll, mut verified) = (None, None);
+        match promotion {
+            Some((record, _)) if ends_with_freeze(&record.checkpoint, &earlier.whole) => {}
+            Some(_) => {
+                let message = message![
+                    "the standby is fenced, but the primary has accepted writes that will never be \
+                     replicated; hint: roll back with ",
+                    Command::syncer("switch --abort"),
+                    ", then repeat the switchover"
+                ];
+                return Err(Fatal::new(Cause::Failed, message));
+            }
+            None => last_poll = Box::pin(prepare_last_poll(clusters, &mut standby)).await?,
+        }
+        if !earlier.has_any {
+            verified = Box::pin(prepare(clusters, &primary, mode, keeper, steps)).await?;
+        }
+        Ok(Some(Self {
+            primary,
+            own: clusters.own_freeze(assessment.cluster),
+            earlier,
+            last_poll,
+            verified,
+            frozen_at: None,
+        }))
+    }
+
+    /// The point up to which the standby is known to have no stray writes.
+    pub(crate) fn verified(&self) -> Option<Watermark> {
+        self.verified
+    }
+
+    /// Raises this command's alarms, also on a primary that is already frozen.
+    pub(crate) async fn freeze(
+        &mut self,
+        clusters: &Clusters,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Fatal> {
+        self.frozen_at = (!self.earlier.has_any).then(Instant::now);
+        let once = &clusters.group.freeze;
+        let freezing = async || {
+            // On etcd up to 3.5, a late alarm would keep this command's from taking effect.
+            self.primary.thaw(&self.earlier.late).await?;
+            self.primary.freeze(self.own).await
+        };
+        once.get_or_try_init(freezing).await?;
+        steps.progress(
+            "primary-frozen",
+            "froze the primary: it no longer accepts writes",
+        );
+        Ok(())
+    }
+
+    pub(crate) async fn wait_for_last_write(
+        &self,
+        clusters: &Clusters,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Fatal> {
+        let ((mut standby, _), began) = (clusters.standby().await?, Instant::now());
+        let members = [&self.earlier.whole[..], &[self.own]].concat();
+        let revision = self.revision().await?;
+        let mut request = CheckpointRequest::new(&clusters.stream);
+        let checkpoint = loop {
+            let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+            let has_all = match self.last_poll {
+                Some(_) => checkpoint.phase == Phase::Streaming && checkpoint.revision >= revision,
+                None => ends_with_freeze(&checkpoint, &members),
+            };
+            if has_all {
+                break checkpoint;
+            }
+            if began.elapsed() > FROZEN_MAX {
+                let why = why_late(&self.primary, &mut standby, self.own).await;
+                let index = checkpoint.index;
+                let message = message![
+                    "the standby is at index {index} and did not receive all entries within \
+                 {FROZEN_MAX:?}",
+                    why
+                ];
+                return Err(Fatal::new(Cause::Failed, message));
+            }
+            request.repeat(&mut standby, &checkpoint).await;
+            tokio::time::sleep(POLL_EVERY).await;
+        };
+        if revision != checkpoint.revision {
+            let message = format!(
+                "the primary is at revision {revision}, but the standby has replicated up to revision \
+             {}",
+                checkpoint.revision
+            );
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        steps.detail(
+            "standby-caught-up",
+            format!("the standby has replicated every write, up to revision {revision}"),
+        );
+        Ok(())
+    }
+
+    /// Takes over the stream, and records the last poll and the freeze in it.
+    pub(crate) async fn take_stream(
+        &mut self,
+        clusters: &Clusters,
+        steps: &mut Steps<'_>,
+    ) -> Result<Replica<EtcdStandby>, Fatal> {
+        let replica = Box::pin(take_stream(clusters, steps)).await?;
+        let Some(poll) = self.last_poll.take() else {
+            return Ok(replica);
+        };
+        let (replica, step) = Box::pin(poll.finish(replica, self.own)).await?;
+        steps.progress("last-poll-recorded", step);
+        Ok(replica)
+    }
+
+    /// Fails unless the primary has been frozen ever since the standby's last entry.
+    pub(crate) async fn require_frozen(&self, last: &Checkpoint) -> Result<(), Fatal> {
+        let (frozen_by, revision) =
+            future::try_join(self.primary.frozen_by(), self.revision()).await?;
+        let is_own = frozen_by.contains(&self.own);
+        if is_own && ends_with_freeze(last, &frozen_by) && revision == last.revision {
+            return Ok(());
+        }
+        let message = "another client unfroze the primary, so the standby was not promoted";
+        Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"))
+    }
+
+    async fn revision(&self) -> Result<Revision, Fatal> {
+        self.primary.revision().await.map(Revision)
+    }
+}
+
+/// Returns `None` if the source does not poll.
+async fn prepare_last_poll(
+    clusters: &Clusters,
+    standby: &mut EtcdStandby,
+) -> Result<Option<LastPoll>, Fatal> {
+    let source = wait_for_stream::source_traits(standby, &clusters.stream).await?;
+    let primary = clusters.primary.as_ref();
+    let Some(primary) = primary.filter(|_| source.polls_users_and_leases) else {
+        return Ok(None);
+    };
+    let ledger = clusters.ledger();
+    let recorded = ledger.read(standby, &clusters.stream).await?;
+    let preparing = LastPoll::prepare(primary, &recorded);
+    preparing.await.map(Some)
+}
+
+/// True if the standby's last entry is the one that froze the primary, for one of these member ids.
+fn ends_with_freeze(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
+    let last_freeze = checkpoint.frozen;
+    last_freeze.is_some_and(|member| frozen_by.contains(&member))
+}
+
+/// The end of the error for a standby that has not received the last entries of the frozen primary.
+async fn why_late(primary: &Cluster, standby: &mut EtcdStandby, own: MemberId) -> Message {
+    if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
+        return message![
+            ", because another client cleared the alarms that froze the primary, for example with \
+             `etcdctl alarm disarm`; hint: run this command again"
+        ];
+    }
+    match standby.alarms().await.as_deref() {
+        Ok([(member, alarm), ..]) => message![
+            ", because it has an alarm ({alarm:?} on member {member}); hint: if the standby is \
+             full, compact and defragment it or raise --quota-backend-bytes, then clear the alarm \
+             with ",
+            Command::etcdctl(Side::Standby, "alarm disarm")
+        ],
+        Ok([]) | Err(_) => "; hint: see `etcd-syncer status`".into(),
+    }
+}

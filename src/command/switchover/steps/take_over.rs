@@ -1,0 +1,122 @@
+//! Makes a command the only writer of a stream: takes over from the instance or from an earlier
+//! command, and replaces the user that their delayed requests would carry.
+
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::command::switchover::context::assessment::{HALF_INSTALLED_WARNING, half_installed};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::step_timings::Steps;
+use crate::etcd::plural::pluralize;
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::Promotion;
+use crate::replica::{Promoting, Replica, ReplicaStatus, resync};
+use crate::standby::{EtcdStandby, Guard};
+use crate::text::Escape as _;
+
+/// Loads the ledger in the background, while a failover waits for the primary and the instance.
+pub(crate) fn preload_ledger(clusters: &Clusters) -> AbortOnDropHandle<()> {
+    let clusters = clusters.clone();
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        let loading = async {
+            let ((mut standby, _), ledger) = (clusters.standby().await?, clusters.ledger());
+            ledger.read(&mut standby, &clusters.stream).await.map(drop)
+        };
+        // The takeover loads the ledger itself then, and reports a lasting failure.
+        if let Err(error) = loading.await {
+            tracing::debug!(%error, "cannot load the ledger in advance");
+        }
+    }))
+}
+
+/// Takes over the stream and loads the ledger. Fails for a half-installed snapshot, unless the
+/// operator accepts the loss.
+pub(crate) async fn take_stream(
+    clusters: &Clusters,
+    steps: &mut Steps<'_>,
+) -> Result<Replica<EtcdStandby>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let read_at = clusters.checkpoint(&mut standby).await?.1;
+    let replica = match Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await
+    {
+        Ok(replica) => replica,
+        Err(error) => Box::pin(take_from_active_writer(clusters, read_at, error)).await?,
+    };
+    if !replica.checkpoint().is_consistent() {
+        if !clusters.recovery.accepts_loss {
+            return Err(half_installed(replica.checkpoint(), clusters));
+        }
+        steps.warning("half-installed-snapshot-accepted", HALF_INSTALLED_WARNING);
+    }
+    let state = replica.state();
+    steps.detail(
+        "metadata-loaded",
+        format!(
+            "loaded the replication metadata: {}, {}",
+            pluralize(state.keys().len(), "key"),
+            pluralize(state.leases().len(), "lease")
+        ),
+    );
+    Ok(replica)
+}
+
+/// Tries once more if an instance has written since revision `read_at`, while the ledger was
+/// loading. Otherwise fails with `error`.
+async fn take_from_active_writer(
+    clusters: &Clusters,
+    read_at: i64,
+    error: Fatal,
+) -> Result<Replica<EtcdStandby>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (checkpoint, written_at) = clusters.checkpoint(&mut standby).await?;
+    if written_at == read_at || checkpoint.holder.is_none() {
+        return Err(error);
+    }
+    let fencing = resync::fence_writer(&mut standby, &clusters.stream, None);
+    // If that fails too, the first error is the more informative one.
+    fencing.await.map_err(|_| error)?;
+    Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await
+}
+
+/// Takes over a promotion, which fences the command that began it.
+pub(crate) async fn resume(
+    clusters: &Clusters,
+    record: (Promotion, Guard),
+) -> Result<Promoting<EtcdStandby>, Fatal> {
+    let (standby, _) = clusters.standby().await?;
+    let writer = fastrand::u64(1..);
+    clusters.group.note_writer(writer);
+    Box::pin(Promoting::resume(standby, &clusters.stream, record, writer)).await
+}
+
+/// Replaces the command's user, once for all streams, unless other streams may still need it.
+pub(crate) async fn replace_user(
+    clusters: &Clusters,
+    promoting: &mut Promoting<EtcdStandby>,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    if clusters.group.is_all_streams() {
+        promoting.expect_siblings();
+    }
+    let is_shared = promoting.record().checkpoint.scope.mode.is_shared();
+    let is_needed = is_shared || clusters.surroundings.has_other_streams;
+    let Some(user) = clusters.user().filter(|_| !is_needed) else {
+        return Ok(());
+    };
+    let was_replaced = !promoting.record().user.is_empty();
+    let once = &clusters.group.user;
+    let new = once.get_or_try_init(|| promoting.change_user(user)).await?;
+    if let Some(new) = new.as_ref().filter(|_| !was_replaced) {
+        let what = format!("replaced etcd-syncer's user with {}", new.in_quotes());
+        steps.detail("user-replaced", what);
+    }
+    Ok(())
+}
+
+/// Logs in as the user that any stream of the command has created.
+pub(crate) fn adopt_user(clusters: &Clusters, promoting: &mut Promoting<EtcdStandby>) {
+    if let Some(Some(user)) = clusters.group.user.get()
+        && *user != promoting.record().user
+    {
+        promoting.adopt_user(user);
+    }
+}

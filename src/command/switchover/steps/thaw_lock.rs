@@ -1,0 +1,142 @@
+//! Mutual exclusion between a command that thaws (unfreezes) the primary and a command that opens
+//! the standby, so that clients can never write to both clusters.
+//!
+//! ```text
+//! thaw:  grant a lease in the standby --> not fenced? --> clear the alarms --> revoke the lease
+//! open:  fence the standby --> no such lease? --> primary accepts no writes? --> open
+//! ```
+//!
+//! Each command writes its own marker before it checks for the other's, so at least one of two
+//! concurrent commands sees the other.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::command::primary_status::PrimaryStatus;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::etcd::ids::LeaseId;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::standby::thaw_lease_id;
+use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
+use crate::text::{Command, message};
+
+/// The lease's TTL in seconds, which is how long it outlives a command that crashed.
+const TTL: u32 = 10;
+/// How much of the TTL must be left when the last request is sent.
+const MARGIN: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_millis(50);
+/// How long requests to a newly fenced standby are retried: its leader may have changed.
+const RETRY_FOR: Duration = Duration::from_secs(30);
+
+/// The lock for unfreezing the primary. While it is held, no command opens the standby.
+pub(crate) struct ThawLock {
+    standby: EtcdStandby,
+    /// `None` if the standby is out of space, in which case it cannot be fenced either.
+    lease: Option<LeaseId>,
+    until: Instant,
+}
+
+/// Acquires the lock that keeps other commands from opening the standby. The caller must then check
+/// whether the standby is already fenced.
+pub(crate) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, Failure> {
+    let (mut standby, _) = clusters.standby().await?;
+    let lease = thaw_lease_id(clusters.freeze_owner());
+    let deadline = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
+    loop {
+        let until = Instant::now() + Duration::from_secs(u64::from(TTL)) - MARGIN;
+        let lease = match standby.grant(&[(lease, i64::from(TTL))]).await.pop() {
+            Some(Err(Failure::AlreadyDone(_))) if Instant::now() < deadline => {
+                sleep(POLL_EVERY).await;
+                continue;
+            }
+            Some(Err(Failure::NoSpace(_))) => None,
+            Some(Err(failure)) => return Err(failure),
+            Some(Ok(())) | None => Some(lease),
+        };
+        return Ok(ThawLock {
+            standby,
+            lease,
+            until,
+        });
+    }
+}
+
+/// Waits until no command holds the lock. A holder may have missed that the standby is fenced, and
+/// may be unfreezing the primary.
+pub(crate) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
+    let (mut standby, _) = clusters.standby().await?;
+    let deadline = Instant::now() + RETRY_FOR;
+    loop {
+        match standby
+            .is_granted(thaw_lease_id(clusters.freeze_owner()))
+            .await
+        {
+            Ok(false) => return Ok(()),
+            Ok(true) => {}
+            Err(failure) if failure.is_retryable() && Instant::now() < deadline => {
+                standby.try_another_endpoint();
+            }
+            Err(failure) => return Err(failure),
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// A query of the primary that runs in the background, because members may hang for several
+/// seconds.
+pub(crate) struct PrimaryQuery(AbortOnDropHandle<PrimaryStatus>);
+
+impl PrimaryQuery {
+    pub(crate) fn start(clusters: &Clusters, earlier: &PrimaryStatus) -> Self {
+        let (primary, earlier) = (clusters.primary.clone(), earlier.clone());
+        let querying = tokio::spawn(async move { earlier.query_again(primary.as_ref()).await });
+        Self(AbortOnDropHandle::new(querying))
+    }
+
+    /// Fails if the primary accepts writes, or if the freeze that `last` records has ended.
+    pub(crate) async fn require_no_writes(self, last: &Checkpoint) -> Result<(), Fatal> {
+        let primary = self.0.await.map_err(|_| Fatal::panicked())?;
+        let has_ended =
+            |by| !primary.is_frozen_by(by) || primary.revision() > Some(last.revision.0);
+        let was_unfrozen = primary.furthest().is_some() && last.frozen.is_some_and(has_ended);
+        match primary.accepts_writes() || was_unfrozen {
+            true => Err(primary_writable_error()),
+            false => Ok(()),
+        }
+    }
+}
+
+fn primary_writable_error() -> Fatal {
+    let message = message![
+        "the standby was fenced but not opened, because the primary has begun to accept writes: \
+         clients would write to both clusters (split brain); hint: roll back with ",
+        Command::syncer("promote --abort"),
+        ", or stop the primary's members and run this command again"
+    ];
+    Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
+}
+
+impl ThawLock {
+    /// Runs `thawing` with a deadline shortly before the lease expires, then releases the lock.
+    pub(crate) async fn finish<T>(
+        mut self,
+        thawing: impl Future<Output = Result<T, Fatal>>,
+    ) -> Result<T, Fatal> {
+        let done = timeout_at(self.until, thawing).await;
+        if let Some(lease) = self.lease
+            && let Err(failure) = self.standby.revoke(&[lease]).await
+        {
+            tracing::debug!(error = %failure, "cannot release the unfreeze lock; its lease will \
+                                               expire");
+        }
+        done.unwrap_or_else(|_| {
+            let message = format!(
+                "unfreezing the primary took longer than {TTL} s; hint: run this command again"
+            );
+            Err(Fatal::new(Cause::Failed, message))
+        })
+    }
+}

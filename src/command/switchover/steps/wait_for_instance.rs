@@ -1,0 +1,110 @@
+//! Waits until a running instance has written everything that it received from a lost primary.
+//! `promote` calls this before it takes over the stream.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::command::primary_status::PrimaryStatus;
+use crate::command::wait_for_stream::checkpoint;
+use crate::etcd::ids::RaftIndex;
+use crate::exit::{Cause, Fatal};
+use crate::replica::Signal;
+use crate::standby::{EtcdStandby, Leases as _, lock_lease_id};
+
+/// A checkpoint that has not changed for this long includes everything that the instance buffered.
+const IDLE_FOR: Duration = Duration::from_secs(1);
+/// The checkpoint must also be unchanged for this many polls: a standby that is slow for this
+/// command also delays the instance's signal.
+const IDLE_POLLS: u32 = 5;
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// A checkpoint that keeps changing for this long indicates a running primary, unless the primary
+/// is known to be lost.
+const PROGRESS_MAX: Duration = Duration::from_secs(10);
+/// How long the checkpoint may stay unchanged while the instance signals that it has more to write.
+const BUSY_MAX: Duration = Duration::from_secs(60);
+/// The time limit for writing the backlog of a lost primary.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Asks the instance to merge its backlog, and waits until the instance has finished or the
+/// checkpoint stops changing. Returns the checkpoint's index.
+pub(crate) async fn wait_until_idle(
+    standby: &mut EtcdStandby,
+    stream: &str,
+    primary: &PrimaryStatus,
+    force: bool,
+) -> Result<RaftIndex, Fatal> {
+    let started = Instant::now();
+    let is_lost = !primary.members.is_empty() && !primary.accepts_writes();
+    let (mut written, mut moved, mut busy) = (0, started, started);
+    let mut idle_polls = 0;
+    loop {
+        idle_polls += 1;
+        if request_merging(standby, stream).await {
+            (busy, idle_polls) = (Instant::now(), 0);
+        }
+        let is_drained = is_drained(standby, stream).await;
+        let (checkpoint, revision) = checkpoint(standby, stream).await?;
+        if revision != written {
+            (written, moved, idle_polls) = (revision, Instant::now(), 0);
+        }
+        let is_idle = moved.max(busy).elapsed() >= IDLE_FOR && idle_polls >= IDLE_POLLS;
+        if is_drained || is_idle || (force && started.elapsed() >= PROGRESS_MAX) {
+            return Ok(checkpoint.index);
+        }
+        if moved.elapsed() >= BUSY_MAX {
+            let message = format!(
+                "an instance has buffered entries of the primary, but has written none for \
+                 {BUSY_MAX:?}; hint: see `etcd-syncer status` and run this command again, or pass \
+                 --force and lose those entries"
+            );
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        if started.elapsed() >= BACKLOG_TIMEOUT || (!is_lost && moved > busy + PROGRESS_MAX) {
+            let message = "replication has not stopped: the primary accepts writes, or etcd-syncer \
+                           is still writing buffered entries; hint: pass the members of a lost \
+                           primary with --primary-endpoints to wait for those entries, or pass \
+                           --force and lose all later writes";
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+/// True if no instance holds the lock, or the holder signals that it has written everything. After
+/// a failure, the caller judges by the checkpoint alone.
+async fn is_drained(standby: &mut EtcdStandby, stream: &str) -> bool {
+    let leases = [lock_lease_id(stream), Signal::Drained.lease(stream)];
+    let found = standby.query_leases(&leases).await;
+    matches!(found.as_deref(), Ok([None, _] | [_, Some(_)]))
+}
+
+/// True if a running instance is finishing the half-installed snapshot, or has just finished it.
+pub(crate) async fn is_being_completed(
+    standby: &mut EtcdStandby,
+    stream: &str,
+) -> Result<bool, Fatal> {
+    let started = Instant::now();
+    while started.elapsed() < 2 * IDLE_FOR {
+        if request_merging(standby, stream).await
+            || checkpoint(standby, stream).await?.0.is_consistent()
+        {
+            return Ok(true);
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+    Ok(false)
+}
+
+/// Asks the instance to merge its backlog. Returns true if the instance signals that it has more to
+/// write. A failure does not abort a promotion, because the caller polls again.
+pub(crate) async fn request_merging(standby: &mut EtcdStandby, stream: &str) -> bool {
+    let signalling = async {
+        Signal::Hurry.raise(standby, stream).await?;
+        Signal::Busy.is_raised(standby, stream).await
+    };
+    Box::pin(signalling).await.unwrap_or_else(|failure| {
+        tracing::warn!(%failure, "cannot signal etcd-syncer to merge its backlog");
+        false
+    })
+}
