@@ -34,7 +34,7 @@ defaults:
 
   image:
     repository: etcd-syncer
-    tag: 0.3.0
+    tag: 0.4.0
     pullPolicy: IfNotPresent
   imagePullSecrets: []
 
