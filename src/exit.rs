@@ -143,6 +143,19 @@ pub struct Fatal {
     pub cause: Cause,
     /// What failed, where, and the remedy.
     pub message: Message,
+    /// What the message states about the clusters after a failed move.
+    pub aftermath: Option<Aftermath>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aftermath {
+    /// The primary accepts writes, and the standby has its checkpoint.
+    RolledBack,
+    /// The primary accepts writes, but replication may be stopped.
+    UnfrozenOnly,
+    PrimaryFrozen,
+    PrimaryMayBeFrozen,
+    StandbyOpen,
 }
 
 impl Fatal {
@@ -150,13 +163,21 @@ impl Fatal {
         Self {
             cause,
             message: message.to_message(),
+            aftermath: None,
         }
+    }
+
+    #[must_use]
+    pub fn with_aftermath(self, aftermath: Aftermath) -> Self {
+        let aftermath = Some(aftermath);
+        Self { aftermath, ..self }
     }
 
     /// See [`Message::with_id`].
     #[must_use]
     pub fn with_id(self, id: &'static str) -> Self {
-        Self::new(self.cause, self.message.with_id(id))
+        let message = self.message.with_id(id);
+        Self { message, ..self }
     }
 
     #[must_use]
@@ -176,14 +197,16 @@ impl Fatal {
     /// Adds connection options to the commands that the message suggests.
     #[must_use]
     pub fn completed(self, connections: &Connections) -> Self {
-        Self::new(self.cause, connections.complete(&self.message))
+        let message = connections.complete(&self.message);
+        Self { message, ..self }
     }
 
     /// Inserts text between the cause and its hints. Suggested commands become plain text, so call
     /// this only on an error that is about to be printed.
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
-        Self::new(self.cause, self.message.with_detail(detail))
+        let message = self.message.with_detail(detail);
+        Self { message, ..self }
     }
 
     /// Appends text to the message.

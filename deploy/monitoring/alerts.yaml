@@ -58,6 +58,17 @@ groups:
             until it was frozen again.
           runbook: split-brain.md
 
+      - alert: EtcdSyncerOldPrimaryUnverifiable
+        expr: max by (namespace, job, stream) (etcd_syncer_old_primary_unverifiable) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            A server runs at the old primary of stream {{ or $labels.stream $labels.job }}, and may
+            accept writes.
+          runbook: split-brain.md
+
       - alert: EtcdSyncerClientsLeftBehind
         expr: max by (namespace, job, stream) (etcd_syncer_leases_left_behind) > 0
         for: 2m

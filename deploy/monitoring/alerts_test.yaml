@@ -36,7 +36,18 @@ tests:
         values: 0x10 1x49
       - series: etcd_syncer_split_brain{job="orders"}
         values: 0x40 1x19
+      - series: etcd_syncer_old_primary_unverifiable{job="orders"}
+        values: 0x20 1x5 0x33
     alert_rule_test:
+      - alertname: EtcdSyncerOldPrimaryUnverifiable
+        eval_time: 20m
+      - alertname: EtcdSyncerOldPrimaryUnverifiable
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: orders}
+            exp_annotations:
+              summary: A server runs at the old primary of stream orders, and may accept writes.
+              runbook: split-brain.md
       - alertname: EtcdSyncerNotInSync
         eval_time: 20m
       - alertname: EtcdSyncerClientsLeftBehind

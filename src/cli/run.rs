@@ -63,7 +63,7 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match (ended, log_format) {
         // A collector of JSON lines would drop the one line that explains the exit.
-        (Err(Fatal { cause, message }), LogFormat::Json) => {
+        (Err(Fatal { cause, message, .. }), LogFormat::Json) => {
             tracing::error!(event = message.id(), reason = %message, "exiting");
             Ok(Exit::Stopped(cause))
         }

@@ -15,6 +15,7 @@ use tonic::Code;
 use crate::etcd::auth_session;
 use crate::exit::{Cause, Fatal};
 use crate::text::{Command, Message, Side, ToMessage, message};
+use crate::tls::is_caused_by_rejection;
 
 /// Why a request failed. The `Display` messages assume that the cluster is the standby;
 /// [`Failure::reason`] returns the bare message, for any cluster.
@@ -26,6 +27,10 @@ pub enum Failure {
     /// The request may have been applied, or may still be applied later.
     #[error("no response: {0}")]
     Unknown(String),
+    /// Like `Unknown`, but a server is running at the endpoint: the connection has failed because
+    /// of a certificate, the scheme or the port.
+    #[error("no response: {0}")]
+    ConnectionRejected(String),
     /// The standby is out of space. The request may have been applied nevertheless.
     #[error("{}", self.to_message())]
     NoSpace(String),
@@ -56,12 +61,14 @@ impl Failure {
         if let etcd_client::Error::GRpcStatus(status) = error {
             // A broken connection reports only "transport error", so append the root cause.
             let causes = std::iter::successors(status.source(), |&cause| cause.source());
-            let (code, message) = (status.code(), status.message());
-            return match causes.last().map(ToString::to_string) {
-                Some(cause) if !message.contains(&cause) => {
-                    Self::from_status(code, &format!("{message}: {cause}"))
-                }
-                Some(_) | None => Self::from_status(code, message),
+            let message = status.message();
+            let text = match causes.last().map(ToString::to_string) {
+                Some(cause) if !message.contains(&cause) => format!("{message}: {cause}"),
+                Some(_) | None => message.to_owned(),
+            };
+            return match is_caused_by_rejection(status) {
+                true => Self::ConnectionRejected(text),
+                false => Self::from_status(status.code(), &text),
             };
         }
         // All other errors are connection errors, which leave the outcome of the request unknown.
@@ -104,6 +111,7 @@ impl Failure {
         match self {
             Self::NotApplied(what)
             | Self::Unknown(what)
+            | Self::ConnectionRejected(what)
             | Self::NoSpace(what)
             | Self::TooLarge(what)
             | Self::TooManyOps(what)
@@ -159,7 +167,8 @@ impl Failure {
             Self::Unknown(what) if what.contains(host) => Self::Unknown(what),
             Self::NotApplied(what) => Self::NotApplied(format!("{what} from {endpoint}")),
             Self::Unknown(what) => Self::Unknown(format!("{what} from {endpoint}")),
-            same @ (Self::NoSpace(_)
+            same @ (Self::ConnectionRejected(_)
+            | Self::NoSpace(_)
             | Self::TooLarge(_)
             | Self::TooManyOps(_)
             | Self::Diverged(_)
@@ -172,7 +181,10 @@ impl Failure {
     /// True if a retry at another endpoint may succeed.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::NotApplied(_) | Self::Unknown(_))
+        matches!(
+            self,
+            Self::NotApplied(_) | Self::Unknown(_) | Self::ConnectionRejected(_)
+        )
     }
 }
 
@@ -202,7 +214,9 @@ impl ToMessage for Failure {
                 message!["the standby rejected the request: ", what].or_id("standby-rejected")
             }
             Self::NotApplied(_) => Message::plain(self).with_id("request-not-applied"),
-            Self::Unknown(_) => Message::plain(self).with_id("no-response"),
+            Self::Unknown(_) | Self::ConnectionRejected(_) => {
+                Message::plain(self).with_id("no-response")
+            }
             Self::TooLarge(_) => Message::plain(self).with_id("request-too-large"),
             Self::TooManyOps(_) => Message::plain(self).with_id("too-many-operations"),
             Self::AlreadyDone(_) => Message::plain(self).with_id("already-done"),
@@ -406,7 +420,7 @@ mod tests {
         ] {
             let name = match Failure::from_status(code, message) {
                 Failure::NotApplied(_) => "not applied",
-                Failure::Unknown(_) => "unknown",
+                Failure::Unknown(_) | Failure::ConnectionRejected(_) => "unknown",
                 Failure::NoSpace(_) => "no space",
                 Failure::TooLarge(_) => "too large",
                 Failure::TooManyOps(_) => "too many ops",

@@ -429,7 +429,8 @@ impl Cluster {
                         Failure::NotApplied(self.annotate_with_endpoint(&what))
                     }
                     Failure::Refused(what) => Failure::Refused(self.login_rejected_message(&what)),
-                    same @ (Failure::NoSpace(_)
+                    same @ (Failure::ConnectionRejected(_)
+                    | Failure::NoSpace(_)
                     | Failure::TooLarge(_)
                     | Failure::TooManyOps(_)
                     | Failure::Diverged(_)

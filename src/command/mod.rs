@@ -10,6 +10,7 @@ pub mod freeze_alarms;
 pub(crate) mod old_primary;
 mod output_file;
 pub mod primary_status;
+pub(crate) mod renewal_detection;
 pub mod seed;
 pub mod switchover;
 pub mod wait_for_stream;

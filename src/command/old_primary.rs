@@ -1,9 +1,12 @@
-//! Decides whether a cluster with the old primary's cluster id is the old primary. An emptied
-//! cluster gets its old id again, and clusters from one template share one.
+//! Reads from an old primary: whether a cluster has its data, and how its leases stand. The cluster
+//! id proves nothing: an emptied cluster gets its old id again, and a restored one may get another.
 
 use etcd_client::GetOptions;
+use tokio::time::Instant;
 
+use super::renewal_detection::Observation;
 use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
 use crate::ledger::HistorySample;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
@@ -21,6 +24,26 @@ pub(crate) async fn read_sample(
 }
 
 impl Cluster {
+    /// One observation for each lease; `None` for a lease that does not exist.
+    pub(crate) async fn observe_leases(
+        &self,
+        leases: &[LeaseId],
+    ) -> Result<Vec<Option<Observation>>, Failure> {
+        let sent = Instant::now();
+        let ttls = self.remaining_ttls(leases).await?;
+        let received = Instant::now();
+        let observations = ttls.into_iter().map(|ttl| {
+            ttl.map(|ttl| Observation {
+                sent,
+                received,
+                remaining: ttl.seconds,
+                granted: ttl.granted,
+                term: ttl.term,
+            })
+        });
+        Ok(observations.collect())
+    }
+
     /// True if the cluster has one of the sample's keys, or had one at the last revision that the
     /// standby received. A cluster that was restored from a backup of the old primary counts too.
     pub(crate) async fn is_old_primary(

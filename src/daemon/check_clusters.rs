@@ -137,7 +137,10 @@ fn reach_of(responses: Vec<(String, Result<StatusResponse, Failure>)>) -> Reach 
         Reach::Serving
     } else {
         let errors = failures().map(|(url, failure)| (url.as_str(), failure.reason().to_owned()));
-        Reach::Silent(join_by_cause(errors))
+        match failures().any(|(_, failure)| matches!(failure, Failure::ConnectionRejected(_))) {
+            true => Reach::Rejecting(join_by_cause(errors)),
+            false => Reach::Silent(join_by_cause(errors)),
+        }
     }
 }
 

@@ -72,8 +72,10 @@ impl EndpointChannel {
                     let who = target.authority().to_owned();
                     Err(ConnectionError::ConnectTimeout(who, timeouts.connect))
                 });
+                // An earlier rejection must not explain the failure of this attempt.
+                let refusal = stream.as_ref().map(Stream::refusal).unwrap_or_default();
+                *latest.0.lock().unwrap_or_else(PoisonError::into_inner) = refusal;
                 let stream = stream.map_err(|error| ConnectError(error.into()))?;
-                *latest.0.lock().unwrap_or_else(PoisonError::into_inner) = stream.refusal();
                 Ok::<_, ConnectError>(TokioIo::new(stream))
             }
         });
@@ -86,7 +88,7 @@ impl LastRejection {
     fn explain(&self, error: tonic::transport::Error) -> StdError {
         let refusal = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match refusal.get() {
-            Some(why) => ConnectError(why.as_str().into()).into(),
+            Some(why) => ConnectError(why.clone().into()).into(),
             None => error.into(),
         }
     }

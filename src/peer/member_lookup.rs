@@ -20,6 +20,8 @@ use crate::etcd::member::Member;
 use crate::exit::with_causes;
 use crate::text::{Command, Escape as _, Message, Side, ToMessage, join_by_cause, message};
 use crate::tls::Tls;
+use crate::tls::http_client::HttpError;
+use crate::tls::is_caused_by_rejection;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
@@ -97,6 +99,17 @@ impl ToMessage for JoinError {
 /// The error for each URL that was tried.
 #[derive(Debug)]
 pub struct Causes(pub Vec<(String, member_queries::FetchError)>);
+
+impl Causes {
+    /// True if a running member has rejected the connection.
+    #[must_use]
+    pub fn has_rejection(&self) -> bool {
+        self.0.iter().any(|(_, error)| {
+            matches!(error, member_queries::FetchError::Http(HttpError::Connect(why)) if why.is_rejection())
+                || is_caused_by_rejection(error)
+        })
+    }
+}
 
 impl fmt::Display for Causes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -189,7 +189,10 @@ impl AuthReconciler {
             };
             self.store = None;
             match failed.failure {
-                Failure::NotApplied(_) | Failure::Unknown(_) | Failure::NoSpace(_) => {
+                Failure::NotApplied(_)
+                | Failure::Unknown(_)
+                | Failure::ConnectionRejected(_)
+                | Failure::NoSpace(_) => {
                     self.wait(standby, &failed).await;
                 }
                 failure @ (Failure::TooLarge(_)
@@ -372,7 +375,10 @@ impl AuthReconciler {
                     store.apply(call);
                 }
                 Err(failure) => {
-                    self.is_lost |= matches!(failure, Failure::Unknown(_) | Failure::NoSpace(_));
+                    self.is_lost |= matches!(
+                        failure,
+                        Failure::Unknown(_) | Failure::ConnectionRejected(_) | Failure::NoSpace(_)
+                    );
                     if worst.is_none() || matches!(failure, Failure::Refused(_)) {
                         worst = Some(failure);
                     }

@@ -242,7 +242,11 @@ impl<S: Standby> StreamWriter<S> {
                 self.wait(&failure).await;
                 Ok(None)
             }
-            Err(failure @ (Failure::Unknown(_) | Failure::NoSpace(_))) => {
+            Err(
+                failure @ (Failure::Unknown(_)
+                | Failure::ConnectionRejected(_)
+                | Failure::NoSpace(_)),
+            ) => {
                 self.wait(&failure).await;
                 self.resolve_outcome(Some(chain)).await
             }

@@ -1,7 +1,7 @@
 //! Signals that commands and running instances exchange through the standby.
 //!
 //! A signal is a lease with a fixed id and no keys. It creates no revision, and expires if its
-//! sender dies. Correctness never depends on a signal.
+//! sender dies. The standby's contents never depend on a signal.
 
 use crate::etcd::ids::LeaseId;
 use crate::standby::lock_lease_id;
@@ -31,8 +31,10 @@ pub enum Signal {
     Drained,
     /// From `promote` or `switch` while the command is running. `run` must not exit meanwhile.
     Promoting,
-    /// From the single instance that is freezing the old primary.
+    /// From the single process that may freeze or unfreeze the old primary.
     Freezing,
+    /// From `switch --back`, while the old primary is unfrozen and has no checkpoint yet.
+    Rejoining,
     /// From `promote` or `switch` after the opening. An instance lowers it once it renews the
     /// leases of clients that stay on the old primary.
     Guard,
@@ -51,6 +53,7 @@ impl Signal {
             Self::Drained => format!("{stream}\0drained"),
             Self::Promoting => format!("{stream}\0promoting"),
             Self::Freezing => format!("{stream}\0freezing"),
+            Self::Rejoining => format!("{stream}\0rejoining"),
             Self::Guard => format!("{stream}\0guard"),
         })
     }
@@ -79,6 +82,7 @@ impl Signal {
             | Self::Poll
             | Self::Promoting
             | Self::Freezing
+            | Self::Rejoining
             | Self::Guard => TTL,
         };
         match standby.grant(&[(self.lease(stream), ttl)]).await.pop() {

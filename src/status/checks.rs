@@ -18,12 +18,14 @@ pub enum Reach {
     Full,
     /// No member responds; with the errors.
     Silent(String),
+    /// Like `Silent`, but a running member rejects the connection.
+    Rejecting(String),
 }
 
 impl Reach {
     #[must_use]
     pub fn is_down(&self) -> bool {
-        matches!(self, Self::NoLeader | Self::Silent(_))
+        matches!(self, Self::NoLeader | Self::Silent(_) | Self::Rejecting(_))
     }
 }
 
@@ -86,7 +88,7 @@ impl Checks {
             (Reach::NoLeader, _) => Reach::NoLeader,
             (_, Reach::Serving) => Reach::Unchecked,
             (Reach::Unchecked, peers) => peers.clone(),
-            (silent @ Reach::Silent(_), _) => silent.clone(),
+            (failing @ (Reach::Silent(_) | Reach::Rejecting(_)), _) => failing.clone(),
         }
     }
 }

@@ -50,6 +50,7 @@ mod sync_log;
 mod users;
 mod verdict;
 mod web;
+mod writability;
 mod write_rate;
 
 pub use archive::{ArchivePage, ArchiveSetup};
@@ -72,6 +73,7 @@ pub use source::{SourcePage, SourceRow, SourceView};
 pub use source_kinds::StatusTraits;
 pub use state::{Severity, State, Verdict};
 pub use stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
+pub use writability::{Doubt, Proof, Writability};
 
 #[cfg(test)]
 pub(crate) use compatibility_tests::released;

@@ -3,13 +3,16 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::writability::Writability;
 use crate::etcd::plural::pluralize;
-use crate::tls::is_certificate_error;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PromotionPage {
     pub old_primary: OldPrimaryState,
-    /// Why the old primary is unreachable, or cannot be frozen.
+    /// The evidence behind `old_primary`.
+    #[serde(default)]
+    pub writability: Writability,
+    /// Why the old primary is unreachable, cannot be checked, or cannot be frozen.
     pub detail: Option<String>,
     /// True if the guard freezes the old primary whenever it accepts writes.
     pub keeps_frozen: bool,
@@ -31,7 +34,7 @@ pub struct PromotionPage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OldPrimaryState {
-    /// Not checked yet, or `--primary-endpoints` is not set.
+    /// Not checked yet, running but unverifiable, or `--primary-endpoints` is not set.
     #[default]
     Unknown,
     /// No member with a leader responds.
@@ -74,16 +77,9 @@ impl PromotionPage {
         };
     }
 
-    fn has_certificate_error(&self) -> bool {
-        self.detail.as_deref().is_some_and(is_certificate_error)
-    }
-
     pub(super) fn summarize(&self) -> String {
         let mut text = self.old_primary.name().to_owned();
-        if self.keeps_frozen
-            && self.old_primary == OldPrimaryState::Unreachable
-            && !self.has_certificate_error()
-        {
+        if self.keeps_frozen && self.old_primary == OldPrimaryState::Unreachable {
             text += ", and will be frozen if it returns";
         }
         match (self.old_primary, &self.detail) {
@@ -105,10 +101,12 @@ impl PromotionPage {
                 cause.unwrap_or_default()
             ));
         }
-        if self.has_certificate_error() {
-            let text = "the old primary is running, and cannot be guarded because TLS fails; hint: \
-                        correct the certificate, or stop its members";
-            warnings.push(text.to_owned());
+        if self.writability == Writability::UNVERIFIABLE {
+            warnings.push(format!(
+                "POSSIBLE SPLIT BRAIN: a server is running at the old primary's endpoints, and \
+                 cannot be guarded: {}; hint: stop it, or correct the --primary-* options",
+                self.detail.as_deref().unwrap_or_default()
+            ));
         }
         if self.freezes > 0 && self.old_primary != OldPrimaryState::Released {
             warnings.push(format!(
@@ -130,6 +128,10 @@ impl PromotionPage {
                 false => lease.keys.join(", "),
             };
             let state = match lease.has_expired {
+                true if !self.writability.is_known() => {
+                    "ended in the new primary, so its locks can have two owners if the old primary \
+                     is still running: "
+                }
                 true => "EXPIRED in the new primary, so its locks can have two owners: ",
                 false => "",
             };

@@ -6,7 +6,6 @@ use super::phase_name::PhaseName;
 use super::state::State;
 use crate::client::Failure;
 use crate::text::{Command, Message, ToMessage as _, message};
-use crate::tls::is_certificate_error;
 
 const CHECK_STANDBY: &str =
     "check that the standby is running and reachable at --standby-endpoints";
@@ -66,7 +65,7 @@ impl Facts {
                 return Some(State::StandbyFull.because(full.to_message()));
             }
             Reach::NoLeader => message!["the standby has no leader"].with_id("request-not-applied"),
-            Reach::Silent(errors) => {
+            Reach::Silent(errors) | Reach::Rejecting(errors) => {
                 message!["no response from the standby: {errors}"].with_id("no-response")
             }
         };
@@ -80,11 +79,10 @@ impl Facts {
         let waits = matches!(state, State::Starting | State::Installing)
             && self.phase != PhaseName::Contacting;
         let (state, why) = match (&self.primary, state) {
-            (Reach::Silent(errors), _)
-                if is_certificate_error(errors)
-                    && (is_lost || state == State::Unknown || waits && !self.is_passive()) =>
+            (Reach::Rejecting(errors), _)
+                if is_lost || state == State::Unknown || waits && !self.is_passive() =>
             {
-                let why = message!["the primary is running, but TLS fails: {errors}"];
+                let why = message!["the primary is running, but connecting fails: {errors}"];
                 return Disconnected.because(why.with_id("primary-certificate-error"));
             }
             // The active instance has compared its own connections.

@@ -1,5 +1,6 @@
 //! Connection errors, with messages that tell the operator what to change. Pure.
 
+use std::error::Error;
 use std::io;
 use std::time::Duration;
 
@@ -85,19 +86,68 @@ pub enum ConnectionError {
     Other { who: String, why: io::Error },
 }
 
-/// True if `error` contains a [`ConnectionError`] about either side's certificate, which shows that
-/// the server is running. The gRPC client passes such errors on only as text.
+impl ConnectionError {
+    /// True if a server is running at the address, and the two ends cannot agree on a connection.
+    /// A load balancer without a backend only closes the connection, which proves nothing.
+    #[must_use]
+    pub fn is_rejection(&self) -> bool {
+        match self {
+            Self::Unresolved { .. }
+            | Self::Unreachable { .. }
+            | Self::ConnectTimeout(..)
+            | Self::HungUp { .. } => false,
+            Self::Other { why, .. } => why.get_ref().is_some_and(|it| it.is::<rustls::Error>()),
+            Self::PeerPort { .. }
+            | Self::RemoteCertificate { .. }
+            | Self::LocalCertificate { .. }
+            | Self::LocalCertificateUntrusted { .. }
+            | Self::LocalCertificateMissing { .. }
+            | Self::RemoteCertificateMissing { .. }
+            | Self::PlainServer { .. }
+            | Self::PlainClient { .. }
+            | Self::TlsServer { .. }
+            | Self::TlsClient { .. }
+            | Self::HungUpAfterCertificate { .. }
+            | Self::TlsNotConfigured(_)
+            | Self::NoHost(_) => true,
+        }
+    }
+}
+
+/// A copy of a [`ConnectionError`], for each of the requests that shared the connection.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Diagnosis {
+    text: String,
+    is_rejection: bool,
+}
+
+impl From<&ConnectionError> for Diagnosis {
+    fn from(error: &ConnectionError) -> Self {
+        Self {
+            text: error.to_string(),
+            is_rejection: error.is_rejection(),
+        }
+    }
+}
+
+/// True if `error` or one of its causes [is a rejection](ConnectionError::is_rejection).
 #[must_use]
-pub fn is_certificate_error(error: &str) -> bool {
-    [
-        "the certificate of ",
-        " rejected the connection: ",
-        "the CA that signed the certificate",
-        " requires a client certificate",
-        " closed the connection after receiving ",
-    ]
-    .iter()
-    .any(|it| error.contains(it))
+pub fn is_caused_by_rejection(error: &(dyn Error + 'static)) -> bool {
+    if let Some(diagnosis) = error.downcast_ref::<Diagnosis>() {
+        return diagnosis.is_rejection;
+    }
+    if let Some(error) = error.downcast_ref::<ConnectionError>() {
+        return error.is_rejection();
+    }
+    // The source of an I/O error skips the error that it wraps.
+    match error
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref)
+    {
+        Some(wrapped) => is_caused_by_rejection(wrapped),
+        None => error.source().is_some_and(is_caused_by_rejection),
+    }
 }
 
 #[cfg(test)]
@@ -105,64 +155,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_about_certificates_are_recognised() {
-        let (who, name) = (|| "host:2379".to_owned(), || "a certificate".to_owned());
-        let alert = AlertDescription::BadCertificate;
+    fn only_a_response_of_the_server_is_a_rejection() {
+        let who = || "host:2379".to_owned();
+        let other = |why| ConnectionError::Other { who: who(), why };
+        let alert = rustls::Error::AlertReceived(AlertDescription::ProtocolVersion);
+        let at = std::time::UNIX_EPOCH;
+        let fault = CertificateFault::Expired { at };
         for (error, expected) in [
             (
-                ConnectionError::RemoteCertificate {
-                    who: who(),
-                    fault: CertificateFault::Expired {
-                        at: std::time::UNIX_EPOCH,
-                    },
-                },
+                ConnectionError::RemoteCertificate { who: who(), fault },
                 true,
             ),
-            (
-                ConnectionError::LocalCertificate {
-                    who: who(),
-                    name: name(),
-                    fault: CertificateFault::Expired {
-                        at: std::time::UNIX_EPOCH,
-                    },
-                },
-                true,
-            ),
-            (
-                ConnectionError::LocalCertificateUntrusted {
-                    who: who(),
-                    name: name(),
-                    alert,
-                    issuer: name(),
-                },
-                true,
-            ),
-            (
-                ConnectionError::LocalCertificateMissing {
-                    who: who(),
-                    option: "--primary-cert",
-                },
-                true,
-            ),
-            (
-                ConnectionError::HungUpAfterCertificate {
-                    who: who(),
-                    name: name(),
-                    serial: name(),
-                },
-                true,
-            ),
+            (ConnectionError::PlainServer { who: who() }, true),
+            (ConnectionError::TlsServer { who: who() }, true),
+            (other(io::Error::other(alert)), true),
+            (other(io::ErrorKind::UnexpectedEof.into()), false),
             (ConnectionError::HungUp { who: who() }, false),
             (
                 ConnectionError::ConnectTimeout(who(), Duration::ZERO),
                 false,
             ),
         ] {
-            assert_eq!(
-                is_certificate_error(&error.to_string()),
-                expected,
-                "{error}"
-            );
+            let copy = Diagnosis::from(&error);
+            assert_eq!(is_caused_by_rejection(&copy), expected, "{copy}");
+            let wrapped = io::Error::other(error);
+            assert_eq!(is_caused_by_rejection(&wrapped), expected, "{copy}");
         }
     }
 }

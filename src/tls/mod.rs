@@ -32,7 +32,7 @@ mod trust;
 mod verifier;
 mod x509;
 
-pub use error::{ConnectionError, is_certificate_error};
+pub use error::{ConnectionError, Diagnosis, is_caused_by_rejection};
 pub use http_server::HttpServer;
 pub use pem_files::{FilesError, shown as shown_path};
 pub use reload::{CertificateAlarm, CertificateStatus, Tls};

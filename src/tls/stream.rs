@@ -17,7 +17,7 @@ use tokio_util::either::Either;
 
 use super::certificate::Certificate;
 use super::diagnose::ConnectionInfo;
-use super::error::ConnectionError;
+use super::error::{ConnectionError, Diagnosis};
 use super::protocol_probe::{ALERT, HANDSHAKE};
 use super::reload::Tls;
 use super::server_url::Target;
@@ -36,7 +36,7 @@ pub struct Stream {
 }
 
 /// Why the server rejected a connection, for callers whose library reports only that it was closed.
-pub type Refusal = Arc<OnceLock<String>>;
+pub type Refusal = Arc<OnceLock<Diagnosis>>;
 
 type Inner = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
@@ -210,7 +210,7 @@ impl Stream {
         let error = ready!(asking.as_mut().poll(cx));
         self.beginning = OpeningState::Done;
         // The first reason wins.
-        let _ = self.refusal.set(error.to_string());
+        let _ = self.refusal.set(Diagnosis::from(&error));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionRefused, error)))
     }
 
@@ -241,7 +241,7 @@ impl AsyncRead for Stream {
             // An HTTP/1 response to a gRPC client indicates a peer port.
             let _known = this
                 .refusal
-                .set(ConnectionError::PeerPort { who }.to_string());
+                .set(Diagnosis::from(&ConnectionError::PeerPort { who }));
         }
         let is_alert = first == Some(ALERT) && matches!(this.inner, Either::Left(_));
         if first.is_some() && !is_alert {

@@ -10,7 +10,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("tls", ""),
     ("etcd", "tls"),
     ("exit", "etcd"),
-    ("client", "etcd exit"),
+    ("client", "etcd exit tls"),
     ("pipeline", "etcd"),
     ("ledger", "etcd exit pipeline"),
     ("snapshot", "etcd pipeline"),

@@ -165,7 +165,7 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
     let verdict = match checks.iter().all(is_checked) {
         true if has_warnings => "nothing was changed. Read the warnings above first.",
         true => "all checks passed, and nothing was changed.",
-        false => "nothing was changed. Make sure that the primary is stopped.",
+        false => "nothing was changed. Make sure that no client can write to the primary.",
     };
     writeln!(io::stderr(), "Dry run: {verdict}").map_err(output_error)?;
     Ok(Exit::Ok)

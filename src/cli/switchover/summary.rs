@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use crate::command::primary_status::MemberResponse;
+use crate::command::primary_status::{MemberResponse, QueriedMember};
 use crate::command::switchover::{
     Assessment, Forecast, Handover, RecoveryOptions, UNGUARDED_WARNING, replay_unfinished,
 };
@@ -13,6 +13,7 @@ use crate::etcd::command_hints::Connections;
 use crate::etcd::plural::pluralize;
 use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::replica::unix_now;
+use crate::status::{Doubt, Proof, Writability};
 use crate::text::{Escape as _, by_cause, printable, with_hint_lines};
 
 pub(super) struct Summary<'a> {
@@ -94,34 +95,45 @@ impl Summary<'_> {
 
     fn print_primary(&self, out: &mut impl Write) -> io::Result<()> {
         let primary = &self.assessment.primary;
-        let state = if primary.members.is_empty() {
-            "NOT CHECKED: --primary-endpoints was not set to this cluster"
-        } else if !primary.has_response() {
-            "NOT CHECKED: no member responds, as in a network partition or with outdated URLs"
-        } else if primary.accepts_writes() && self.is_switchover {
-            "accepts writes; the switchover freezes it"
-        } else if primary.accepts_writes() && self.handover.fences_primary {
-            "accepts writes; --fence-primary freezes it, for all keys"
-        } else if primary.accepts_writes() {
-            "accepts writes"
-        } else if primary.has_quorum() {
-            "frozen"
-        } else {
-            "no quorum"
+        let state = match primary.writability() {
+            Writability::Unknown(Doubt::NotQueried) => {
+                "NOT CHECKED: --primary-endpoints was not set to this cluster"
+            }
+            Writability::Unknown(Doubt::Silent) => {
+                "NOT CHECKED: no member responds, as in a network partition or with outdated URLs"
+            }
+            Writability::Unknown(Doubt::Minority) => {
+                "NOT CHECKED: the members that respond have no quorum, but the others may have one"
+            }
+            Writability::Unknown(Doubt::Unverifiable) => {
+                "NOT CHECKED: it is running, but does not report its state"
+            }
+            Writability::Writable if self.is_switchover => {
+                "accepts writes; the switchover freezes it"
+            }
+            Writability::Writable if self.handover.fences_primary => {
+                "accepts writes; --fence-primary freezes it, for all keys"
+            }
+            Writability::Writable => "accepts writes",
+            Writability::Unable(Proof::Frozen) => "frozen",
+            Writability::Unable(Proof::NoQuorum) => "no quorum",
         };
         let cluster = self
             .connections
             .primary
             .name(self.assessment.checkpoint.primary);
         row(out, "Primary", format!("{cluster}, {state}"))?;
-        let members = primary.members.iter().filter_map(|(endpoint, response)| {
-            let text = match response {
-                Ok(member) if member.status.is_some() && !self.is_detailed => return None,
-                Ok(member) => describe_member(member),
-                Err(error) => error.clone(),
-            };
-            Some((endpoint.as_str(), text))
-        });
+        let members = primary
+            .members
+            .iter()
+            .filter_map(|QueriedMember { endpoint, response }| {
+                let text = match response {
+                    Ok(member) if member.status.is_some() && !self.is_detailed => return None,
+                    Ok(member) => describe_member(member),
+                    Err(error) => error.to_string(),
+                };
+                Some((endpoint.as_str(), text))
+            });
         for (endpoints, text) in by_cause(members) {
             row(out, "", format!("{endpoints}: {text}"))?;
         }
@@ -152,7 +164,6 @@ impl Summary<'_> {
                 None => "unknown".to_owned(),
             };
         }
-        let mut members = primary.members.iter();
         let refuses_login = |member: &MemberResponse| member.status.is_none();
         match self.assessment.missing() {
             Some(0) if primary.accepts_writes() => "every later write to the primary".to_owned(),
@@ -170,7 +181,7 @@ impl Summary<'_> {
                 pluralize(missing, "entry"),
                 primary.furthest().map_or(0, |(_, it)| it.database_bytes)
             ),
-            None if members.any(|(_, it)| it.as_ref().is_ok_and(refuses_login)) => {
+            None if primary.responses().any(refuses_login) => {
                 "unknown: a member rejects the login, and none accepts a password without a \
                  quorum. Log in with a certificate (--primary-cert), or pass data directories of \
                  stopped members (--data-dir)"
@@ -230,15 +241,19 @@ impl Summary<'_> {
     fn warnings(&self) -> Vec<String> {
         let primary = &self.assessment.primary;
         let is_frozen_later = self.is_switchover || self.handover.fences_primary;
-        let split_brain = if !primary.has_response() {
-            Some("if the primary is still running, both clusters will accept writes (split brain)")
-        } else if primary.accepts_writes() && !is_frozen_later {
-            Some(
+        let split_brain = match primary.writability() {
+            Writability::Unknown(Doubt::Minority) => Some(
+                "if the primary's other members are running behind a network partition, both \
+                 clusters will accept writes (split brain)",
+            ),
+            Writability::Unknown(_) => Some(
+                "if the primary is still running, both clusters will accept writes (split brain)",
+            ),
+            Writability::Writable if !is_frozen_later => Some(
                 "both clusters will accept writes (split brain), and later writes to the primary \
                  are lost",
-            )
-        } else {
-            None
+            ),
+            Writability::Writable | Writability::Unable(_) => None,
         };
         let caveats = self.forecast.caveats.iter().map(|it| it.text.clone());
         let locked_out = self.locked_out.iter().map(|user| {

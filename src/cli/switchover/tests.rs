@@ -7,7 +7,9 @@ use super::progress::Progress;
 use super::several;
 use super::summary::Summary;
 use crate::cli::wording::{Cases, changed, printed};
-use crate::command::primary_status::{MemberResponse, PrimaryStatus, Status};
+use crate::command::primary_status::{
+    MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status,
+};
 use crate::command::switchover::step_timings::{FinishedStep, StepKind};
 use crate::command::switchover::{
     Assessment, Caveat, ClientImpact, Forecast, Handover, RecoveryOptions,
@@ -38,19 +40,25 @@ struct Input {
     is_one_of_several: bool,
 }
 
-type Response = Result<MemberResponse, String>;
+type Response = Result<MemberResponse, QueryError>;
 
 /// A member that has this many entries beyond the standby, each with a revision.
 fn member(ahead: u8, has_quorum: bool, frozen_by: &[MemberId]) -> Response {
     let status = Some(Status {
         cluster: PRIMARY,
+        member: MemberId(1),
+        has_leader: has_quorum,
         index: RaftIndex(10 + u64::from(ahead)),
         revision: 4 + i64::from(ahead),
         version: "3.6.0".to_owned(),
         database_bytes: 20_480,
         frozen_by: frozen_by.to_vec(),
     });
-    Ok(MemberResponse { status, has_quorum })
+    Ok(MemberResponse {
+        status,
+        has_quorum,
+        voters: vec![MemberId(1), MemberId(2)],
+    })
 }
 
 fn healthy(ahead: u8) -> Response {
@@ -62,12 +70,15 @@ fn without_quorum(ahead: u8) -> Response {
 }
 
 fn down() -> Response {
-    Err("no response".to_owned())
+    Err(QueryError::Silent("no response".to_owned()))
 }
 
 fn failover(members: &[Response]) -> Input {
     let members = members.iter().cloned().zip(1..);
-    let members = members.map(|(response, number)| (format!("http://p{number}"), response));
+    let members = members.map(|(response, number)| QueriedMember {
+        endpoint: format!("http://p{number}"),
+        response,
+    });
     let assessment = Assessment {
         is_unguarded: false,
         cluster: ClusterId(0xb),
@@ -108,7 +119,7 @@ impl Input {
     fn resumed(mut self, step: PromotionStep) -> Self {
         if self.is_switchover {
             self.assessment.checkpoint.frozen = Some(FREEZE);
-            self.assessment.primary.members[0].1 = member(0, true, &[FREEZE]);
+            self.assessment.primary.members[0].response = member(0, true, &[FREEZE]);
         }
         let promotion = Promotion {
             checkpoint: self.assessment.checkpoint.clone(),
@@ -141,7 +152,7 @@ impl Input {
                 missing_at_least: self.assessment.missing(),
                 missing_about: self.assessment.backlog(),
                 caveats: self.caveats,
-                is_primary_checked: self.assessment.primary.has_response(),
+                is_primary_checked: self.assessment.primary.writability().is_known(),
                 pause_seconds: None,
             },
             locked_out: &self.locked_out,
@@ -176,6 +187,7 @@ fn summary_of_a_failover() {
     let no_login = Ok(MemberResponse {
         status: None,
         has_quorum: false,
+        voters: Vec::new(),
     });
     case("a survivor refuses the login", failover(&[no_login]));
     let live = || failover(&[healthy(1)]);

@@ -30,7 +30,7 @@ pub(super) fn run_step<'a, T: 'a>(
     let deadline = rule.deadline + hook.map_or(Duration::ZERO, |hook| hook.timeout);
     Box::pin(async move {
         clusters.group.begin(&clusters.stream, step).await;
-        let doing = match rule.clients_wait && clusters.group.freeze.initialized() {
+        let doing = match step.keeps_clients_waiting() && clusters.group.freeze.initialized() {
             true => format!("{} while the primary is frozen", rule.doing),
             false => rule.doing.to_owned(),
         };
@@ -105,4 +105,9 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
             }
         }
     }
+}
+
+/// The result of an earlier step. It is missing only if the table of steps is wrong.
+pub(super) fn from_earlier_step<T>(result: Option<T>) -> Result<T, Fatal> {
+    result.ok_or_else(|| Fatal::new(Cause::Failed, "internal error: the steps are out of order"))
 }

@@ -103,11 +103,11 @@ pub async fn drill(
         kind: StepKind::Progress,
     });
     let mut show = |step: &FinishedStep| show(&of_copy(step));
-    let how = (MoveKind::Failover, CatchUpMode::Exact);
     Box::pin(run_move(
         &rehearsal,
         &assessment,
-        how,
+        MoveKind::Failover,
+        CatchUpMode::Exact,
         Steps::new(&mut show),
     ))
     .await

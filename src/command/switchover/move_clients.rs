@@ -98,8 +98,9 @@ impl Move {
         let streams = || self.streams.selected.iter().zip(&self.checks);
         let runs = streams().map(async |(clusters, check)| {
             let mut show = |step: &FinishedStep| show(&clusters.stream, step);
-            let (how, steps) = ((self.kind, check.mode), Steps::new(&mut show));
-            let moved = Box::pin(run_move(clusters, &check.assessment, how, steps)).await;
+            let steps = Steps::new(&mut show);
+            let moving = run_move(clusters, &check.assessment, self.kind, check.mode, steps);
+            let moved = Box::pin(moving).await;
             moved.map_err(|error| naming(clusters, error))
         });
         // The first error cancels the other streams, which is no different from a crash for them.
@@ -345,7 +346,7 @@ async fn forecast(
         missing_at_least: assessment.missing().filter(|_| mode.is_none()),
         missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,
-        is_primary_checked: assessment.primary.has_response(),
+        is_primary_checked: assessment.primary.writability().is_known(),
         pause_seconds: None,
     };
     Ok((forecast, found.unwrap_or_default()))

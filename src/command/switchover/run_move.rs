@@ -1,219 +1,324 @@
-//! Runs the steps of a failover or a switchover for one stream. `step` lists their deadlines and
-//! rollbacks, and `roll_back` handles a failure of any of them.
+//! Runs a failover or a switchover for one stream, with one method for each step. The table in
+//! `step` decides which steps run, and `rollback` handles a failure of any of them.
 
-use futures_util::future::{self, OptionFuture};
-use tokio::time::Instant;
+use std::time::Duration;
+
+use futures_util::future::{self, FutureExt as _, LocalBoxFuture, OptionFuture};
 
 use super::context::assessment::{Assessment, out_of_space};
 use super::context::clusters::Clusters;
-use super::deadline::run_step;
+use super::deadline::{from_earlier_step, run_step};
 use super::report::promotion::PromotionReport;
 use super::report::step_timings::Steps;
-use super::step::{MoveKind, Step};
+use super::step::{MoveKind, Start, Step};
 use super::steps::hold_leases::{hand_over_leases, renew_in_background};
-use super::steps::hook;
-use super::steps::inspect;
-use super::steps::margins::{IndexRaise, outgoing_primary, report_raise};
-use super::steps::open_standby;
+use super::steps::lost_primary::{LostPrimary, RETURNED_WARNING};
+use super::steps::margins::{outgoing_primary, raise_index_beyond, report_raise};
+use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::prepare_switch::CatchUpMode;
-use super::steps::promote;
-use super::steps::refuse_stray_writes;
 use super::steps::switch::Switchover;
-use super::steps::take_over;
 use super::steps::thaw_lock::wait_for_thaw;
+use super::steps::{hook, inspect, promote, refuse_stray_writes, take_over};
 use crate::exit::Fatal;
-use crate::replica::{LeaseKeeper, Promoting};
+use crate::replica::{LeaseKeeper, Promoting, Replica};
 use crate::standby::{Auth as _, EtcdStandby, Leases as _};
 use crate::text::{Command, Message, message};
 
-/// One stream's part in a move.
-pub(super) struct Run<'a> {
+/// One stream's part in a move: its input, and what each step leaves for the later ones.
+struct Run<'a> {
     clusters: &'a Clusters,
     assessment: &'a Assessment,
+    mode: CatchUpMode,
     steps: Steps<'a>,
+    keeper: LeaseKeeper,
     /// `None` in a failover, and if the standby is already open.
     switchover: Option<Switchover>,
+    /// `None` in a switchover, and if the standby is already open.
+    lost_primary: Option<LostPrimary>,
     /// The number of entries that a failover has recovered.
     recovered: u64,
+    replica: Option<Box<Replica<EtcdStandby>>>,
+    promoting: Option<Box<Promoting<EtcdStandby>>>,
+    is_index_raised: bool,
+    opening: Option<Opening>,
+    report: Option<PromotionReport>,
 }
 
 /// Promotes the standby that `assess` inspected, or finishes its promotion.
 pub(super) async fn run_move<'a>(
     clusters: &'a Clusters,
     assessment: &'a Assessment,
-    (kind, mode): (MoveKind, CatchUpMode),
+    kind: MoveKind,
+    mode: CatchUpMode,
     steps: Steps<'a>,
 ) -> Result<PromotionReport, Fatal> {
+    let lost_primary = match kind == MoveKind::Failover && assessment.start() != Start::Open {
+        true => LostPrimary::watch(clusters, assessment),
+        false => None,
+    };
     let mut run = Run {
         clusters,
         assessment,
+        mode,
         steps,
+        keeper: LeaseKeeper::default(),
         switchover: None,
+        lost_primary,
         recovered: 0,
+        replica: None,
+        promoting: None,
+        is_index_raised: false,
+        opening: None,
+        report: None,
     };
-    let keeper = LeaseKeeper::default();
-    let _renewing = renew_in_background(clusters, &keeper);
-    match kind {
-        MoveKind::Switchover => Box::pin(run.stop_primary(mode, &keeper)).await?,
-        MoveKind::Failover => Box::pin(run.recover()).await?,
+    let _renewing = renew_in_background(clusters, &run.keeper);
+    for step in Step::sequence(kind, assessment.start()) {
+        run_step(clusters, step, run.perform(step)).await?;
     }
-    let mut promoting = Box::pin(run.fence()).await?;
-    promoting.set_lease_keeper(keeper);
-    promoting.set_revision_scan(clusters.revision_scan());
-    if clusters.surroundings.keeps_history {
-        promoting.keep_history();
-    }
-    let mut index = IndexRaise::new(clusters, assessment, &promoting.record().checkpoint);
-    Box::pin(run.prepare_opening(&mut promoting, &mut index)).await?;
-    Box::pin(run.open(&mut promoting, index)).await
+    Ok(PromotionReport {
+        brought_over: run.recovered,
+        steps: run.steps.into_done(),
+        ..from_earlier_step(run.report)?
+    })
 }
 
 impl Run<'_> {
-    async fn stop_primary(&mut self, mode: CatchUpMode, keeper: &LeaseKeeper) -> Result<(), Fatal> {
-        let (clusters, assessment, steps) = (self.clusters, self.assessment, &mut self.steps);
-        let preparing = Switchover::prepare(clusters, assessment, mode, keeper, steps);
-        self.switchover = run_step(clusters, Step::Prepare, preparing).await?;
-        let Some(switchover) = &mut self.switchover else {
-            return Ok(());
-        };
-        run_step(clusters, Step::Freeze, switchover.freeze(clusters, steps)).await?;
-        if assessment.promotion.is_none() {
-            let waiting = switchover.wait_for_last_write(clusters, steps);
-            run_step(clusters, Step::CatchUp, waiting).await?;
+    fn perform(&mut self, step: Step) -> LocalBoxFuture<'_, Result<(), Fatal>> {
+        match step {
+            Step::Prepare => self.prepare().boxed_local(),
+            Step::Freeze => self.freeze().boxed_local(),
+            Step::CatchUp => self.catch_up().boxed_local(),
+            Step::Recover => self.recover().boxed_local(),
+            Step::TakeOver => self.take_over().boxed_local(),
+            Step::Resume => self.resume().boxed_local(),
+            Step::Fence => self.fence().boxed_local(),
+            Step::Secure => self.secure().boxed_local(),
+            Step::Repair => self.repair().boxed_local(),
+            Step::ReplaceUser => self.replace_user().boxed_local(),
+            Step::Attach => self.attach().boxed_local(),
+            Step::CheckStandby => self.check_standby().boxed_local(),
+            Step::CheckPrimary => self.check_primary().boxed_local(),
+            Step::Open => self.open().boxed_local(),
+            Step::Inspect => self.inspect().boxed_local(),
+            Step::EnableAuth => self.enable_auth().boxed_local(),
+            Step::HandOver => self.hand_over().boxed_local(),
         }
+    }
+
+    async fn prepare(&mut self) -> Result<(), Fatal> {
+        let preparing = Switchover::prepare(
+            self.clusters,
+            self.assessment,
+            self.mode,
+            &self.keeper,
+            &mut self.steps,
+        );
+        self.switchover = Some(Box::pin(preparing).await?);
         Ok(())
+    }
+
+    async fn freeze(&mut self) -> Result<(), Fatal> {
+        let switchover = from_earlier_step(self.switchover.as_mut())?;
+        switchover.freeze(self.clusters, &mut self.steps).await
+    }
+
+    async fn catch_up(&mut self) -> Result<(), Fatal> {
+        let switchover = from_earlier_step(self.switchover.as_ref())?;
+        switchover
+            .wait_for_last_write(self.clusters, &mut self.steps)
+            .await
     }
 
     async fn recover(&mut self) -> Result<(), Fatal> {
-        if self.assessment.promotion.is_none() {
-            let recovering = promote::recover(self.clusters, self.assessment, &mut self.steps);
-            self.recovered = run_step(self.clusters, Step::Recover, recovering).await?;
+        self.recovered = promote::recover(self.clusters, self.assessment, &mut self.steps).await?;
+        // Up to here, replication continues without an abort.
+        self.lost_primary
+            .iter()
+            .try_for_each(LostPrimary::require_not_returned)
+    }
+
+    async fn take_over(&mut self) -> Result<(), Fatal> {
+        let replica = match &mut self.switchover {
+            Some(switchover) => {
+                switchover
+                    .take_stream(self.clusters, &mut self.steps)
+                    .await?
+            }
+            None => promote::take_stream(self.clusters, self.assessment, &mut self.steps).await?,
+        };
+        self.clusters.group.note_writer(replica.checkpoint().writer);
+        self.replica = Some(Box::new(replica));
+        Ok(())
+    }
+
+    /// Takes over the promotion from the earlier command that ended replication.
+    async fn resume(&mut self) -> Result<(), Fatal> {
+        let record = from_earlier_step(self.assessment.promotion.clone())?;
+        self.continue_with(take_over::resume(self.clusters, record).await?);
+        self.steps
+            .progress("promotion-resumed", "resumed the earlier promotion");
+        Ok(())
+    }
+
+    async fn fence(&mut self) -> Result<(), Fatal> {
+        let replica = from_earlier_step(self.replica.take())?;
+        self.continue_with(replica.fence().await?);
+        let what = "fenced the standby against further replication";
+        match self.switchover {
+            Some(_) => self.steps.detail("standby-fenced", what),
+            None => self.steps.progress("standby-fenced", what),
         }
         Ok(())
     }
 
-    /// Ends replication, or takes over the promotion from the earlier command that did.
-    async fn fence(&mut self) -> Result<Promoting<EtcdStandby>, Fatal> {
-        let (clusters, assessment, steps) = (self.clusters, self.assessment, &mut self.steps);
-        if let Some(record) = &assessment.promotion {
-            let resuming = take_over::resume(clusters, record.clone());
-            let promoting = run_step(clusters, Step::TakeOver, resuming).await?;
-            steps.progress("promotion-resumed", "resumed the earlier promotion");
-            return Ok(promoting);
-        }
-        let taking = async {
-            match &mut self.switchover {
-                Some(switchover) => switchover.take_stream(clusters, steps).await,
-                None => promote::take_stream(clusters, assessment, steps).await,
-            }
-        };
-        let replica = run_step(clusters, Step::TakeOver, taking).await?;
-        clusters.group.note_writer(replica.checkpoint().writer);
-        let fencing = async { Ok(replica.fence().await?) };
-        let promoting = run_step(clusters, Step::Fence, fencing).await?;
-        let what = "fenced the standby against further replication";
-        match self.switchover {
-            Some(_) => steps.detail("standby-fenced", what),
-            None => steps.progress("standby-fenced", what),
-        }
-        Ok(promoting)
-    }
-
-    async fn prepare_opening(
-        &mut self,
-        promoting: &mut Promoting<EtcdStandby>,
-        index: &mut IndexRaise<'_>,
-    ) -> Result<(), Fatal> {
-        let choices = self.choices();
-        let (clusters, assessment, steps) = (self.clusters, self.assessment, &mut self.steps);
-        let (switchover, is_open) = (self.switchover.as_ref(), promoting.record().is_open());
-        let securing = async {
-            wait_for_thaw(clusters).await?;
-            match switchover {
-                Some(_) => Ok(None),
-                None => promote::secure_primary(clusters, assessment, promoting, steps).await,
-            }
-        };
-        let lost_primary = run_step(clusters, Step::Secure, securing).await?;
-        let verified = switchover.and_then(Switchover::verified);
-        let repairing =
-            refuse_stray_writes::repair(clusters, assessment, promoting, verified, &choices, steps);
-        run_step(clusters, Step::Repair, repairing).await?;
-        let replacing = take_over::replace_user(clusters, promoting, steps);
-        run_step(clusters, Step::ReplaceUser, replacing).await?;
-        take_over::adopt_user(clusters, promoting);
-        if is_open {
+    async fn secure(&mut self) -> Result<(), Fatal> {
+        wait_for_thaw(self.clusters).await?;
+        if self.switchover.is_some() {
             return Ok(());
         }
-        let primary = outgoing_primary(clusters, assessment, &promoting.record().checkpoint);
-        let attaching = async {
-            let _turn = clusters.group.turn().await;
-            // Once auth is enabled, a command without a login can no longer raise the index.
-            let wants_auth = promoting.state().auth().is_enabled();
-            if wants_auth && !promoting.standby().is_auth_enabled().await? {
-                index.raise_before_opening(steps).await;
-            }
-            open_standby::attach(promoting, primary, steps).await
-        };
-        run_step(clusters, Step::Attach, attaching).await?;
-        let checking = async {
-            let checkpoint = promoting.record().checkpoint.clone();
-            let primary_check = async {
-                match (switchover, lost_primary) {
-                    (Some(switchover), _) => switchover.require_frozen(&checkpoint).await,
-                    (None, Some(query)) => query.require_no_writes(&checkpoint).await,
-                    (None, None) => Ok(()),
-                }
-            };
-            // A failover does not stop for the standby's space now: it has nowhere else to go.
-            let alarms = OptionFuture::from(switchover.map(|_| promoting.standby().alarms()));
-            let (primary_check, alarms) = future::join(primary_check, alarms).await;
-            primary_check?;
-            out_of_space(&alarms.transpose()?.unwrap_or_default()).map_or(Ok(()), Err)?;
-            open_standby::check_leases(promoting, primary, &choices, steps).await
-        };
-        run_step(clusters, Step::Check, checking).await
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        promote::secure_primary(self.clusters, self.assessment, promoting, &mut self.steps).await
     }
 
-    async fn open(
-        mut self,
-        promoting: &mut Promoting<EtcdStandby>,
-        index: IndexRaise<'_>,
-    ) -> Result<PromotionReport, Fatal> {
-        let (clusters, assessment, steps) = (self.clusters, self.assessment, &mut self.steps);
-        let checkpoint = promoting.record().checkpoint.clone();
-        let primary = outgoing_primary(clusters, assessment, &checkpoint);
-        let opening = run_step(clusters, Step::Open, open_standby::open(promoting, steps)).await?;
-        let inspecting = async {
-            let opened = opening.inspect(promoting, primary, steps).await?;
-            inspect::report(clusters, assessment, promoting, opened, steps).await
-        };
-        let mut report = run_step(clusters, Step::Inspect, inspecting).await?;
-        let enabling = async {
-            let _turn = clusters.group.turn().await;
-            Ok(promoting.enable_auth().await?)
-        };
-        report.is_open_to_anybody = run_step(clusters, Step::EnableAuth, enabling).await?;
-        let frozen_at = self.switchover.and_then(|it| it.frozen_at);
-        let pause = frozen_at.map(|at| Instant::now() - at);
-        let handing_over = async {
-            let moving = Box::pin(hook::move_clients(clusters, assessment, &checkpoint));
-            let guarding = Box::pin(hand_over_leases(clusters, assessment, promoting));
-            let (on_open, unguarded, raised) = future::join3(moving, guarding, index.raise()).await;
-            raised.into_iter().for_each(|it| report_raise(steps, it));
-            unguarded
-                .into_iter()
-                .for_each(|it| steps.warning(it.0, it.1));
-            Ok(on_open)
-        };
-        let on_open = run_step(clusters, Step::HandOver, handing_over).await?;
-        Ok(PromotionReport {
-            brought_over: self.recovered,
-            on_open,
-            seconds_without_writes: pause.map(|pause| pause.as_secs_f64()),
-            steps: self.steps.into_done(),
-            ..report
-        })
+    async fn repair(&mut self) -> Result<(), Fatal> {
+        let choices = self.choices();
+        let verified = self.switchover.as_ref().and_then(Switchover::verified);
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        refuse_stray_writes::repair(
+            self.clusters,
+            self.assessment,
+            promoting,
+            verified,
+            &choices,
+            &mut self.steps,
+        )
+        .await
+    }
+
+    async fn replace_user(&mut self) -> Result<(), Fatal> {
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        take_over::replace_user(self.clusters, promoting, &mut self.steps).await?;
+        take_over::adopt_user(self.clusters, promoting);
+        Ok(())
+    }
+
+    async fn attach(&mut self) -> Result<(), Fatal> {
+        let _turn = self.clusters.group.turn().await;
+        let primary = self.outgoing_primary()?;
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        // Once auth is enabled, a command without a login can no longer raise the index. A
+        // switchover has raised it before the freeze.
+        if promoting.record().checkpoint.frozen.is_none()
+            && promoting.state().auth().is_enabled()
+            && !promoting.standby().is_auth_enabled().await?
+        {
+            let last = &promoting.record().checkpoint;
+            let raised = raise_index_beyond(self.clusters, self.assessment, last).await;
+            report_raise(&mut self.steps, raised);
+            self.is_index_raised = true;
+        }
+        open_standby::attach(promoting, primary, &mut self.steps).await
+    }
+
+    async fn check_standby(&mut self) -> Result<(), Fatal> {
+        let choices = self.choices();
+        let primary = self.outgoing_primary()?;
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        // A failover does not stop for the standby's space now: it has nowhere else to go.
+        if self.switchover.is_some()
+            && let Some(error) = out_of_space(&promoting.standby().alarms().await?)
+        {
+            return Err(error);
+        }
+        open_standby::check_leases(promoting, primary, &choices, &mut self.steps).await
+    }
+
+    /// Prevents two writable clusters, by a new query directly before the opening.
+    async fn check_primary(&mut self) -> Result<(), Fatal> {
+        let last = &from_earlier_step(self.promoting.as_ref())?
+            .record()
+            .checkpoint;
+        if let Some(switchover) = &self.switchover {
+            switchover.require_frozen(last).await?;
+        }
+        if let Some(lost_primary) = &self.lost_primary {
+            lost_primary.require_no_writes(last).await?;
+        }
+        Ok(())
+    }
+
+    async fn open(&mut self) -> Result<(), Fatal> {
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        self.opening = Some(open_standby::open(promoting, &mut self.steps).await?);
+        Ok(())
+    }
+
+    async fn inspect(&mut self) -> Result<(), Fatal> {
+        let primary = self.outgoing_primary()?;
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        let opening = from_earlier_step(self.opening.take())?;
+        let opened = opening.inspect(promoting, primary, &mut self.steps).await?;
+        let reporting = inspect::report(
+            self.clusters,
+            self.assessment,
+            promoting,
+            opened,
+            &mut self.steps,
+        );
+        self.report = Some(reporting.await?);
+        Ok(())
+    }
+
+    async fn enable_auth(&mut self) -> Result<(), Fatal> {
+        let _turn = self.clusters.group.turn().await;
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        let report = from_earlier_step(self.report.as_mut())?;
+        report.is_open_to_anybody = promoting.enable_auth().await?;
+        let pause = self.switchover.as_ref().and_then(Switchover::frozen_for);
+        report.seconds_without_writes = pause.as_ref().map(Duration::as_secs_f64);
+        Ok(())
+    }
+
+    async fn hand_over(&mut self) -> Result<(), Fatal> {
+        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        let last = promoting.record().checkpoint.clone();
+        // A client with a password login only waits until the index reaches that of its token, so
+        // the index can be raised after the opening.
+        let raising = (!self.is_index_raised).then_some(async {
+            let _turn = self.clusters.group.turn().await;
+            raise_index_beyond(self.clusters, self.assessment, &last).await
+        });
+        let moving = Box::pin(hook::move_clients(self.clusters, self.assessment, &last));
+        let guarding = Box::pin(hand_over_leases(self.clusters, self.assessment, promoting));
+        let (on_open, unguarded, raised) =
+            future::join3(moving, guarding, OptionFuture::from(raising)).await;
+        if let Some(raised) = raised {
+            report_raise(&mut self.steps, raised);
+        }
+        if let Some((id, warning)) = unguarded {
+            self.steps.warning(id, warning);
+        }
+        if self.lost_primary.iter().any(LostPrimary::has_returned) {
+            self.steps.warning("primary-returned", RETURNED_WARNING);
+        }
+        from_earlier_step(self.report.as_mut())?.on_open = on_open;
+        Ok(())
+    }
+
+    fn continue_with(&mut self, mut promoting: Promoting<EtcdStandby>) {
+        promoting.set_lease_keeper(self.keeper.clone());
+        promoting.set_revision_scan(self.clusters.revision_scan());
+        if self.clusters.surroundings.keeps_history {
+            promoting.keep_history();
+        }
+        self.promoting = Some(Box::new(promoting));
+    }
+
+    fn outgoing_primary(&self) -> Result<OutgoingPrimary, Fatal> {
+        let last = &from_earlier_step(self.promoting.as_ref())?
+            .record()
+            .checkpoint;
+        Ok(outgoing_primary(self.clusters, self.assessment, last))
     }
 
     /// The hints for a standby that lacks something that the frozen primary has. A switchover that

@@ -1,14 +1,24 @@
 //! The steps of a move, each with its deadline and its rollback. Pure.
 //!
-//! `run_move` runs them in this order. A failover skips the first three, a switchover skips
-//! `Recover`, and a repeated command skips what the stored promotion record shows as done.
+//! `Step::sequence` selects the steps of a failover or a switchover from the table, and `run_move`
+//! has one method for each. `FailbackStep` is the same for `switch --back`.
 
 use std::time::Duration;
+
+use Rollback::{Impossible, Nothing, RestoreFirst, Unfreeze};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveKind {
     Failover,
     Switchover,
+}
+
+/// How far earlier commands have brought the standby.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    Replicating,
+    Fenced,
+    Open,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,12 +29,14 @@ pub(crate) enum Step {
     CatchUp,
     Recover,
     TakeOver,
+    Resume,
     Fence,
     Secure,
     Repair,
     ReplaceUser,
     Attach,
-    Check,
+    CheckStandby,
+    CheckPrimary,
     Open,
     Inspect,
     EnableAuth,
@@ -46,37 +58,100 @@ pub(crate) enum Rollback {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rule {
-    /// Completes "still ..".
-    pub(crate) doing: &'static str,
+    step: Step,
+    kinds: &'static [MoveKind],
+    starts: &'static [Start],
     pub(crate) deadline: Duration,
     pub(crate) rollback: Rollback,
-    /// True if no cluster accepts the clients of a switchover.
-    pub(crate) clients_wait: bool,
+    /// Completes "still ..".
+    pub(crate) doing: &'static str,
+}
+
+const SWITCH: &[MoveKind] = &[MoveKind::Switchover];
+const PROMOTE: &[MoveKind] = &[MoveKind::Failover];
+const BOTH: &[MoveKind] = &[MoveKind::Switchover, MoveKind::Failover];
+
+const NEW: &[Start] = &[Start::Replicating];
+const BEGUN: &[Start] = &[Start::Fenced, Start::Open];
+const CLOSED: &[Start] = &[Start::Replicating, Start::Fenced];
+const ANY: &[Start] = &[Start::Replicating, Start::Fenced, Start::Open];
+
+/// Steps whose work grows with the database have minutes. All of them end much sooner if the
+/// standby is lost: see `deadline`.
+#[rustfmt::skip]
+const TABLE: [Rule; 17] = [
+    row(Step::Prepare,      SWITCH,  CLOSED, 3_600, Nothing,      "preparing the standby"),
+    row(Step::Freeze,       SWITCH,  CLOSED, 20,    Unfreeze,     "freezing the primary"),
+    row(Step::CatchUp,      SWITCH,  NEW,    20,    Unfreeze,     "replicating the last writes"),
+    row(Step::Recover,      PROMOTE, NEW,    3_600, Unfreeze,     "recovering unreplicated writes"),
+    row(Step::TakeOver,     BOTH,    NEW,    120,   Unfreeze,     "loading the metadata"),
+    row(Step::Resume,       BOTH,    BEGUN,  120,   Unfreeze,     "resuming the promotion"),
+    row(Step::Fence,        BOTH,    NEW,    30,    Unfreeze,     "fencing the standby"),
+    row(Step::Secure,       BOTH,    ANY,    60,    Unfreeze,     "securing the old primary"),
+    row(Step::Repair,       BOTH,    ANY,    600,   Unfreeze,     "checking for stray writes"),
+    row(Step::ReplaceUser,  BOTH,    ANY,    90,    Unfreeze,     "replacing etcd-syncer's user"),
+    row(Step::Attach,       BOTH,    CLOSED, 600,   Unfreeze,     "restoring revisions and leases"),
+    row(Step::CheckStandby, BOTH,    CLOSED, 60,    Unfreeze,     "checking the leases"),
+    row(Step::CheckPrimary, BOTH,    CLOSED, 30,    Unfreeze,     "checking the primary"),
+    row(Step::Open,         BOTH,    ANY,    30,    RestoreFirst, "opening the standby"),
+    row(Step::Inspect,      BOTH,    ANY,    60,    Impossible,   "inspecting the new primary"),
+    row(Step::EnableAuth,   BOTH,    ANY,    90,    Impossible,   "enabling auth"),
+    row(Step::HandOver,     BOTH,    ANY,    600,   Impossible,   "handing over to the clients"),
+];
+
+const fn row(
+    step: Step,
+    kinds: &'static [MoveKind],
+    starts: &'static [Start],
+    seconds: u64,
+    rollback: Rollback,
+    doing: &'static str,
+) -> Rule {
+    Rule {
+        step,
+        kinds,
+        starts,
+        deadline: Duration::from_secs(seconds),
+        rollback,
+        doing,
+    }
 }
 
 impl Step {
-    /// Steps whose work grows with the database have minutes. All of them end much sooner if the
-    /// standby is lost: see `deadline`.
-    #[rustfmt::skip]
+    pub(crate) fn sequence(kind: MoveKind, start: Start) -> impl Iterator<Item = Self> {
+        let applies = move |rule: &Rule| rule.kinds.contains(&kind) && rule.starts.contains(&start);
+        TABLE.into_iter().filter(applies).map(|rule| rule.step)
+    }
+
     pub(crate) fn rule(self) -> Rule {
-        use Rollback::{Impossible, Nothing, RestoreFirst, Unfreeze};
-        let (seconds, rollback, clients_wait, doing) = match self {
-            Self::Prepare =>     (3_600, Nothing,      false, "preparing the standby"),
-            Self::Freeze =>      (20,    Unfreeze,     true,  "freezing the primary"),
-            Self::CatchUp =>     (20,    Unfreeze,     true,  "replicating the last writes"),
-            Self::Recover =>     (3_600, Unfreeze,     true,  "recovering unreplicated writes"),
-            Self::TakeOver =>    (120,   Unfreeze,     true,  "loading the replication metadata"),
-            Self::Fence =>       (30,    Unfreeze,     true,  "fencing the standby"),
-            Self::Secure =>      (60,    Unfreeze,     true,  "securing the old primary"),
-            Self::Repair =>      (600,   Unfreeze,     true,  "checking for stray writes"),
-            Self::ReplaceUser => (90,    Unfreeze,     true,  "replacing etcd-syncer's user"),
-            Self::Attach =>      (600,   Unfreeze,     true,  "restoring revisions and leases"),
-            Self::Check =>       (60,    Unfreeze,     true,  "checking the leases and the primary"),
-            Self::Open =>        (30,    RestoreFirst, true,  "opening the standby"),
-            Self::Inspect =>     (60,    Impossible,   false, "inspecting the new primary"),
-            Self::EnableAuth =>  (90,    Impossible,   false, "enabling auth"),
-            Self::HandOver =>    (600,   Impossible,   false, "handing over to the clients"),
-        };
-        Rule { doing, deadline: Duration::from_secs(seconds), rollback, clients_wait }
+        TABLE[self as usize]
+    }
+
+    /// True if no cluster accepts the clients of a switchover.
+    pub(crate) fn keeps_clients_waiting(self) -> bool {
+        (Self::Freeze..=Self::Open).contains(&self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_has_each_step_in_order() {
+        assert!(
+            TABLE
+                .iter()
+                .map(|rule| rule.step as usize)
+                .eq(0..=Step::HandOver as usize)
+        );
+    }
+
+    #[test]
+    fn nothing_comes_between_the_check_of_the_primary_and_the_opening() {
+        for (kind, start) in itertools::iproduct!(BOTH, CLOSED) {
+            let before = Step::sequence(*kind, *start).take_while(|step| *step != Step::Open);
+            assert_eq!(before.last(), Some(Step::CheckPrimary));
+        }
     }
 }

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 use crate::pipeline::freeze::GuardPolicy;
 
-/// An old primary without a quorum for this long counts as stopped; an election is shorter.
+/// A frozen primary without clients counts as stopped after an outage of this length. An election
+/// is shorter.
 const STOPPED_AFTER: Duration = Duration::from_secs(5);
 
 /// The latest observed state of the old primary.
@@ -22,6 +23,8 @@ pub(super) enum OldPrimaryFinding {
         can_thaw: bool,
     },
     Writable,
+    /// A server is running, and its state cannot be determined.
+    Unverifiable,
     /// The old primary was wiped, or is now a standby.
     Reused,
 }
@@ -79,13 +82,13 @@ impl GuardDuties {
         };
         let freezes = policy == GuardPolicy::Freeze;
         match self.finding {
-            OldPrimaryFinding::Pending => false,
+            OldPrimaryFinding::Pending | OldPrimaryFinding::Unverifiable => false,
             OldPrimaryFinding::Reused => true,
             OldPrimaryFinding::Unreachable { since } if self.was_frozen => {
-                now.saturating_duration_since(since) >= STOPPED_AFTER
+                !self.has_leases && now.saturating_duration_since(since) >= STOPPED_AFTER
             }
             // After a failover, the old primary may come back at any time and accept writes.
-            OldPrimaryFinding::Unreachable { .. } => !freezes,
+            OldPrimaryFinding::Unreachable { .. } => !(self.has_leases || freezes),
             OldPrimaryFinding::Frozen { can_thaw } => !(self.has_leases || freezes && can_thaw),
             OldPrimaryFinding::Writable => !(self.has_leases || freezes),
         }
@@ -94,6 +97,7 @@ impl GuardDuties {
 
 #[cfg(test)]
 mod tests {
+    use super::OldPrimaryFinding::{Reused, Unverifiable, Writable};
     use super::*;
 
     #[test]
@@ -110,35 +114,17 @@ mod tests {
             (true, freeze, &[frozen(false)], false, now, true),
             (true, freeze, &[frozen(false)], true, later, false),
             (true, freeze, &[frozen(true)], false, later, false),
-            (true, freeze, &[frozen(true), lost], true, now, false),
-            (true, freeze, &[frozen(true), lost], true, later, true),
-            (
-                true,
-                freeze,
-                &[OldPrimaryFinding::Writable],
-                false,
-                later,
-                false,
-            ),
-            (true, freeze, &[OldPrimaryFinding::Reused], true, now, true),
+            (true, freeze, &[frozen(true), lost], false, now, false),
+            (true, freeze, &[frozen(true), lost], true, later, false),
+            (true, freeze, &[frozen(true), lost], false, later, true),
+            (false, alert, &[Unverifiable], false, later, false),
+            (true, freeze, &[Writable], false, later, false),
+            (true, freeze, &[Reused], true, now, true),
             (true, None, &[frozen(true)], true, now, true),
-            (false, alert, &[lost], true, now, true),
-            (
-                false,
-                alert,
-                &[OldPrimaryFinding::Writable],
-                false,
-                now,
-                true,
-            ),
-            (
-                false,
-                alert,
-                &[OldPrimaryFinding::Writable],
-                true,
-                now,
-                false,
-            ),
+            (false, alert, &[lost], true, now, false),
+            (false, alert, &[lost], false, now, true),
+            (false, alert, &[Writable], false, now, true),
+            (false, alert, &[Writable], true, now, false),
             (false, freeze, &[lost], false, later, false),
             (
                 false,

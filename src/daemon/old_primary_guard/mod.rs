@@ -11,10 +11,11 @@
 //! The promotion stores the guard policy in a key of the new primary; `switch --back` and `promote
 //! --forget` delete that key. A restarted or second instance therefore behaves the same.
 
+mod examine;
 mod exit_condition;
+mod outage;
 mod refreeze;
 mod renew_leases;
-mod renewal_detection;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -297,7 +298,7 @@ impl Instance {
             }
             // `context` keeps the sender alive, so neither `wait_for` can fail.
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
-            let members = refreeze::OldPrimaryMembers::new(&primary);
+            let members = examine::OldPrimaryMembers::new(&primary);
             let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
             tokio::select! {
                 never = Box::pin(refreeze::guard(context, &members)) => match never {},

@@ -4,22 +4,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use futures_util::future;
-use tokio::sync::watch;
-use tokio::time::Instant;
-
 use super::Context;
+use super::examine::{Examination, OldPrimaryMembers};
 use super::exit_condition::OldPrimaryFinding;
-use crate::client::{Cluster, Role, parse_alarm};
-use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use crate::client::Cluster;
 use crate::command::old_primary;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::HistorySample;
-use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze::{self, GuardPolicy};
-use crate::pipeline::reserved;
 use crate::replica::{Signal, read_guard_policy};
 use crate::standby::EtcdStandby;
 use crate::status::OldPrimaryState;
@@ -29,73 +20,6 @@ const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
 /// For an old primary that is only monitored or could not be frozen, and for a cluster in its
 /// place.
 const POLL_TO_ALERT: Duration = Duration::from_secs(1);
-
-/// The old primary's members, each with its own connection.
-pub(super) struct OldPrimaryMembers {
-    all: Vec<Cluster>,
-    /// Index of the member that responded to the last probe and has a leader, and its revision.
-    reachable: watch::Sender<Option<(usize, i64)>>,
-}
-
-/// The response of a member that has a leader.
-struct Probe {
-    member: usize,
-    is_frozen: bool,
-    can_thaw: bool,
-    revision: i64,
-}
-
-impl OldPrimaryMembers {
-    pub(super) fn new(primary: &ClusterConfig) -> Self {
-        let cluster = primary.cluster(Role::PRIMARY.with_name("old primary"), Duration::ZERO);
-        let members = primary.endpoints.iter().map(|url| cluster.member(url));
-        Self {
-            all: members.collect(),
-            reachable: watch::Sender::new(None),
-        }
-    }
-
-    pub(super) fn reachable(&self) -> Option<&Cluster> {
-        self.all.get((*self.reachable.borrow())?.0)
-    }
-
-    pub(super) fn revision(&self) -> Option<i64> {
-        Some((*self.reachable.borrow())?.1)
-    }
-
-    /// Returns the first response from a member that has a leader, or the last error.
-    async fn probe(&self, old: ClusterId) -> Result<Probe, String> {
-        let probes = self.all.iter().enumerate();
-        let probes = probes.map(|(number, member)| Box::pin(probe(number, member, old)));
-        let found = future::select_ok(probes).await.map(|(probe, _)| probe);
-        let member = found.as_ref().ok().map(|it| (it.member, it.revision));
-        self.reachable.send_replace(member);
-        found
-    }
-}
-
-async fn probe(number: usize, member: &Cluster, old: ClusterId) -> Result<Probe, String> {
-    let status = member.status().await.map_err(|error| error.to_string())?;
-    let endpoint = member.endpoint();
-    // A DNS name or a load balancer may point to the new primary by now.
-    let header = status.header().filter(|it| it.cluster_id() == old.0);
-    let header = header.ok_or_else(|| format!("{endpoint} belongs to another cluster"))?;
-    if status.leader() == 0 {
-        return Err(format!("{endpoint} has no leader"));
-    }
-    let alarms: Vec<_> = status
-        .errors()
-        .iter()
-        .filter_map(|it| parse_alarm(it))
-        .collect();
-    let can_thaw = nospace_lifts_corrupt(status.version());
-    Ok(Probe {
-        member: number,
-        is_frozen: !write_blocking_members(&alarms, can_thaw).is_empty(),
-        can_thaw,
-        revision: header.revision(),
-    })
-}
 
 pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
     let mut new = EtcdStandby::new(context.new_cluster());
@@ -108,16 +32,31 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
         tokio::time::sleep(POLL_TO_ALERT).await;
     };
     loop {
-        let (finding, mut detail) = Box::pin(examine(context, members, &sample)).await;
-        report(context, finding, detail.clone());
+        let before = context.duties.borrow().finding();
+        let found = Box::pin(members.examine(context, &sample)).await;
+        let finding = found.finding;
+        if finding == OldPrimaryFinding::Writable
+            && finding != before
+            && is_rejoining(context, &mut new).await
+        {
+            tokio::time::sleep(POLL_TO_FREEZE).await;
+            continue;
+        }
+        report(context, &found);
+        let mut detail = found.detail;
         let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
-        let mut pause = if freezes && finding != OldPrimaryFinding::Reused {
+        let is_lasting = finding == before
+            && matches!(
+                finding,
+                OldPrimaryFinding::Reused | OldPrimaryFinding::Unverifiable
+            );
+        let mut pause = if freezes && !is_lasting {
             POLL_TO_FREEZE
         } else {
             POLL_TO_ALERT
         };
         if let (OldPrimaryFinding::Writable, true, Some(old)) =
-            (finding, freezes, members.reachable())
+            (finding, freezes, members.serving())
             && let Err(error) = Box::pin(freeze_again(context, &mut new, old)).await
         {
             new.cluster().switch_endpoint();
@@ -134,97 +73,61 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
     }
 }
 
-/// Returns the state of the old primary, with the reason if it is unreachable.
-async fn examine(
-    context: &Context<'_>,
-    members: &OldPrimaryMembers,
-    sample: &HistorySample,
-) -> (OldPrimaryFinding, Option<String>) {
-    let unreachable = |why| {
-        let since = Instant::now();
-        (OldPrimaryFinding::Unreachable { since }, Some(why))
-    };
-    let probe = match members.probe(context.last.primary).await {
-        Ok(probe) => probe,
-        Err(why) => return unreachable(why),
-    };
-    let (can_thaw, Some(old)) = (probe.can_thaw, members.reachable()) else {
-        return unreachable("no member responds".to_owned());
-    };
-    if probe.is_frozen {
-        return (OldPrimaryFinding::Frozen { can_thaw }, None);
-    }
-    match old.is_old_primary(sample, context.last).await {
-        Ok(true) if !is_standby(context, old).await => {}
-        Ok(_) => return (OldPrimaryFinding::Reused, None),
-        Err(failure) => return unreachable(failure.reason().to_owned()),
-    }
-    // The status may come from a lagging member, so confirm with the alarm list. That request goes
-    // through the raft log, so it is not repeated on every poll.
-    let was_writable = context.duties.borrow().finding() == OldPrimaryFinding::Writable;
-    if !was_writable
-        && old
-            .alarms()
-            .await
-            .is_ok_and(|it| !write_blocking_members(&it, can_thaw).is_empty())
-    {
-        return (OldPrimaryFinding::Frozen { can_thaw }, None);
-    }
-    (OldPrimaryFinding::Writable, None)
+/// True while `switch --back` has unfrozen the old primary, and is about to write its checkpoint.
+/// If the new primary cannot be read, a writable old primary counts as a split brain.
+async fn is_rejoining(context: &Context<'_>, new: &mut EtcdStandby) -> bool {
+    let name = context.last.primary.to_string();
+    Signal::Rejoining.is_raised(new, &name).await == Ok(true)
+        || read_guard_policy(new, context.stream).await == Ok(None)
 }
 
-/// Also false if the checkpoint is unreadable: a user without that permission cannot freeze the
-/// cluster either.
-async fn is_standby(context: &Context<'_>, old: &Cluster) -> bool {
-    let stored = old.read(&reserved::checkpoint_key(context.stream)).await;
-    let checkpoint = stored
-        .ok()
-        .flatten()
-        .map(|it| Checkpoint::decode(&it.value));
-    checkpoint.is_some_and(|it| it.is_ok_and(|it| it.primary == context.new_id))
-}
-
-fn report(context: &Context<'_>, finding: OldPrimaryFinding, detail: Option<String>) {
-    context.duties.send_modify(|duties| duties.record(finding));
-    let state = match finding {
-        OldPrimaryFinding::Pending => OldPrimaryState::Unknown,
+fn report(context: &Context<'_>, found: &Examination) {
+    context
+        .duties
+        .send_modify(|duties| duties.record(found.finding));
+    let state = match found.finding {
+        OldPrimaryFinding::Pending | OldPrimaryFinding::Unverifiable => OldPrimaryState::Unknown,
         OldPrimaryFinding::Unreachable { .. } => OldPrimaryState::Unreachable,
         OldPrimaryFinding::Frozen { .. } => OldPrimaryState::Frozen,
         OldPrimaryFinding::Writable => OldPrimaryState::Writable,
         OldPrimaryFinding::Reused => OldPrimaryState::Released,
     };
     context.page.send_modify(|page| {
-        if page.old_primary == state {
+        if page.old_primary == state && page.writability == found.writability {
             return;
         }
-        match state {
-            OldPrimaryState::Writable => {
-                tracing::error!("split brain: the old primary accepts writes");
-            }
-            OldPrimaryState::Unknown
-            | OldPrimaryState::Unreachable
-            | OldPrimaryState::Frozen
-            | OldPrimaryState::Released => {
-                tracing::info!(reason = detail, "the old primary is {}", state.name());
-            }
+        let reason = &found.detail;
+        if found.finding == OldPrimaryFinding::Writable {
+            tracing::error!("split brain: the old primary accepts writes");
+        } else if found.finding == OldPrimaryFinding::Unverifiable {
+            tracing::warn!(
+                reason,
+                "cannot check the server at the old primary's endpoints"
+            );
+        } else {
+            tracing::info!(reason, "the old primary is {}", state.name());
         }
-        (page.old_primary, page.detail) = (state, detail);
+        page.old_primary = state;
+        page.writability = found.writability;
+        page.detail.clone_from(reason);
     });
 }
 
-/// Freezes the old primary, unless the guard policy is gone or another instance is freezing it.
+/// Freezes the old primary, unless the guard policy is gone or another process changes its alarms.
 async fn freeze_again(
     context: &Context<'_>,
     new: &mut EtcdStandby,
     old: &Cluster,
 ) -> Result<(), Fatal> {
-    // Read the policy after seeing the thaw: `switch --back` deletes the key before it thaws.
-    let policy = read_guard_policy(new, context.stream).await?;
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
     // The signal is named after the old primary, which several streams may guard.
     let name = context.last.primary.to_string();
-    if policy != Some(GuardPolicy::Freeze) || !Signal::Freezing.claim(new, &name).await? {
+    if !Signal::Freezing.claim(new, &name).await? {
         return Ok(());
+    }
+    // Read the policy only now: `switch --back` deletes it before it releases the signal.
+    if read_guard_policy(new, context.stream).await? != Some(GuardPolicy::Freeze) {
+        return Ok(Signal::Freezing.lower(new, &name).await?);
     }
     let member = freeze::member(context.new_id, context.stream, fastrand::u16(..));
     let frozen = old.freeze_again(member).await;

@@ -12,15 +12,15 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use super::Context;
+use super::examine::OldPrimaryMembers;
 use super::exit_condition::OldPrimaryFinding;
-use super::refreeze::OldPrimaryMembers;
-use super::renewal_detection::{Observation, RenewalDetector};
+use super::outage::{LISTED_LEASES, Outage, listed_keys};
 use crate::client::{Cluster, Failure};
+use crate::command::renewal_detection::RenewalDetector;
 use crate::etcd::ids::LeaseId;
 use crate::replica::Signal;
 use crate::standby::EtcdStandby;
 use crate::status::LeaseLeftBehind;
-use crate::text::Escape as _;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -30,9 +30,6 @@ const SEARCH_EVERY: Duration = Duration::from_secs(2);
 const READS_AT_ONCE: usize = 64;
 /// Limits the leases checked per round, so that the round's renewals are not delayed.
 const ROUND_MAX: usize = 1_000;
-/// The status lists at most this many leases, and `LISTED_KEYS` keys of each.
-const LISTED_LEASES: usize = 100;
-const LISTED_KEYS: usize = 10;
 
 struct LeaseGuard<'a> {
     context: &'a Context<'a>,
@@ -43,6 +40,9 @@ struct LeaseGuard<'a> {
     searched: Option<(Option<i64>, Instant)>,
     /// When to look next for a command that waits for the guard.
     confirm_at: Instant,
+    /// False after a failover, until the old primary has returned.
+    may_have_clients: bool,
+    outage: Option<Outage>,
 }
 
 pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
@@ -61,20 +61,23 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
         listed: BTreeMap::new(),
         searched: None,
         confirm_at: Instant::now(),
+        may_have_clients: context.last.frozen.is_some(),
+        outage: None,
     };
     loop {
-        let finding = context.duties.borrow().finding();
-        let is_in_use = matches!(
-            finding,
-            OldPrimaryFinding::Frozen { .. } | OldPrimaryFinding::Writable
-        );
         let mut is_busy = false;
-        match members.reachable().filter(|_| is_in_use) {
-            Some(old) => match Box::pin(guard.protect(old, members.revision())).await {
-                Ok(count) => is_busy = count == ROUND_MAX,
-                Err(failure) => retry(context, guard.new.cluster(), &failure).await,
-            },
-            None => guard.renewals.suspend(),
+        let protected = match members.serving() {
+            Some(old) => {
+                guard.may_have_clients = true;
+                guard.outage = None;
+                let count = Box::pin(guard.protect(old, members.revision())).await;
+                count.map(|count| is_busy = count == ROUND_MAX)
+            }
+            None => Box::pin(guard.protect_without_contact()).await,
+        };
+        match protected {
+            Ok(()) => context.page.send_modify(|page| page.lease_error = None),
+            Err(failure) => retry(context, guard.new.cluster(), &failure).await,
         }
         guard.publish();
         if !is_busy {
@@ -95,7 +98,32 @@ async fn retry(context: &Context<'_>, new: &Cluster, failure: &Failure) {
 }
 
 impl LeaseGuard<'_> {
-    /// Does whatever is due. Returns how many leases were.
+    async fn protect_without_contact(&mut self) -> Result<(), Failure> {
+        let duties = *self.context.duties.borrow();
+        if duties.finding() == OldPrimaryFinding::Pending {
+            return Ok(());
+        }
+        if duties.finding() == OldPrimaryFinding::Reused {
+            for lease in self.renewals.suspend(Instant::now()) {
+                self.renewals.forget_client(lease);
+            }
+            self.outage = Some(Outage::new(Vec::new()));
+        }
+        let outage = self.outage.get_or_insert_with(|| {
+            let leases = self.renewals.suspend(Instant::now());
+            Outage::new(if self.may_have_clients {
+                leases
+            } else {
+                Vec::new()
+            })
+        });
+        outage
+            .protect(self.new.cluster(), &mut self.renewals, duties.has_command)
+            .await
+    }
+
+    /// Observes and renews the leases that are due, and looks for new ones. Returns the number of
+    /// leases that were due.
     async fn protect(&mut self, old: &Cluster, revision: Option<i64>) -> Result<usize, Failure> {
         let count = self.round(old).await?;
         if count == ROUND_MAX {
@@ -143,19 +171,9 @@ impl LeaseGuard<'_> {
 
     /// Checks the leases that are due and renews them where needed. Returns how many were due.
     async fn round(&mut self, old: &Cluster) -> Result<usize, Failure> {
-        let sent = Instant::now();
-        let due = self.renewals.due(sent, ROUND_MAX);
+        let due = self.renewals.due(Instant::now(), ROUND_MAX);
         if !due.is_empty() {
-            let remaining = old.remaining_ttls(&due).await?;
-            let received = Instant::now();
-            for (lease, remaining) in due.iter().zip(remaining) {
-                let observation = remaining.map(|remaining| Observation {
-                    sent,
-                    received,
-                    remaining: remaining.seconds,
-                    granted: remaining.granted,
-                    term: remaining.term,
-                });
+            for (lease, observation) in due.iter().zip(old.observe_leases(&due).await?) {
                 self.renewals.observe(*lease, observation);
             }
         }
@@ -168,9 +186,6 @@ impl LeaseGuard<'_> {
         for (lease, ttl) in owed.into_iter().zip(renewed) {
             self.report_lease(old, lease, ttl.is_none()).await?;
         }
-        self.context
-            .page
-            .send_modify(|page| page.lease_error = None);
         Ok(due.len())
     }
 
@@ -185,12 +200,7 @@ impl LeaseGuard<'_> {
             listed.has_expired = has_expired;
         } else if self.renewals.is_left_behind(lease) && self.listed.len() < LISTED_LEASES {
             let cluster = if has_expired { old } else { self.new.cluster() };
-            let keys = match cluster.keys_of_lease(lease).await {
-                Err(failure) if failure.is_permission_denied() => Vec::new(),
-                keys => keys?,
-            };
-            let keys = keys.iter().take(LISTED_KEYS);
-            let keys: Vec<String> = keys.map(|key| key.escaped()).collect();
+            let keys = listed_keys(cluster, lease).await?;
             tracing::warn!(
                 %lease,
                 keys = keys.join(", "),
@@ -212,12 +222,16 @@ impl LeaseGuard<'_> {
         let renewals = &self.renewals;
         self.listed
             .retain(|lease, _| renewals.is_left_behind(*lease));
-        let has_leases = renewals.needs_guard(Instant::now());
+        let has_leases = match &self.outage {
+            Some(outage) => outage.needs_guard(),
+            None => renewals.needs_guard(Instant::now()),
+        };
+        let expired = self.outage.iter().flat_map(Outage::expired);
         let duties = &self.context.duties;
         duties.send_modify(|duties| duties.has_leases = has_leases);
         self.context.page.send_modify(|page| {
             page.leases_left_behind = renewals.left_behind();
-            page.leases = self.listed.values().cloned().collect();
+            page.leases = self.listed.values().chain(expired).cloned().collect();
         });
     }
 }

@@ -54,6 +54,13 @@ const STEPS: [(u32, PromotionStep); 4] = [
 ];
 
 impl Promotion {
+    /// True if this cluster was promoted after the state at which `replaced` ended the replication
+    /// from it.
+    #[must_use]
+    pub fn is_later_than(&self, replaced: &Checkpoint) -> bool {
+        self.fenced_at > replaced.revision.0
+    }
+
     /// The highest last-seen revision for which a resumed watch starts below the promotion's
     /// compaction, and is therefore cancelled as compacted. None if there is no such revision.
     #[must_use]

@@ -128,6 +128,35 @@ impl LeaseKeeper {
         }
     }
 
+    /// The leases of `wanted` that are not kept yet.
+    #[must_use]
+    pub fn missing(&self, wanted: &BTreeMap<LeaseId, i64>) -> Vec<(LeaseId, i64)> {
+        let book = self.schedule();
+        let leases = wanted.iter().map(|(lease, ttl)| (*lease, *ttl));
+        leases
+            .filter(|(lease, ttl)| !book.has(*lease, *ttl))
+            .collect()
+    }
+
+    /// Grants leases, and keeps them alive. Returns false if one already existed, which is left to
+    /// [`Self::grant`].
+    pub async fn grant_part<S: Leases>(
+        &self,
+        standby: &mut S,
+        part: &[(LeaseId, i64)],
+    ) -> Result<bool, Failure> {
+        let sent = Instant::now();
+        let mut are_new = Ok(true);
+        for (&(lease, ttl), result) in part.iter().zip(standby.grant(part).await) {
+            match result {
+                Ok(()) => self.schedule().note(lease, ttl, Some(sent)),
+                Err(Failure::AlreadyDone(_)) => are_new = are_new.and(Ok(false)),
+                Err(failure) => are_new = are_new.and(Err(failure)),
+            }
+        }
+        are_new
+    }
+
     /// Ensures that the standby has the `wanted` leases with their TTLs in seconds. Returns the
     /// other leases in the standby.
     ///
@@ -175,19 +204,7 @@ impl LeaseKeeper {
         // Grant the shortest TTLs last, because they expire first.
         missing.sort_by_key(|(id, ttl)| (std::cmp::Reverse(*ttl), *id));
         for part in missing.chunks(GRANTS_AT_ONCE) {
-            let at = Instant::now();
-            let answers = standby.grant(part).await;
-            let mut failed = None;
-            for ((lease, ttl), answer) in part.iter().zip(answers) {
-                match answer {
-                    Ok(()) => self.schedule().note(*lease, *ttl, Some(at)),
-                    Err(Failure::AlreadyDone(_)) => is_complete = false,
-                    Err(failure) => failed = failed.or(Some(failure)),
-                }
-            }
-            if let Some(failure) = failed {
-                return Err(failure);
-            }
+            is_complete &= self.grant_part(standby, part).await?;
             self.renew(standby).await?;
         }
         there.retain(|lease| !wanted.contains_key(lease));

@@ -256,6 +256,9 @@ pub(crate) async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
 async fn look_up_and_publish(peers: &RaftSettings, board: &Board) -> Result<Lookup, JoinError> {
     let found = look_up(peers).await;
     let reach = match &found {
+        Err(JoinError::NoAnswer(causes)) if causes.has_rejection() => {
+            Reach::Rejecting(causes.to_string())
+        }
         Err(JoinError::NoAnswer(causes)) => Reach::Silent(causes.to_string()),
         Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.to_string()),
         Ok(_) | Err(_) => Reach::Serving,

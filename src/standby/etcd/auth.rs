@@ -176,8 +176,12 @@ const STALE_STORE_ERRORS: [&str; 3] = [
 
 /// Interprets etcd's response to a change.
 fn interpret_response(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> {
-    let Err(failure @ (Failure::Refused(_) | Failure::NotApplied(_) | Failure::Unknown(_))) =
-        &answer
+    let Err(
+        failure @ (Failure::Refused(_)
+        | Failure::NotApplied(_)
+        | Failure::Unknown(_)
+        | Failure::ConnectionRejected(_)),
+    ) = &answer
     else {
         return answer;
     };

@@ -104,7 +104,10 @@ impl OrderedWriter {
                 self.disconnect();
                 // The proposed transactions may still be applied, so the caller must retry to find
                 // out.
-                let is_refusal = !matches!(failure, Failure::Unknown(_) | Failure::NoSpace(_));
+                let is_refusal = !matches!(
+                    failure,
+                    Failure::Unknown(_) | Failure::ConnectionRejected(_) | Failure::NoSpace(_)
+                );
                 return Err(match is_refusal && proposed > 0 {
                     true => Failure::NotApplied(failure.reason().to_owned()),
                     false => failure,

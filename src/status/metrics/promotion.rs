@@ -2,16 +2,19 @@
 
 use super::row::Samples::{Computed, Path};
 use super::row::{Family, metric};
-use crate::status::promotion::OldPrimaryState;
+use crate::status::json_schema::Page;
+use crate::status::writability::Writability;
 
 pub(super) const FAMILIES: &[Family] = &[
     metric(
         "split_brain",
         "1 while the old primary accepts writes after a promotion.",
-        Computed(|page| {
-            let state = page.promotion.as_ref().map(|it| it.old_primary);
-            f64::from(state == Some(OldPrimaryState::Writable))
-        }),
+        Computed(|page| is(page, Writability::Writable)),
+    ),
+    metric(
+        "old_primary_unverifiable",
+        "1 while a server runs at the old primary's endpoints, and cannot be checked.",
+        Computed(|page| is(page, Writability::UNVERIFIABLE)),
     ),
     metric(
         "old_primary_freezes_total",
@@ -24,3 +27,8 @@ pub(super) const FAMILIES: &[Family] = &[
         Path("/promotion/leases_left_behind"),
     ),
 ];
+
+fn is(page: &Page, writability: Writability) -> f64 {
+    let found = page.promotion.as_ref().map(|it| it.writability);
+    f64::from(found == Some(writability))
+}

@@ -5,6 +5,7 @@ use etcd_client::AlarmType;
 
 use super::clusters::{Clusters, replay_unfinished};
 use crate::command::primary_status::PrimaryStatus;
+use crate::command::switchover::step::Start;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
@@ -26,6 +27,14 @@ pub struct Assessment {
 }
 
 impl Assessment {
+    pub(crate) fn start(&self) -> Start {
+        match &self.promotion {
+            None => Start::Replicating,
+            Some((record, _)) if record.is_open() => Start::Open,
+            Some(_) => Start::Fenced,
+        }
+    }
+
     /// The number of entries that a surviving member has and the standby is missing.
     #[must_use]
     pub fn missing(&self) -> Option<u64> {

@@ -31,7 +31,7 @@ pub(crate) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
     if is_open {
-        primary.disregard(cluster, "now leads to the new primary");
+        primary.disregard_new_primary(cluster);
         Box::pin(disregard_rebuilt(
             clusters,
             &checkpoint,
@@ -42,7 +42,8 @@ pub(crate) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     }
     // The primary may have been unfrozen since, which the checkpoint does not show.
     let frozen = checkpoint.frozen;
-    checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
+    let is_unchanged = primary.revision() <= Some(checkpoint.revision.0);
+    checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by) && is_unchanged);
     // A missing instance does not prevent a failover, so an error only omits the warning.
     let is_unguarded = clusters.handover.fences_primary
         && promotion.is_none()

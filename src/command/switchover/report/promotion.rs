@@ -55,7 +55,7 @@ pub struct PromotionReport {
     #[serde(skip)]
     pub can_fail_back: bool,
     pub elevated_user: Option<ElevatedUser>,
-    /// False if no member of the primary responded, so that it may still accept writes.
+    /// False if it is unknown whether the primary accepts writes.
     pub is_primary_checked: bool,
     /// True if a running instance will freeze the old primary whenever it accepts writes.
     pub is_primary_fenced: bool,

@@ -9,7 +9,7 @@ use crate::command::switchover::report::step_timings::{FinishedStep, Steps};
 use crate::command::switchover::steps::take_over;
 use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
 use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Cause, Fatal};
+use crate::exit::{Aftermath, Cause, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::standby::Guard;
@@ -34,13 +34,14 @@ pub(crate) async fn abort_promotion(
         let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
             let message = "cannot abort: the standby already accepts writes, and clients may have \
                            written to it";
-            return Err(Fatal::new(Cause::Failed, message));
+            return Err(Fatal::new(Cause::Failed, message).with_aftermath(Aftermath::StandbyOpen));
         };
         if clusters.primary.is_none() {
             if was_frozen {
                 let message = "THE PRIMARY MAY STILL BE FROZEN; hint: run this command again with \
                                --primary-endpoints";
-                return Err(Fatal::new(Cause::Failed, message));
+                return Err(Fatal::new(Cause::Failed, message)
+                    .with_aftermath(Aftermath::PrimaryMayBeFrozen));
             }
             return Ok(());
         }
@@ -61,7 +62,7 @@ fn still_frozen(error: Fatal) -> Fatal {
         "; hint: run this command again; hint: if the primary is lost, fail over with ",
         Command::syncer("promote")
     ];
-    Fatal::new(error.cause, message)
+    Fatal::new(error.cause, message).with_aftermath(Aftermath::PrimaryMayBeFrozen)
 }
 
 /// Like `undo_in_standby`, for all streams of the command. Changes none if one is already open.

@@ -17,8 +17,9 @@ use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
 use crate::command::switchover::step::{MoveKind, Rollback};
 use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
-use crate::exit::{Cause, Fatal};
+use crate::exit::{Aftermath, Cause, Fatal};
 use crate::ledger::checkpoint::Promotion;
+use crate::status::Writability;
 use crate::text::{Command, Message, message, without_hints};
 
 /// How long a standby that may be lost can keep the primary frozen.
@@ -41,6 +42,7 @@ pub(crate) async fn roll_back(
     };
     match (rollback, kind) {
         (Rollback::Impossible, _) => failure.explain(
+            Aftermath::StandbyOpen,
             "the standby is open for clients, but the command did not finish".into(),
             "; hint: run this command again".into(),
         ),
@@ -61,9 +63,9 @@ struct FailedMove<'a> {
 }
 
 impl FailedMove<'_> {
-    fn explain(&self, state: Message, hints: Message) -> Fatal {
+    fn explain(&self, aftermath: Aftermath, state: Message, hints: Message) -> Fatal {
         let error = self.error.message.clone();
-        Fatal::new(self.error.cause, message![state, ": ", error, hints])
+        Fatal::new(self.error.cause, message![state, ": ", error, hints]).with_aftermath(aftermath)
     }
 
     /// The error to report instead, if another command has begun or resumed the promotion.
@@ -93,18 +95,22 @@ impl FailedMove<'_> {
         Some(Fatal::new(Cause::ConcurrentMove, message).with_id("concurrent-promotion"))
     }
 
-    /// Changes nothing.
+    /// Leaves both clusters as they are, and adds to the error whether the primary is frozen.
     async fn leave(self) -> Fatal {
         if let Some(error) = self.other_command().await {
             return error;
         }
-        let was_frozen = |it: &&Assessment| it.primary.has_quorum() && !it.primary.accepts_writes();
+        let was_frozen = |it: &&Assessment| it.primary.writability() == Writability::FROZEN;
         if !self.clusters.group.freeze.initialized() && !self.assessments.iter().any(was_frozen) {
             return self.error;
         }
         match self.is_frozen().await {
             Ok(false) => self.error,
-            Ok(true) => self.explain("THE PRIMARY STAYS FROZEN".into(), self.again_or_abort()),
+            Ok(true) => self.explain(
+                Aftermath::PrimaryFrozen,
+                "THE PRIMARY STAYS FROZEN".into(),
+                self.again_or_abort(),
+            ),
             Err(why) => self.may_be_frozen(&why),
         }
     }
@@ -135,23 +141,25 @@ impl FailedMove<'_> {
         }
         let is_restored = restores_first || self.restore(steps).await;
         let abort = Command::syncer("switch --abort");
-        let (state, hints) = match self.is_frozen().await {
-            Err(why) => return self.may_be_frozen(&why),
-            Ok(true) => (
+        match self.is_frozen().await {
+            Err(why) => self.may_be_frozen(&why),
+            Ok(true) => self.explain(
+                Aftermath::PrimaryFrozen,
                 "aborted the switchover, but the primary stays frozen because another command also \
-                 froze it",
+                 froze it".into(),
                 self.again_or_abort(),
             ),
-            Ok(false) if is_restored => (
-                "aborted the switchover, and the primary accepts writes again",
+            Ok(false) if is_restored => self.explain(
+                Aftermath::RolledBack,
+                "aborted the switchover, and the primary accepts writes again".into(),
                 "; hint: check that etcd-syncer is still running".into(),
             ),
-            Ok(false) => (
-                "the primary accepts writes again, but REPLICATION MAY BE STOPPED",
+            Ok(false) => self.explain(
+                Aftermath::UnfrozenOnly,
+                "the primary accepts writes again, but REPLICATION MAY BE STOPPED".into(),
                 message!["; hint: once the standby is healthy, run ", abort],
             ),
-        };
-        self.explain(state.into(), hints)
+        }
     }
 
     /// Restores the checkpoints that this command has replaced. True if no stream can have a
@@ -201,7 +209,7 @@ impl FailedMove<'_> {
     fn may_be_frozen(&self, why: &Fatal) -> Fatal {
         let why = without_hints(&why.message);
         let state = message!["THE PRIMARY MAY STILL BE FROZEN (", why, ")"];
-        self.explain(state, self.again_or_abort())
+        self.explain(Aftermath::PrimaryMayBeFrozen, state, self.again_or_abort())
     }
 
     /// Empty if the error has its own choices, because repeating the command would not help then.

@@ -59,7 +59,7 @@ pub(crate) async fn report(
             && !checkpoint.checked_scope()?.is_whole(),
         can_fail_back: has_users && checkpoint.scope.rewrite.is_empty(),
         elevated_user: ElevatedUser::find(auth, &config.user, config.access).filter(|_| has_users),
-        is_primary_checked: assessment.primary.has_response(),
+        is_primary_checked: assessment.primary.writability().is_known(),
         is_primary_fenced,
         on_open: None,
         standby_revision: about.revision,

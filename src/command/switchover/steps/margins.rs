@@ -2,6 +2,7 @@
 //! that clients have seen on the primary.
 
 use super::open_standby::OutgoingPrimary;
+use super::pacer::Pacer;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::client_impact::ClientImpact;
@@ -27,51 +28,47 @@ pub(crate) fn report_raise(steps: &mut Steps<'_>, (id, text): Outcome) {
     }
 }
 
-/// The raise of the raft index that a promotion still owes. A client with a password login only
-/// waits until the index reaches that of its token, so the index can be raised after the opening.
-pub(crate) struct IndexRaise<'a> {
-    clusters: &'a Clusters,
-    /// `None` once it is done.
-    index: Option<RaftIndex>,
-    is_planned: bool,
-}
-
-impl<'a> IndexRaise<'a> {
-    pub(crate) fn new(clusters: &'a Clusters, assessment: &Assessment, last: &Checkpoint) -> Self {
-        Self {
-            clusters,
-            index: Some(last_index(assessment, last)),
-            is_planned: last.frozen.is_some(),
-        }
-    }
-
-    /// The caller holds the group's turn. A switchover has raised the index before the freeze, and
-    /// owes only what clients have written since.
-    pub(crate) async fn raise_before_opening(&mut self, steps: &mut Steps<'_>) {
-        if let Some(index) = self.index.take_if(|_| !self.is_planned) {
-            let raised = raise_index(self.clusters, index, FAILOVER_ENTRIES_MAX).await;
-            report_raise(steps, raised);
-        }
-    }
-
-    pub(crate) async fn raise(self) -> Option<Outcome> {
-        let most = match self.is_planned {
-            true => SWITCHOVER_ENTRIES_MAX,
-            false => FAILOVER_ENTRIES_MAX,
-        };
-        let (index, _turn) = (self.index?, self.clusters.group.turn().await);
-        Some(raise_index(self.clusters, index, most).await)
-    }
+/// Raises the raft index beyond that of the primary, whose last replicated state is `last`. A
+/// switchover has done most of this before the freeze. The caller holds the group's turn.
+pub(crate) async fn raise_index_beyond(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    last: &Checkpoint,
+) -> Outcome {
+    let most = match last.frozen {
+        Some(_) => SWITCHOVER_ENTRIES_MAX,
+        None => FAILOVER_ENTRIES_MAX,
+    };
+    raise_index(
+        clusters,
+        last_index(assessment, last),
+        most,
+        &mut Pacer::unlimited(),
+    )
+    .await
 }
 
 /// Raises the standby's raft index beyond the primary's, if that takes at most `most` entries. An
 /// etcd simple token contains the raft index of its login, and a member blocks requests with that
 /// token until it has reached that index.
-pub(crate) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64) -> Outcome {
+pub(crate) async fn raise_index(
+    clusters: &Clusters,
+    index: RaftIndex,
+    most: u64,
+    pacer: &mut Pacer<'_>,
+) -> Outcome {
     let to = RaftIndex(index.0 + u64::from(clusters.margins.entries));
     let raising = async {
         let (mut standby, _) = clusters.standby().await?;
-        standby.raise_index(to, most).await
+        let mut now = standby.cluster().index().await?;
+        while (1..=most).contains(&to.0.saturating_sub(now.0)) {
+            let next = RaftIndex(now.0.saturating_add(pacer.slice() as u64)).min(to);
+            now = pacer.run(standby.raise_index(next, most)).await?;
+            if now < next {
+                break;
+            }
+        }
+        Ok::<_, Fatal>(now)
     };
     match Box::pin(raising).await {
         Ok(now) if now >= to => (

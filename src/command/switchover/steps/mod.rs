@@ -3,8 +3,10 @@
 pub(super) mod hold_leases;
 pub(super) mod hook;
 pub(super) mod inspect;
+pub(super) mod lost_primary;
 pub(super) mod margins;
 pub mod open_standby;
+mod pacer;
 pub(super) mod prepare_switch;
 pub(super) mod promote;
 pub(super) mod recover_entries;

@@ -8,6 +8,7 @@ use etcd_client::AlarmType;
 use tokio::time::Instant;
 
 use super::margins::{SWITCHOVER_ENTRIES_MAX, raise_index, report_raise};
+use super::pacer::Pacer;
 use super::refuse_stray_writes;
 use super::wait_for_instance;
 use crate::client::{Cluster, log_if_slow};
@@ -17,7 +18,7 @@ use crate::command::switchover::report::client_impact::ClientImpact;
 use crate::command::switchover::report::step_timings::{Outcome, Steps};
 use crate::command::wait_for_stream;
 use crate::command::wait_for_stream::Goal;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::{freeze, liveness_probe, reserved};
@@ -271,8 +272,15 @@ pub(crate) async fn prepare(
     catch_up(clusters, primary, &mut mode).await?;
     let mut verified = None;
     for _ in 0..PREPARED_MAX {
+        let pacer = match mode {
+            CatchUpMode::Exact => Box::pin(Pacer::beside_replication(clusters, primary)).await?,
+            CatchUpMode::Merging => Pacer::unlimited(),
+        };
         let began_at = primary.index().await?;
-        Box::pin(prepare_at(clusters, began_at, primary, keeper, steps)).await?;
+        Box::pin(prepare_at(
+            clusters, began_at, primary, keeper, pacer, steps,
+        ))
+        .await?;
         // A merging instance does not repair stray writes; this command does so after the fence.
         if mode == CatchUpMode::Exact {
             let waiting = Box::pin(refuse_stray_writes::wait_for_repair(clusters));
@@ -301,6 +309,7 @@ async fn prepare_at(
     index: RaftIndex,
     primary: &Cluster,
     keeper: &LeaseKeeper,
+    mut pacer: Pacer<'_>,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
@@ -311,7 +320,7 @@ async fn prepare_at(
         let leases = recorded.state.leases();
         leases.map(|(id, lease)| (id, lease.ttl())).collect()
     };
-    let granting = keeper.grant(&mut standby, &leases);
+    let granting = Box::pin(grant_leases(&mut standby, keeper, &leases, &mut pacer));
     log_if_slow("granting leases", granting).await?;
     steps.detail(
         "leases-granted-early",
@@ -321,7 +330,7 @@ async fn prepare_at(
         "raising-started",
         "started raising the revision and raft index; clients can still write",
     );
-    let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX);
+    let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX, &mut pacer);
     let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
     let (raised, revision) = log_if_slow(
         "raising the revision and raft index",
@@ -332,6 +341,21 @@ async fn prepare_at(
     if let Some((id, revision)) = revision? {
         steps.detail(id, revision);
     }
+    Ok(())
+}
+
+async fn grant_leases(
+    standby: &mut EtcdStandby,
+    keeper: &LeaseKeeper,
+    leases: &BTreeMap<LeaseId, i64>,
+    pacer: &mut Pacer<'_>,
+) -> Result<(), Fatal> {
+    let mut missing = keeper.missing(leases);
+    while missing.len() > pacer.slice() {
+        let part = missing.split_off(missing.len() - pacer.slice());
+        pacer.run(keeper.grant_part(standby, &part)).await?;
+    }
+    keeper.grant(standby, leases).await?;
     Ok(())
 }
 

@@ -4,7 +4,6 @@
 use super::recover_entries::recover_entries;
 use super::refuse_live_primary::check_primary_is_lost;
 use super::take_over;
-use super::thaw_lock::PrimaryQuery;
 use super::wait_for_instance;
 use crate::client::log_if_slow;
 use crate::command::switchover::context::assessment::{
@@ -17,6 +16,7 @@ use crate::exit::{Cause, Fatal};
 use crate::replica::{Promoting, Replica};
 use crate::source::watch;
 use crate::standby::EtcdStandby;
+use crate::status::Writability;
 
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
                            earlier version promoted this cluster";
@@ -63,14 +63,13 @@ pub(crate) async fn take_stream(
     Ok(replica)
 }
 
-/// Freezes the primary where the operator has asked for that or the promotion relies on it. Returns
-/// the query that must confirm, right before the opening, that the primary accepts no writes.
+/// Freezes the primary where the operator has asked for that or the promotion relies on it.
 pub(crate) async fn secure_primary(
     clusters: &Clusters,
     assessment: &Assessment,
     promoting: &mut Promoting<EtcdStandby>,
     steps: &mut Steps<'_>,
-) -> Result<Option<PrimaryQuery>, Fatal> {
+) -> Result<(), Fatal> {
     promoting.confirm_frozen(assessment.checkpoint.frozen);
     if clusters.handover.fences_primary {
         if !promoting.fence_primary().await? {
@@ -89,19 +88,16 @@ pub(crate) async fn secure_primary(
         }
     }
     if promoting.record().is_open() {
-        return Ok(None);
+        return Ok(());
     }
     // The switchover that froze the primary may still be running, and may clear its own alarms.
-    if assessment.primary.has_quorum()
-        && !assessment.primary.accepts_writes()
+    if assessment.primary.writability() == Writability::FROZEN
         && let Err(error) = Box::pin(freeze_primary(clusters, assessment)).await
     {
         let what = format!("did not add this command's alarms to the primary: {error}");
         steps.detail("freeze-not-shared", what);
     }
-    let is_relied_on = promoting.record().checkpoint.frozen.is_some();
-    let query = || PrimaryQuery::start(clusters, &assessment.primary);
-    Ok((is_relied_on || !clusters.force).then(query))
+    Ok(())
 }
 
 /// Raises this command's alarms. A failover never waits for the primary, so the caller only reports

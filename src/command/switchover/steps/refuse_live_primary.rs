@@ -10,8 +10,8 @@ use crate::command::switchover::context::clusters::Clusters;
 use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
 use crate::standby::{EtcdStandby, Leases as _};
+use crate::status::Writability;
 use crate::text::{Command, message};
-use crate::tls::is_certificate_error;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Added to the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
@@ -22,7 +22,8 @@ const WRITABLE: &str = "the primary accepts writes, so clients would write to bo
                         brain); hint: stop its members, or pass --force and lose all later writes \
                         to the primary";
 
-/// Fails if a member accepts writes, or a running instance stays in contact with a leader.
+/// Fails if a member accepts writes or cannot be checked, or if a running instance stays in contact
+/// with a leader.
 pub(crate) async fn check_primary_is_lost(
     clusters: &Clusters,
     primary: &PrimaryStatus,
@@ -31,21 +32,14 @@ pub(crate) async fn check_primary_is_lost(
     if clusters.force {
         return Ok(());
     }
-    if primary.accepts_writes() {
-        return Err(Fatal::new(Cause::Failed, WRITABLE));
+    match primary.writability() {
+        Writability::Writable => return Err(Fatal::new(Cause::Failed, WRITABLE)),
+        Writability::UNVERIFIABLE => return Err(unverifiable(primary)),
+        // The leader of a frozen primary still sends heartbeats.
+        Writability::FROZEN => return Ok(()),
+        Writability::Unable(_) | Writability::Unknown(_) => {}
     }
-    let mut errors = primary.members.iter().filter_map(|it| it.1.as_ref().err());
-    if let Some(error) = errors.find(|it| is_certificate_error(it))
-        && !primary.has_response()
-    {
-        let message = format!(
-            "the primary is running and may accept writes (split brain), but it {error}; hint: \
-             correct the certificate, stop the primary's members, or pass --force"
-        );
-        return Err(Fatal::new(Cause::Failed, message).with_id("primary-certificate-error"));
-    }
-    // A primary with a quorum that rejects writes is frozen, and its leader still sends heartbeats.
-    if primary.has_quorum() || !has_leader_contact(standby, &clusters.stream).await? {
+    if !has_leader_contact(standby, &clusters.stream).await? {
         return Ok(());
     }
     let endpoints = match primary.members.is_empty() {
@@ -64,6 +58,18 @@ pub(crate) async fn check_primary_is_lost(
          writes to the primary"
     ];
     Err(Fatal::new(Cause::Failed, message))
+}
+
+/// The error for a primary that is running, and whose state cannot be determined.
+pub(super) fn unverifiable(primary: &PrimaryStatus) -> Fatal {
+    let message = format!(
+        "the primary is running and may accept writes (split brain), but cannot be checked: {}; \
+         hint: correct the --primary-* options or stop the primary's members, and run this command \
+         again; hint: or pass --force and lose all later writes to the primary",
+        primary.problems()
+    );
+    // Scripts know the refusal by this identifier, whatever its cause.
+    Fatal::new(Cause::Failed, message).with_id("primary-certificate-error")
 }
 
 /// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.

@@ -40,27 +40,25 @@ pub(crate) struct Switchover {
     last_poll: Option<LastPoll>,
     verified: Option<Watermark>,
     /// When clients began to wait. `None` if the primary was already frozen.
-    pub(crate) frozen_at: Option<Instant>,
+    frozen_at: Option<Instant>,
 }
 
 impl Switchover {
-    /// Does the work that needs no freeze. Returns `None` if the standby is already open.
+    /// Does the work that needs no freeze.
     pub(crate) async fn prepare(
         clusters: &Clusters,
         assessment: &Assessment,
         mode: CatchUpMode,
         keeper: &LeaseKeeper,
         steps: &mut Steps<'_>,
-    ) -> Result<Option<Self>, Fatal> {
+    ) -> Result<Self, Fatal> {
         let (mut standby, _) = clusters.standby().await?;
         let promotion = clusters.promotion(&mut standby).await?;
-        if promotion.is_some() != assessment.promotion.is_some() {
-            let message = "another command has just begun or aborted a promotion of this standby; \
-                           hint: run this command again";
+        let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
+        if is_open || promotion.is_some() != assessment.promotion.is_some() {
+            let message = "another command has just begun, finished or aborted a promotion of \
+                           this standby; hint: run this command again";
             return Err(Fatal::new(Cause::ConcurrentMove, message));
-        }
-        if matches!(&promotion, Some((record, _)) if record.is_open()) {
-            return Ok(None);
         }
         let primary = clusters.connect_primary().await?;
         if promotion.is_some() {
@@ -84,14 +82,19 @@ impl Switchover {
         if !earlier.has_any {
             verified = Box::pin(prepare(clusters, &primary, mode, keeper, steps)).await?;
         }
-        Ok(Some(Self {
+        Ok(Self {
             primary,
             own: clusters.own_freeze(assessment.cluster),
             earlier,
             last_poll,
             verified,
             frozen_at: None,
-        }))
+        })
+    }
+
+    /// How long clients have waited so far. `None` if the primary was already frozen.
+    pub(crate) fn frozen_for(&self) -> Option<Duration> {
+        self.frozen_at.map(|at| at.elapsed())
     }
 
     /// The point up to which the standby is known to have no stray writes.

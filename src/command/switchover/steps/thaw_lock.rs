@@ -12,16 +12,12 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::command::primary_status::PrimaryStatus;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::etcd::ids::LeaseId;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
 use crate::standby::thaw_lease_id;
 use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
-use crate::text::{Command, message};
 
 /// The lease's TTL in seconds, which is how long it outlives a command that crashed.
 const TTL: u32 = 10;
@@ -83,40 +79,6 @@ pub(crate) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
         }
         sleep(POLL_EVERY).await;
     }
-}
-
-/// A query of the primary that runs in the background, because members may hang for several
-/// seconds.
-pub(crate) struct PrimaryQuery(AbortOnDropHandle<PrimaryStatus>);
-
-impl PrimaryQuery {
-    pub(crate) fn start(clusters: &Clusters, earlier: &PrimaryStatus) -> Self {
-        let (primary, earlier) = (clusters.primary.clone(), earlier.clone());
-        let querying = tokio::spawn(async move { earlier.query_again(primary.as_ref()).await });
-        Self(AbortOnDropHandle::new(querying))
-    }
-
-    /// Fails if the primary accepts writes, or if the freeze that `last` records has ended.
-    pub(crate) async fn require_no_writes(self, last: &Checkpoint) -> Result<(), Fatal> {
-        let primary = self.0.await.map_err(|_| Fatal::panicked())?;
-        let has_ended =
-            |by| !primary.is_frozen_by(by) || primary.revision() > Some(last.revision.0);
-        let was_unfrozen = primary.furthest().is_some() && last.frozen.is_some_and(has_ended);
-        match primary.accepts_writes() || was_unfrozen {
-            true => Err(primary_writable_error()),
-            false => Ok(()),
-        }
-    }
-}
-
-fn primary_writable_error() -> Fatal {
-    let message = message![
-        "the standby was fenced but not opened, because the primary has begun to accept writes: \
-         clients would write to both clusters (split brain); hint: roll back with ",
-        Command::syncer("promote --abort"),
-        ", or stop the primary's members and run this command again"
-    ];
-    Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
 }
 
 impl ThawLock {

@@ -1,5 +1,5 @@
 //! Infers from the remaining TTLs on the old primary which leases clients still renew there. The
-//! lease guard supplies the observations and sends the renewals. Pure.
+//! guard of the old primary and `switch --back` supply the observations. Pure.
 //!
 //! etcd reports whole seconds, so each observation bounds the expiry to about a second. A lease was
 //! renewed if its earliest possible expiry is later than the latest possible expiry seen before.
@@ -21,7 +21,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The instance does not exit before each client has had time to renew its lease, which most
 /// clients do after a third of the TTL. Longer TTLs than this are not waited for, because
 /// Kubernetes events have a TTL of an hour.
-const AWAITED_TTL_MAX: i64 = 120;
+pub(crate) const AWAITED_TTL_MAX: i64 = 120;
 /// How long a lease with a longer TTL is observed: some clients renew at a fixed interval.
 const LONG_TTL_OBSERVED: Duration = Duration::from_secs(15);
 /// A new leader resets every lease, which hides any renewal before the next observation. A lease
@@ -32,17 +32,17 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A response to `LeaseTimeToLive`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Observation {
-    pub(super) sent: Instant,
-    pub(super) received: Instant,
+pub(crate) struct Observation {
+    pub(crate) sent: Instant,
+    pub(crate) received: Instant,
     /// In seconds, rounded towards zero. Negative once expired: a frozen cluster revokes nothing.
-    pub(super) remaining: i64,
-    pub(super) granted: i64,
-    pub(super) term: Term,
+    pub(crate) remaining: i64,
+    pub(crate) granted: i64,
+    pub(crate) term: Term,
 }
 
 #[derive(Debug)]
-pub(super) struct RenewalDetector {
+pub(crate) struct RenewalDetector {
     /// For each lease, how often its expiry time was forgotten since a renewal was last seen.
     all: BTreeMap<LeaseId, u8>,
     /// The next observation of each lease that may be alive on the old primary.
@@ -64,8 +64,15 @@ struct ObservedLease {
     abandoned_at: Option<Instant>,
 }
 
+impl ObservedLease {
+    /// True while it is too early to tell whether a client renews the lease.
+    fn is_early(&self, now: Instant) -> bool {
+        self.abandoned_at.is_none_or(|at| now < at)
+    }
+}
+
 impl RenewalDetector {
-    pub(super) fn new(all: Vec<LeaseId>) -> Self {
+    pub(crate) fn new(all: Vec<LeaseId>) -> Self {
         Self {
             all: all.into_iter().map(|lease| (lease, 0)).collect(),
             schedule: BTreeSet::new(),
@@ -77,10 +84,29 @@ impl RenewalDetector {
         }
     }
 
-    /// Called while the old primary is unreachable: no client is known to renew a lease there.
-    pub(super) fn suspend(&mut self) {
+    /// Called when the old primary becomes unreachable. Returns the leases that a client renews
+    /// there or may renew, with the former first.
+    pub(crate) fn suspend(&mut self, now: Instant) -> Vec<LeaseId> {
+        let is_in_doubt = |lease: &&LeaseId| {
+            self.is_suspended || self.watched.get(lease).is_some_and(|it| it.is_early(now))
+        };
+        let others = self
+            .all
+            .keys()
+            .filter(|lease| !self.left_behind.contains(lease));
+        let leases = self
+            .left_behind
+            .iter()
+            .chain(others.filter(is_in_doubt))
+            .copied()
+            .collect();
         self.is_suspended = true;
-        self.left_behind.clear();
+        leases
+    }
+
+    /// Stops counting a lease as left behind, until its next renewal is seen.
+    pub(crate) fn forget_client(&mut self, lease: LeaseId) {
+        self.left_behind.remove(&lease);
     }
 
     /// Forgets all expiry times. A new leader resets every lease to its full TTL, even an expired
@@ -93,12 +119,12 @@ impl RenewalDetector {
         self.is_suspended = false;
     }
 
-    pub(super) fn has(&self, lease: LeaseId) -> bool {
+    pub(crate) fn has(&self, lease: LeaseId) -> bool {
         self.all.contains_key(&lease)
     }
 
     /// Schedules the first observation of a lease.
-    pub(super) fn add(&mut self, lease: LeaseId, now: Instant) {
+    pub(crate) fn add(&mut self, lease: LeaseId, now: Instant) {
         let unobserved = ObservedLease {
             due: now,
             expires_by: None,
@@ -110,7 +136,7 @@ impl RenewalDetector {
     }
 
     /// The leases to observe now, the most overdue first.
-    pub(super) fn due(&mut self, now: Instant, most: usize) -> Vec<LeaseId> {
+    pub(crate) fn due(&mut self, now: Instant, most: usize) -> Vec<LeaseId> {
         if self.is_suspended {
             self.restart(now);
         }
@@ -119,7 +145,7 @@ impl RenewalDetector {
     }
 
     /// `seen` is `None` if the lease does not exist on the old primary.
-    pub(super) fn observe(&mut self, lease: LeaseId, seen: Option<Observation>) {
+    pub(crate) fn observe(&mut self, lease: LeaseId, seen: Option<Observation>) {
         if let Some(seen) = seen
             && self
                 .term
@@ -174,32 +200,32 @@ impl RenewalDetector {
     }
 
     /// The leases to renew in the new primary.
-    pub(super) fn owed(&self) -> Vec<LeaseId> {
+    pub(crate) fn owed(&self) -> Vec<LeaseId> {
         self.owed.iter().copied().collect()
     }
 
-    pub(super) fn clear_pending(&mut self) {
+    pub(crate) fn clear_pending(&mut self) {
         self.owed.clear();
     }
 
     /// True from the first renewal seen on the old primary until the lease expires there.
-    pub(super) fn is_left_behind(&self, lease: LeaseId) -> bool {
+    pub(crate) fn is_left_behind(&self, lease: LeaseId) -> bool {
         self.left_behind.contains(&lease)
     }
 
-    pub(super) fn left_behind(&self) -> usize {
+    pub(crate) fn left_behind(&self) -> usize {
         self.left_behind.len()
     }
 
     /// True while a client renews a lease on the old primary, or it is too early to tell.
-    pub(super) fn needs_guard(&self, now: Instant) -> bool {
-        let is_early = |lease: &ObservedLease| lease.abandoned_at.is_none_or(|at| now < at);
+    pub(crate) fn needs_guard(&self, now: Instant) -> bool {
+        let is_early = |lease: &ObservedLease| lease.is_early(now);
         self.is_suspended || !self.left_behind.is_empty() || self.watched.values().any(is_early)
     }
 }
 
 /// etcd's maximum lease TTL is 9,000,000,000 s.
-fn seconds(count: i64) -> Duration {
+pub(crate) fn seconds(count: i64) -> Duration {
     Duration::from_secs(count.clamp(0, 9_000_000_000).unsigned_abs())
 }
 
@@ -333,13 +359,15 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_primary_has_no_clients() {
+    fn an_outage_does_not_hide_a_known_client() {
         let mut it = Simulation::new(10, 0);
         while !it.renewals.is_left_behind(LEASE) {
             it.old_expiry = it.now + 10_000;
             it.step();
         }
-        it.renewals.suspend();
+        assert_eq!(it.renewals.suspend(it.at(60_000)), [LEASE]);
+        assert_eq!(it.renewals.left_behind(), 1);
+        it.renewals.forget_client(LEASE);
         assert_eq!(it.renewals.left_behind(), 0);
     }
 }

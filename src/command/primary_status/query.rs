@@ -1,0 +1,303 @@
+//! Queries each member of the primary at its client URL for its quorum, its status and its freeze.
+//!
+//! A member without a quorum responds to `Status` at once, but serves no linearizable read. The
+//! status is requested after that read, so that it includes every alarm committed before the query.
+//!
+//! # Source
+//! etcd `server/etcdserver/v3_server.go` Range: `linearizableReadNotify` comes before the check of
+//! the user's permissions.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use etcd_client::{GetOptions, StatusResponse};
+use futures_util::future;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+
+use super::responses::{MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status};
+use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
+use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use crate::config::ClusterConfig;
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use crate::exit::{Cause, Fatal};
+
+/// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// Waits long enough for a leader election.
+    Election,
+    /// Does not wait for an election. A member that was silent gets this long to respond.
+    Return(Duration),
+}
+
+impl Patience {
+    /// For a query that is repeated in the background.
+    pub(crate) const POLL: Self = Self::Return(RESPONSE_TIMEOUT);
+}
+
+/// The primary's members, each with its own connections.
+pub(crate) struct PrimaryMembers(Vec<Member>);
+
+struct Member {
+    client: Cluster,
+    /// The member rejects this client's requests at once while it has no leader.
+    leader_client: Cluster,
+    /// True if the member has responded to the previous query.
+    has_responded: AtomicBool,
+}
+
+impl PrimaryStatus {
+    /// Queries all endpoints concurrently.
+    pub async fn query(primary: Option<&ClusterConfig>) -> Self {
+        let members = PrimaryMembers::new(primary, &Self::default());
+        members.query(Patience::Election).await
+    }
+}
+
+impl PrimaryMembers {
+    /// `earlier` shows which members have responded so far.
+    pub(crate) fn new(primary: Option<&ClusterConfig>, earlier: &PrimaryStatus) -> Self {
+        let Some(primary) = primary else {
+            return Self(Vec::new());
+        };
+        let members = primary.endpoints.iter().map(|endpoint| {
+            let config = ClusterConfig {
+                endpoints: vec![endpoint.clone()],
+                ..primary.clone()
+            };
+            let leader_client = config.cluster(Role::PRIMARY, Duration::ZERO);
+            let mut known = earlier.members.iter();
+            let has_responded = known.any(|it| it.endpoint == *endpoint && it.response.is_ok());
+            Member {
+                client: leader_client.member(endpoint),
+                leader_client,
+                has_responded: AtomicBool::new(has_responded),
+            }
+        });
+        Self(members.collect())
+    }
+
+    pub(crate) fn client(&self, endpoint: &str) -> Option<&Cluster> {
+        let mut clients = self.0.iter().map(|member| &member.client);
+        clients.find(|client| client.endpoint() == endpoint)
+    }
+
+    pub(crate) async fn query(&self, patience: Patience) -> PrimaryStatus {
+        let queries = self.0.iter().map(|member| member.query(patience));
+        PrimaryStatus {
+            members: future::join_all(queries).await,
+        }
+    }
+
+    /// Like `query`, for a primary that `new_primary` replaces. Returns as soon as one member has
+    /// a current status.
+    pub(crate) async fn poll(&self, patience: Patience, new_primary: ClusterId) -> PrimaryStatus {
+        let queries = self.0.iter().map(|member| member.query(patience));
+        let mut queries = FuturesUnordered::from_iter(queries);
+        let mut status = PrimaryStatus::default();
+        while status.serving().is_none()
+            && let Some(member) = queries.next().await
+        {
+            status.members.push(member);
+            status.disregard_new_primary(new_primary);
+        }
+        status
+    }
+}
+
+impl Member {
+    async fn query(&self, patience: Patience) -> QueriedMember {
+        let response = Box::pin(self.request_all(patience)).await;
+        self.has_responded
+            .store(response.is_ok(), Ordering::Relaxed);
+        if response.is_err() {
+            // After a partition, the old connections can stay silent for a long time.
+            self.client.switch_endpoint();
+            self.leader_client.switch_endpoint();
+        }
+        QueriedMember {
+            endpoint: self.client.endpoint().to_owned(),
+            response,
+        }
+    }
+
+    async fn request_all(&self, patience: Patience) -> Result<MemberResponse, QueryError> {
+        let (reader, first_timeout) = match patience {
+            Patience::Election => (&self.client, RESPONSE_TIMEOUT),
+            Patience::Return(timeout) => (&self.leader_client, timeout),
+        };
+        if !self.has_responded.load(Ordering::Relaxed) {
+            let first = tokio::time::timeout(first_timeout, self.status(false)).await;
+            first.map_err(|_| no_response())??;
+        }
+        let has_quorum = has_quorum(reader).await;
+        // A password login needs a quorum.
+        let status = match self.status(has_quorum).await {
+            Err(QueryError::Silent(why)) if has_quorum => Err(QueryError::Rejected(why)),
+            status => status,
+        }?;
+        let voters = match has_quorum {
+            true => Vec::new(),
+            // Without the list, the member's response proves nothing about the others.
+            false => self.voters().await.unwrap_or_default(),
+        };
+        Ok(MemberResponse {
+            status,
+            has_quorum,
+            voters,
+        })
+    }
+
+    /// The member's status, or `None` if the member refuses the login.
+    async fn status(&self, may_log_in: bool) -> Result<Option<Status>, QueryError> {
+        let client = &self.client;
+        let connection = client.connection_without_login().await?;
+        let mut maintenance = connection.client.maintenance_client();
+        let mut response = client.attempt(maintenance.status()).await;
+        if may_log_in
+            && response.as_ref().is_err_and(Failure::is_access_denied)
+            && client.session().has_user()
+            && client.log_in(&connection).await.is_ok()
+        {
+            response = client.attempt(maintenance.status()).await;
+        }
+        match response {
+            Err(failure) if failure.is_access_denied() => Ok(None),
+            response => parse_status(&response?).map(Some),
+        }
+    }
+
+    async fn voters(&self) -> Result<Vec<MemberId>, Failure> {
+        let connection = self.client.connection_without_login().await?;
+        let mut membership = connection.client.cluster_client();
+        let list = self.client.attempt(membership.member_list()).await?;
+        let voters = list.members().iter().filter(|member| !member.is_learner());
+        Ok(voters.map(|member| MemberId(member.id())).collect())
+    }
+}
+
+impl From<Failure> for QueryError {
+    fn from(failure: Failure) -> Self {
+        let reason = failure.reason();
+        match matches!(failure, Failure::NotApplied(_) | Failure::Unknown(_)) {
+            true => Self::Silent(format!("does not respond: {reason}")),
+            false => Self::Rejected(reason.to_owned()),
+        }
+    }
+}
+
+fn no_response() -> QueryError {
+    QueryError::Silent("no response".to_owned())
+}
+
+fn parse_status(response: &StatusResponse) -> Result<Status, QueryError> {
+    let missing = || QueryError::Rejected("its response has no header".to_owned());
+    let header = response.header().ok_or_else(missing)?;
+    Ok(Status {
+        cluster: ClusterId(header.cluster_id()),
+        member: MemberId(header.member_id()),
+        has_leader: response.leader() != 0 && !response.is_learner(),
+        index: RaftIndex(response.raft_index()),
+        revision: header.revision(),
+        version: response.version().to_owned(),
+        database_bytes: response.db_size(),
+        frozen_by: stopped_by_errors(response.errors(), response.version()),
+    })
+}
+
+/// etcd lists the active alarms in the `errors` field of a status response.
+fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
+    let alarms: Vec<_> = errors
+        .iter()
+        .filter_map(|error| parse_alarm(error))
+        .collect();
+    write_blocking_members(&alarms, nospace_lifts_corrupt(version))
+}
+
+async fn has_quorum(member: &Cluster) -> bool {
+    let Ok(connection) = member.connection_without_login().await else {
+        return false;
+    };
+    let mut client = connection.client.kv_client();
+    let read = client.get("\0", Some(GetOptions::new().with_count_only()));
+    match member.attempt(read).await {
+        Ok(_) => true,
+        // etcd confirms the quorum before it checks permissions, so an auth error proves a quorum.
+        Err(failure) => failure.is_access_denied(),
+    }
+}
+
+/// Fails unless all endpoints belong to one cluster, and to `expected` if that is set. Unreachable
+/// endpoints are ignored.
+pub async fn require_one_cluster(
+    primary: &ClusterConfig,
+    expected: Option<ClusterId>,
+) -> Result<(), Fatal> {
+    let members = MemberClients::new(primary.endpoints.clone(), &primary.session);
+    let mut first = expected;
+    for (endpoint, cluster) in members.clusters(RESPONSE_TIMEOUT).await {
+        let other = *first.get_or_insert(cluster);
+        if cluster != other {
+            let message = match expected {
+                Some(_) => format!(
+                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but the \
+                     stream's primary is {other}"
+                ),
+                None => format!(
+                    "--primary-endpoints belong to different clusters: {endpoint} to {cluster}, \
+                     and another endpoint to {other}; hint: specify the members of one cluster only"
+                ),
+            };
+            return Err(Fatal::new(Cause::ClusterMismatch, message));
+        }
+    }
+    Ok(())
+}
+
+/// Moves the endpoints that serve no linearizable read to the end.
+pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
+    let all = cluster.cluster(Role::PRIMARY, Duration::ZERO);
+    let checks = cluster.endpoints.iter().map(async |endpoint| {
+        let member = all.member(endpoint);
+        let served = tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(has_quorum(&member))).await;
+        (served == Ok(true)).then(|| endpoint.clone())
+    });
+    let serving: Vec<_> = future::join_all(checks)
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
+    cluster
+        .endpoints
+        .sort_by_key(|endpoint| !serving.contains(endpoint));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::freeze;
+
+    const FROZEN: [&str; 2] = ["NOSPACE", "CORRUPT"];
+
+    #[test]
+    fn the_errors_of_a_member_show_whether_it_accepts_writes() {
+        let ours = freeze::member(ClusterId(1), "s", 1);
+        let [no_space, corrupt] = FROZEN.map(|kind| format!("memberID:{} alarm:{kind} ", ours.0));
+        let damage = "memberID:7  alarm:CORRUPT".to_owned();
+        for (errors, is_stopped) in [
+            (vec![no_space.clone(), corrupt.clone()], [true, true]),
+            (vec![corrupt], [false, true]),
+            (
+                vec![no_space, "etcdserver: no leader".to_owned()],
+                [false, false],
+            ),
+            (vec![damage], [true, true]),
+            (vec![], [false, false]),
+        ] {
+            let found = ["3.5.36", "3.6.17"].map(|it| !stopped_by_errors(&errors, it).is_empty());
+            assert_eq!(found, is_stopped, "{errors:?}");
+        }
+    }
+}

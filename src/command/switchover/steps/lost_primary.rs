@@ -1,0 +1,97 @@
+//! Watches the primary throughout a failover: a lost primary may only have been rebooting, and a
+//! frozen one may be unfrozen.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::task::AbortOnDropHandle;
+
+use super::refuse_live_primary::unverifiable;
+use crate::command::primary_status::{Patience, PrimaryMembers};
+use crate::command::switchover::context::assessment::Assessment;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::etcd::ids::ClusterId;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::status::Writability;
+use crate::text::{Command, message};
+
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// Clients wait for the last query. A member that is slower is found by the queries before it.
+const LAST_QUERY: Patience = Patience::Return(Duration::from_millis(500));
+
+pub(crate) const RETURNED_WARNING: &str = "SPLIT BRAIN: the primary began to accept writes while \
+                                           the standby was being opened; hint: stop its members";
+
+pub(crate) struct LostPrimary {
+    members: Arc<PrimaryMembers>,
+    standby: ClusterId,
+    /// Finishes once the primary is writable.
+    watching: AbortOnDropHandle<()>,
+}
+
+impl LostPrimary {
+    /// `None` if the operator accepts a writable primary, and the report relies on no freeze.
+    pub(crate) fn watch(clusters: &Clusters, assessment: &Assessment) -> Option<Self> {
+        if clusters.force && assessment.checkpoint.frozen.is_none() {
+            return None;
+        }
+        let members = PrimaryMembers::new(clusters.primary.as_ref(), &assessment.primary);
+        let members = Arc::new(members);
+        let watching = tokio::spawn(until_writable(Arc::clone(&members), assessment.cluster));
+        Some(Self {
+            members,
+            standby: assessment.cluster,
+            watching: AbortOnDropHandle::new(watching),
+        })
+    }
+
+    /// True if any query since the start has found the primary writable.
+    pub(crate) fn has_returned(&self) -> bool {
+        self.watching.is_finished()
+    }
+
+    /// Fails if the primary has returned. Sends no request.
+    pub(crate) fn require_not_returned(&self) -> Result<(), Fatal> {
+        match self.has_returned() {
+            true => Err(returned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Queries the primary now. Fails if it is running and not proven unable to write, or if the
+    /// freeze that `last` records is not proven to have lasted.
+    pub(crate) async fn require_no_writes(&self, last: &Checkpoint) -> Result<(), Fatal> {
+        let primary = self.members.poll(LAST_QUERY, self.standby).await;
+        self.require_not_returned()?;
+        match primary.writability() {
+            Writability::Writable => return Err(returned()),
+            Writability::UNVERIFIABLE => return Err(unverifiable(&primary)),
+            Writability::Unable(_) | Writability::Unknown(_) => {}
+        }
+        let has_lasted =
+            |by| primary.is_frozen_by(by) && primary.revision() <= Some(last.revision.0);
+        if last.frozen.is_none_or(has_lasted) {
+            return Ok(());
+        }
+        let message = "the standby was not opened, because the primary is no longer proven to be \
+                       frozen at the last replicated write; hint: run this command again";
+        Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"))
+    }
+}
+
+async fn until_writable(members: Arc<PrimaryMembers>, standby: ClusterId) {
+    while members.poll(Patience::POLL, standby).await.writability() != Writability::Writable {
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+fn returned() -> Fatal {
+    let message = message![
+        "the standby was not opened, because the primary has begun to accept writes: clients would \
+         write to both clusters (split brain); hint: roll back with ",
+        Command::syncer("promote --abort"),
+        ", or stop the primary's members and run this command again"
+    ];
+    Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
+}
